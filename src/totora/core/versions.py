@@ -26,14 +26,15 @@ __all__ = [
     "require_known",
 ]
 
-RULES: Final = 3
+RULES: Final = 4
 """The latest rules that this release knows.
 
 0: the rules of release 55eaf35.
 1: a command of a replicated object gets an error if it calls a replicated object as a user does.
 2: queues have dead letters. The numbers that objects assign skip the indexes that a restored cluster skips. Replicas compare the
     types of errors without their arguments.
-3: there is a store for etcd's API.
+3: there is a store for etcd's API. These are the rules of release 23565f5.
+4: see docs/design/rules.md.
 """
 
 KIND_RULES: Final = 2
