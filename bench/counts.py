@@ -36,7 +36,7 @@ SEGMENT_BYTES: Final = 4 << 20
 class Count:
     """The work of all nodes for `commits` entries.
 
-    calls: the number of calls of Python and built-in functions in the layers below the simulator, by function.
+    calls: the number of calls of Python functions in the layers below the simulator, by function.
     pwrites, syncs, sends: the number of system calls that real nodes would make. A send is one write to one stream.
     """
 
@@ -65,7 +65,7 @@ class Count:
 
 
 class _Profiler:
-    """Counts calls of functions in these layers, and of the built-in functions that they call."""
+    """Counts calls of the Python functions in these layers. Built-in functions cost far less, and do not count."""
 
     def __init__(self) -> None:
         self.calls: Counter[str] = Counter()
@@ -79,12 +79,9 @@ class _Profiler:
             self._names[code] = where
         return self._names[code]
 
-    def __call__(self, frame: FrameType, event: str, what: Any) -> None:
-        if event == "call":
-            if (name := self._name(frame.f_code)) is not None:
-                self.calls[name] += 1
-        elif event == "c_call" and (name := self._name(frame.f_code)) is not None:
-            self.calls[f"{name} -> {what.__name__}"] += 1
+    def __call__(self, frame: FrameType, event: str, _: object) -> None:
+        if event == "call" and (name := self._name(frame.f_code)) is not None:
+            self.calls[name] += 1
 
 
 def count(in_flight: int, payload_bytes: int, *, commits: int = COMMITS) -> Count:

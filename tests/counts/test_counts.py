@@ -27,15 +27,12 @@ def counted(request: pytest.FixtureRequest) -> tuple[int, Count]:
 
 
 def test_calls(counted: tuple[int, Count]) -> None:
-    """Of functions, all three nodes together, for each batch that is committed and beside that for each entry.
+    """A loose limit, about 20 % above the count. `python -m bench.counts --by-function` shows where calls are made.
 
-    A batch takes about 390, an entry seven (Python 3.11). More than that: `python -m bench.counts --by-function` says which.
+    It detects work that is repeated by mistake. Raise it if clearer code needs more calls.
     """
     in_flight, found = counted
-    calls = found.calls.total()
-    assert calls <= 392 * found.batches + 8 * found.commits
-    # If it is far less the bounds guard nothing any more: lower them.
-    assert calls >= 280 * found.batches + 5 * found.commits
+    assert found.commits < found.calls.total() <= 340 * found.batches + 2.5 * found.commits
     together = min(in_flight, WAKE_MAX)
     assert found.commits / found.batches >= together * 0.9, "what wakes in one turn travels together"
 

@@ -42,21 +42,25 @@ class Bug:
     def plant(self) -> Generator[None]:
         """Insert the bug into this process while the context is open, also for existing references to the functions."""
         with ExitStack() as planted:
-            for function, right, wrong in self.mistakes:
-                code = broken(function, right, wrong, self.name)
+            for function in dict.fromkeys(function for function, _, _ in self.mistakes):
+                code = broken(
+                    function, [each[1:] for each in self.mistakes if each[0] == function], self.name
+                )
                 planted.enter_context(_swapped(_plain(function), code))
             yield
 
 
-def broken(function: Callable[..., Any], right: str, wrong: str, name: str) -> CodeType:
-    """The function's code with `wrong` instead of `right`."""
+def broken(function: Callable[..., Any], edits: Sequence[tuple[str, str]], name: str) -> CodeType:
+    """The function's code after these replacements."""
     plain = _plain(function)
     source = textwrap.dedent(inspect.getsource(plain))
-    found = source.count(right)
-    assert found == 1, f"{plain.__qualname__} contains {right!r} {found} times"
+    for right, wrong in edits:
+        found = source.count(right)
+        assert found == 1, f"{plain.__qualname__} contains {right!r} {found} times"
+        source = source.replace(right, wrong)
     assert not plain.__code__.co_freevars, f"{plain.__qualname__} is created again by each call"
     namespace: dict[str, Any] = {}
-    text = "from __future__ import annotations\n" + source.replace(right, wrong)
+    text = "from __future__ import annotations\n" + source
     exec(compile(text, f"<{name}>", "exec"), dict(sys.modules[plain.__module__].__dict__), namespace)  # noqa: S102
     return _plain(namespace[plain.__name__]).__code__
 

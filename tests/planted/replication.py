@@ -7,6 +7,7 @@ from typing import Final
 from totora.core import replication
 from totora.core.log import RaftLog
 from totora.core.roles import Candidate
+from totora.core.state import State
 
 from .bug import Bug
 
@@ -23,7 +24,13 @@ BUGS: Final = (
         "every_append_truncates",
         "A follower removes only conflicting entries.",
         "paper 5.3, openraft 9540c904",
-        [(replication._is_missing, "log.term_at(batch.last_index) == batch.term", "False")],
+        [
+            (
+                replication._store,
+                "_contains(state, batch.last_index, batch.term)",
+                "batch.last_index <= state.log.base_index",
+            )
+        ],
     ),
     Bug(
         "conflict_kept",
@@ -31,9 +38,9 @@ BUGS: Final = (
         "paper 5.3",
         [
             (
-                replication._is_missing,
-                "log.term_at(batch.last_index) == batch.term",
-                "batch.last_index <= log.last_index",
+                replication._store,
+                "_contains(state, batch.last_index, batch.term)",
+                "batch.last_index <= state.log.last_index",
             )
         ],
     ),
@@ -44,8 +51,8 @@ BUGS: Final = (
         [
             (
                 replication.on_append_entries,
-                "log.term_at(prev_log_index) != call.prev_log_term",
-                "prev_log_index > log.last_index",
+                "not _contains(state, call.prev_log_index, call.prev_log_term)",
+                "call.prev_log_index > state.log.last_index",
             )
         ],
     ),
@@ -89,19 +96,13 @@ BUGS: Final = (
         "acknowledged_before_the_sync",
         "A follower acknowledges entries after they are on stable storage.",
         "paper 5.2, Figure 2",
-        [
-            (
-                replication.on_append_entries,
-                "verified <= log.durable_index and state.hard_state_durable",
-                "state.hard_state_durable",
-            )
-        ],
+        [(replication.on_append_entries, "up_to=verified", "up_to=0")],
     ),
     Bug(
         "heartbeat_answered_before_its_term_is_durable",
         "A server sends a response after its term is on stable storage.",
         "paper 5.1, Figure 2",
-        [(replication.on_append_entries, "and state.hard_state_durable", "")],
+        [(State.answer, "and self.hard_state_durable", "")],
     ),
     Bug(
         "leader_counts_itself_before_its_sync",

@@ -167,7 +167,7 @@ BUGS: Final = (
         "base_not_written",
         "When a log starts after a snapshot, the new start is written to disk.",
         "paper 7",
-        [(WriteAheadLog.write, "if write.base is not None:", "if False:")],
+        [(WriteAheadLog._write, "if write.base is not None:", "if False:")],
     ),
     Bug(
         "session_forgotten_without_a_horizon",

@@ -129,27 +129,11 @@ BUGS: Final = (
         "openraft io_ordering",
         [
             (
-                WriteAheadLog.write,
-                (
-                    "if write.hard_state is not None:\n"
-                    "                self._hard_state = write.hard_state\n"
-                    "                self._put(RecordType.HARD_STATE, encode_hard_state(write.hard_state))\n"
-                    "            for batch in write.batches:\n"
-                    "                offset = self._put(RecordType.BATCH, batch.data)\n"
-                    "                self._noted.append((batch, offset))\n"
-                    "                self._recent.append(batch)"
-                ),
-                (
-                    "for batch in write.batches:\n"
-                    "                offset = self._put(RecordType.BATCH, batch.data)\n"
-                    "                self._noted.append((batch, offset))\n"
-                    "                self._recent.append(batch)\n"
-                    "            if write.hard_state is not None:\n"
-                    "                self._hard_state = write.hard_state\n"
-                    "                self._put(RecordType.HARD_STATE, encode_hard_state(write.hard_state))\n"
-                    "            for batch in ():"
-                ),
-            )
+                WriteAheadLog._write,
+                "if write.hard_state is not None:",
+                "list(map(self._put_batch, write.batches))\n    if write.hard_state is not None:",
+            ),
+            (WriteAheadLog._write, "for batch in write.batches:", "for batch in ():"),
         ],
         unlikely="One write must contain both and be interrupted between them.",
         by="test_any_flip_after_a_crash_is_harmless_or_found_but_in_the_last_group",

@@ -33,4 +33,4 @@ def test_a_planted_bug_shows() -> None:
 def test_a_text_that_is_not_there_is_no_bug() -> None:
     """Whoever changes a function sees which bugs have lost their place in it."""
     with pytest.raises(AssertionError, match=r"contains 'goto' 0 times"):
-        broken(election.on_request_vote, "goto", "", "none")
+        broken(election.on_request_vote, [("goto", "")], "none")

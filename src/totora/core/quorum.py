@@ -7,7 +7,6 @@ During a membership change there are two sets of voters, the new one and the old
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from itertools import repeat
 
 from ..types import LogIndex, NodeId
 from .configuration import Configuration
@@ -38,5 +37,5 @@ def committed_index(configuration: Configuration, match_index: Mapping[NodeId, L
 
 
 def _majority_holds(voters: Collection[NodeId], match_index: Mapping[NodeId, LogIndex]) -> LogIndex:
-    held = sorted(map(match_index.get, voters, repeat(0)))
+    held = sorted([match_index.get(voter, 0) for voter in voters])
     return held[(len(held) - 1) // 2]

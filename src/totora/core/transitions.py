@@ -28,7 +28,7 @@ def follow_leader(state: State, leader_id: NodeId, term: Term) -> Follower:
     term: at least the current term of this server.
     """
     role = state.role
-    if type(role) is Follower and term == state.current_term and role.leader_id == leader_id:
+    if isinstance(role, Follower) and term == state.current_term and role.leader_id == leader_id:
         role.heard_ns, role.leader_lost = state.now, False
         role.deadline_ns = state.election_deadline()
         return role

@@ -305,7 +305,7 @@ RULES: Final[dict[str, Rule]] = {
         "The log of node {node} differs from that of the leader, node {sender}: it deletes all entries "
         "after {kept}, none of which were committed, and appends {entries}.",
         "Figure 2, AppendEntries RPC, receiver 3",
-        "core.replication._is_missing",
+        "core.replication._store",
     ),
     "mismatch": Rule(
         "change",
