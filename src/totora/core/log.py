@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final
 
+from ..config import Threshold, default_threshold
 from ..types import LogIndex, Term
 from .batch import Batch
 from .effects import Base, HardState
@@ -60,7 +61,7 @@ class RaftLog:
         removing one.
     """
 
-    def __init__(self, recovered: Recovered) -> None:
+    def __init__(self, recovered: Recovered, threshold: Threshold = default_threshold) -> None:
         self.base_index = recovered.base_index
         self.base_term = recovered.base_term
         self.last_index: LogIndex = recovered.last_index
@@ -71,7 +72,8 @@ class RaftLog:
         self.last_term: Term = self._terms[-1] if self._terms else self.base_term
         self._tail = list(recovered.tail)
         self.tail_bytes = sum(batch.size_bytes for batch in self._tail)
-        self.trimmed_above_bytes = 2 * TAIL_BYTES_MAX
+        self._tail_bytes_max = threshold(TAIL_BYTES_MAX)
+        self.trimmed_above_bytes = 2 * self._tail_bytes_max
 
     @property
     def first_index(self) -> LogIndex:
@@ -185,7 +187,7 @@ class RaftLog:
     def trim(self) -> None:
         """Remove the oldest durable batches from memory, until the size of the rest is `TAIL_BYTES_MAX`."""
         drop = 0
-        while self.tail_bytes > TAIL_BYTES_MAX and self._tail[drop].last_index <= self.durable_index:
+        while self.tail_bytes > self._tail_bytes_max and self._tail[drop].last_index <= self.durable_index:
             self.tail_bytes -= self._tail[drop].size_bytes
             drop += 1
         del self._tail[:drop]
