@@ -107,7 +107,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._outcomes: list[object] = []
         self._scheduled = False
         self._portion: Timer | None = None
-        self._loading = self._suspended = False
+        self._loading = False
+        self._suspended = 0
+        """The number of snapshots that another thread has yet to restore."""
         self._due: tuple[LogIndex, Callable[[], None]] | None = None
         self._logged = RateLimiter(COMPLAIN_EVERY_NS)
         self._reader: LogReader
@@ -187,7 +189,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def suspend(self) -> None:
         """Execute and answer nothing until `restored`, because another thread uses the state machine."""
-        self._suspended = True
+        self._suspended += 1
         self._due = None
         self._batches.clear()
         self._payloads = iter(())
@@ -215,7 +217,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def restored(self, index: LogIndex) -> None:
         """The state contains the entries up to `index`."""
-        self._suspended = False
+        self._suspended -= 1
+        if self._suspended:
+            return
         self._first_index, self._outcomes = index + 1, []
         self.digests.restart()
         self.time.begin()
@@ -242,6 +246,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._clock.call_soon(self._turn)
 
     def _slice(self) -> None:
+        if self._suspended:
+            self._scheduled = False
+            return
         # What raises here leaves it scheduled for good: an entry that was begun is neither passed over nor begun again.
         until_ns = self._clock.now_ns() + SLICE_NS
         left, steps = SLICE_STEPS_MAX, 1
@@ -379,7 +386,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _refill(self) -> bool:
         start = self._first_index
-        if self._loading or self._suspended or start > self._commit_index:
+        if self._loading or start > self._commit_index:
             return False
         batches = self._reader.log.batches_from(start, CHUNK_BYTES)
         if batches is None:
