@@ -2,8 +2,11 @@
 
 import asyncio
 
+import pytest
+
 from totora import Settings
 from totora.aio.server import applier
+from totora.core.batch import Kind
 from totora.sim import Cluster
 from totora.sim.key_value import Get, KeyValue, Put
 
@@ -39,3 +42,15 @@ def test_snapshot_arrives_within_a_batch(monkeypatch):
         cluster.heal()
         assert len(calls.result()) == 20
         assert cluster.query(Get("other"), at=follower) == 59
+
+
+@pytest.mark.parametrize("limit_bytes", [100, 300])
+def test_checksum_notes_fit_into_a_batch(limit_bytes):
+    settings = Settings(entry_max_bytes=25, batch_max_bytes=limit_bytes, segment_bytes=1 << 16)
+    with Cluster(1, machine=KeyValue, settings=settings) as cluster:
+        cluster.start().settle()
+        cluster.call(lambda node: asyncio.gather(*(node.apply(Put("k", n)) for n in range(limit_bytes))))
+        cluster.advance(11)
+        sizes = [batch.size_bytes for batch in cluster.world.written.values() if batch.kind == Kind.NOOP]
+        assert max(sizes) <= limit_bytes
+        assert not cluster.host(1).running._applier.digests, "all checksums are in the log"
