@@ -13,7 +13,9 @@ from tests.aio.certificates import Authority
 from tests.etcd.serving import Member, ask, serving
 from tests.http.clients import Client1, connected
 from tests.processes.waiting import run
-from totora import Address
+from totora import Address, Node, Settings
+from totora.cli.demo_cluster import free_addresses
+from totora.etcd import Etcd
 from totora.etcd.server.logins import LOGINS_MAX
 
 DENIED = 403, 7, "etcdserver: permission denied"
@@ -177,5 +179,17 @@ def test_a_flood_of_logins_is_refused() -> None:
             refused = [answer for answer in answers if answer[:2] == (429, 8)]
             assert 0 < len(refused) <= 20
             assert await login(member, "ann", "1234")
+
+    run(scenario())
+
+
+def test_joining_member_answers_only_probes():
+    async def scenario():
+        kv, settings = Etcd(), Settings(request_timeout_s=0.1)
+        node = Node(2, free_addresses(2), objects=[kv], join=True, settings=settings)
+        async with node, kv.listen("127.0.0.1:0") as address:
+            assert (await ask(address, "/version", method="GET"))[0] == 200
+            assert (await asked(address, "maintenance/status", {}))[0] == 503
+            assert (await watch(Member(node, kv, address), "none", b"a"))["canceled"]
 
     run(scenario())
