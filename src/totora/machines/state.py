@@ -9,8 +9,10 @@ from copy import deepcopy
 from typing import Any, ClassVar, Final, get_args, get_origin
 
 import msgspec
+from msgspec import inspect as mi
 
 from ..errors import ConfigurationError, SnapshotFailed
+from ..wire.type_info import types_in
 from .buckets import Buckets
 from .generics import arguments, filled_in
 from .pieces import LARGE_BYTES, readable_in_pieces
@@ -22,7 +24,7 @@ from .values import (
     refused,
     resolved,
     spelled,
-    types_in,
+    unresolved,
     unsupported,
 )
 
@@ -38,6 +40,7 @@ PART: Final = msgspec.msgpack.Decoder(tuple[str, str, msgspec.Raw])
 class Attribute:
     """An attribute of the state of a class. Raises ConfigurationError if a snapshot cannot contain its initial value.
 
+    hint: the type of the value in each of its parts.
     stored: its name in snapshots, which does not change when the attribute is renamed.
     trouble: the reason why a snapshot may not restore later values correctly; None: none is known.
     """
@@ -49,6 +52,7 @@ class Attribute:
         "_has_sets",
         "_in_pieces",
         "_type",
+        "hint",
         "label",
         "name",
         "stored",
@@ -65,12 +69,17 @@ class Attribute:
                 "of their value in the class"
             )
         self._default = empty(self.label, hint) if default is _NOTHING else default
-        types = types_in(hint)
-        self._has_floats, self._has_sets = float in types, not types.isdisjoint((set, frozenset))
         if get_origin(hint) is Buckets:
             hint = dict[str, get_args(hint)[0]]  # type: ignore[misc]
         elif hint is Buckets:
             hint = dict[str, Any]
+        try:
+            types = set(map(type, types_in(hint)))
+        except NameError as error:
+            raise unresolved(self.label, error) from error
+        self.hint = hint
+        self._has_floats = mi.FloatType in types
+        self._has_sets = not types.isdisjoint((mi.SetType, mi.FrozenSetType))
         restored = self._default
         try:
             self._decode = msgspec.msgpack.Decoder(hint).decode

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import enum
 import reprlib
 from collections.abc import Collection, Mapping, Sequence
@@ -14,6 +13,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from ..errors import ConfigurationError
+from ..wire.type_info import fields_of, types_in
 
 __all__ = [
     "custom_types",
@@ -25,7 +25,7 @@ __all__ = [
     "resolved",
     "shortened",
     "spelled",
-    "types_in",
+    "unresolved",
     "unsupported",
 ]
 
@@ -40,9 +40,14 @@ def resolved(thing: Any, name: str) -> dict[str, Any]:
     try:
         return get_type_hints(thing, include_extras=True)
     except NameError as error:
-        raise ConfigurationError(
-            f"an annotation of {name} cannot be resolved: {error}; import it at run time, and define it in the module"
-        ) from error
+        raise unresolved(name, error) from error
+
+
+def unresolved(name: str, error: NameError) -> ConfigurationError:
+    """The error for an annotation that contains an unknown name."""
+    return ConfigurationError(
+        f"an annotation of {name} cannot be resolved: {error}; import it at run time, and define it in the module"
+    )
 
 
 def empty(name: str, hint: Any) -> Any:
@@ -56,23 +61,6 @@ def empty(name: str, hint: Any) -> Any:
         return make()
     except TypeError:
         raise ConfigurationError(f"{name} has no initial value: assign one in the class") from None
-
-
-def types_in(hint: Any) -> set[Any]:
-    """All types that a value of this type may contain, including the type itself."""
-    found: set[Any] = set()
-    waiting = [hint]
-    while waiting:
-        hint = waiting.pop()
-        kind = get_origin(hint) or hint
-        if kind is Annotated:
-            waiting.append(get_args(hint)[0])
-        elif kind is not Literal:
-            waiting += get_args(hint)
-        if kind not in found and _has_fields(kind):
-            waiting += resolved(kind, kind.__name__).values()
-        found.add(kind)
-    return found
 
 
 _PLAIN: Final = (int, str, float, bool, bytes, list, dict, NoneType)
@@ -89,23 +77,7 @@ def custom_types(hint: Any) -> list[type]:
     """The types in an annotation that msgspec does not know. It accepts any class as a type, and fails only when it encodes or
     decodes a value. An invalid annotation, which msgspec refuses itself, contains none.
     """
-    found: dict[type, None] = {}
-    seen: set[Any] = set()
-    try:
-        waiting: list[Any] = [mi.type_info(hint)]
-    except (TypeError, ValueError, NotImplementedError):
-        return []
-    while waiting:
-        info = waiting.pop()
-        if isinstance(info, tuple):
-            waiting += info
-        elif isinstance(info, mi.CustomType):
-            found[info.cls] = None
-        elif isinstance(info, mi.Type | mi.Field) and (kind := getattr(info, "cls", None)) not in seen:
-            if kind is not None:  # A type may contain itself.
-                seen.add(kind)
-            waiting += msgspec.structs.astuple(info)
-    return list(found)
+    return list(dict.fromkeys(info.cls for info in types_in(hint) if isinstance(info, mi.CustomType)))
 
 
 def refused(kinds: Collection[type], why: str) -> str:
@@ -153,13 +125,24 @@ def shortened(value: Any) -> str:
     return reprlib.repr(value)
 
 
-def _has_fields(kind: Any) -> bool:
-    return isinstance(kind, type) and (issubclass(kind, msgspec.Struct) or dataclasses.is_dataclass(kind))
+def may_change(hint: Any, outer: tuple[type, ...] = ()) -> bool:
+    """Whether a result with this annotation is copied, because it is not plainly immutable.
 
+    Copying also validates the result, so the answer is part of the rules (`core.versions.RULES`). It depends on
+    how the annotation is written: an alias or a `NewType` is always copied.
 
-def may_change(hint: Any) -> bool:
-    """Whether values of this type are mutable."""
-    return not all(kind in _FIXED or _is_frozen(kind) for kind in types_in(hint))
+    outer: the classes that contain this annotation.
+    """
+    kind = get_origin(hint) or hint
+    if kind is Literal:
+        return False
+    inner = get_args(hint)[:1] if kind is Annotated else get_args(hint)
+    if kind not in _FIXED and kind not in outer:
+        if not _is_frozen(kind):
+            return True
+        if fields_of(kind):
+            inner += tuple(resolved(kind, kind.__name__).values())
+    return any(may_change(each, (*outer, kind)) for each in inner)
 
 
 _FIXED: Final = frozenset(
@@ -199,12 +182,9 @@ def in_order(value: Any) -> Any:
         return {key: in_order(inner) for key, inner in value.items()}
     if isinstance(value, list | tuple):
         return [in_order(inner) for inner in value]
-    if isinstance(value, msgspec.Struct):
+    if names := fields_of(type(value)):
+        assign = msgspec.structs.force_setattr if isinstance(value, msgspec.Struct) else object.__setattr__
         value = copy(value)
-        for name in value.__struct_fields__:
-            msgspec.structs.force_setattr(value, name, in_order(getattr(value, name)))
-    elif dataclasses.is_dataclass(value):
-        value = copy(value)
-        for field in dataclasses.fields(value):
-            object.__setattr__(value, field.name, in_order(getattr(value, field.name)))
+        for name in names:
+            assign(value, name, in_order(getattr(value, name)))
     return value

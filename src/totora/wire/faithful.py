@@ -7,13 +7,15 @@ Each type is examined once. Values are checked only if their type can lose data,
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from types import UnionType
-from typing import Any, Final, TypeAlias, Union, cast, get_args, get_origin
+from typing import Any, Final, Union, cast, get_args, get_origin
 
 import msgspec
 from msgspec import inspect as mi
 from msgspec import structs
+
+from .type_info import class_of, fields_of, walk
 
 __all__ = ["VARIABLE", "Look", "Losses", "losses_of"]
 
@@ -41,7 +43,7 @@ class Look:
         elif isinstance(value, list | tuple | set | frozenset):
             for index, inner in enumerate(value):
                 self(inner, f"{place}[{index}]")
-        elif names := _fields_of(type(value)):
+        elif names := fields_of(type(value)):
             self._check_class(type(value), place)
             for name in names:
                 self(getattr(value, name, None), f"{place}.{name}" if place else name)
@@ -57,7 +59,7 @@ class Look:
                     f"says what {self._variable} is"
                 )
             return
-        lost = [name for name in _fields_of(kind) if name not in _fields_of(known)]
+        lost = [name for name in fields_of(kind) if name not in fields_of(known)]
         if lost:
             raise ValueError(
                 f"{_quoted(place)}is of class {kind.__name__}, and would arrive as {known.__name__}, without {lost[0]!r}: "
@@ -70,14 +72,6 @@ _PLAIN: Final = frozenset((int, str, bytes, float, bool, type(None)))
 
 def _quoted(place: str) -> str:
     return f"`{place}` " if place else "it "
-
-
-def _fields_of(kind: type) -> tuple[str, ...]:
-    if issubclass(kind, msgspec.Struct):
-        return kind.__struct_fields__
-    if dataclasses.is_dataclass(kind):
-        return tuple(field.name for field in dataclasses.fields(kind))
-    return tuple(field.name for field in getattr(kind, "__attrs_attrs__", ()))
 
 
 def _check_zone(value: Any, place: str) -> None:
@@ -125,19 +119,18 @@ def losses_of(entry_type: Any, *, are_calls: bool = False) -> Losses:
     rest: list[mi.Type] = []
     whole: list[mi.Type] = []
     for member, info in zip(members, mi.multi_type_info(members), strict=True):
-        found = list(_within(info, set()))
+        found = list(walk(info))
         whole += found
         if isinstance(info, mi.StructType) and not hasattr(info.cls, "__post_init__"):
             exact.append(member if are_calls else _exact(member, info))
             if look := _look_for(found[1:], found):
-                looks[_class_of(info)] = look
+                looks[class_of(info)] = look
         else:
             exact.append(member)
             rest += found
     return Losses(Union[tuple(exact)], looks, _look_for(rest, rest), _look(whole))  # noqa: UP007
 
 
-_Record: TypeAlias = mi.StructType | mi.DataclassType
 _RECORDS: Final = (mi.StructType, mi.DataclassType)
 
 
@@ -169,30 +162,10 @@ def _look_for(reasons: Sequence[mi.Type], found: Sequence[mi.Type]) -> Look | No
 
 
 def _look(found: Sequence[mi.Type]) -> Look:
-    records = [_class_of(info) for info in found if isinstance(info, _RECORDS)]
+    records = [class_of(info) for info in found if isinstance(info, _RECORDS)]
     return Look(records, filter(None, map(_variable, found)))
-
-
-def _class_of(info: _Record) -> type:
-    """The class of a record, without type parameters."""
-    return cast(type, get_origin(info.cls) or info.cls)
 
 
 def _variable(info: mi.Type) -> str | None:
     extra = info.extra if isinstance(info, mi.Metadata) else None
     return None if extra is None else cast("str | None", extra.get(VARIABLE))
-
-
-def _within(info: mi.Type, seen: set[int]) -> Iterator[mi.Type]:
-    """Yield a type and all types inside it, each record once."""
-    if id(info) in seen:
-        return
-    seen.add(id(info))
-    yield info
-    for name in info.__struct_fields__:
-        value = getattr(info, name)
-        for inner in value if isinstance(value, tuple) else (value,):
-            if isinstance(inner, mi.Field):
-                inner = inner.type
-            if isinstance(inner, mi.Type):
-                yield from _within(inner, seen)
