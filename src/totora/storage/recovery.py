@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, TypeAlias
 
+from ..config import Threshold, default_threshold
 from ..core.batch import Batch
 from ..core.configuration import Configuration
 from ..core.effects import Base, HardState
@@ -89,17 +90,16 @@ class Extent:
     def first_index(self) -> LogIndex:
         return self.header.first_index
 
-    def note(self, batch: Batch, offset: int) -> None:
-        """Add a batch that was written at `offset`."""
+    def note(self, batch: Batch, offset: int, sparse_bytes: int) -> None:
+        """Add a batch that was written at `offset`. sparse_bytes: the distance between entries of `sparse`."""
         assert self.sparse is not None, "a sealed segment is not written"
-        if self.cut or not self.sparse or offset - self.sparse[-1][1] >= SPARSE_BYTES:
+        if self.cut or not self.sparse or offset - self.sparse[-1][1] >= sparse_bytes:
             self.sparse.append((batch.first_index, offset))
         self.cut = False
         if not self.runs or self.runs[-1][1] != batch.term:
             self.runs.append((batch.first_index, batch.term))
         self.last_index = batch.last_index
-        if batch.size_bytes > self.largest_batch_bytes:
-            self.largest_batch_bytes = batch.size_bytes
+        self.largest_batch_bytes = max(self.largest_batch_bytes, batch.size_bytes)
 
     def truncate_after(self, index: LogIndex) -> None:
         # Create new lists, because a reader on another thread may use the old ones. Set `last_index` first: with
@@ -191,7 +191,11 @@ def term_at(extents: Sequence[Extent], base: tuple[LogIndex, Term], index: LogIn
 
 
 def recover(
-    disk: Disk, store_id: bytes, configuration: Configuration, kept: Kept | None = None
+    disk: Disk,
+    store_id: bytes,
+    configuration: Configuration,
+    kept: Kept | None = None,
+    threshold: Threshold = default_threshold,
 ) -> Found | None:
     """Read the log on `disk` and change nothing. Returns None if there are no segments.
 
@@ -217,7 +221,7 @@ def recover(
     for at in range(len(extents) - 1):
         if at >= begin.at or not extents[at].sealed:
             scans[at] = _scan_older(disk, extents[at], extents[at + 1].header)
-    found = _fold(extents, begin, scans, max(commit_index, reach))
+    found = _fold(extents, begin, scans, max(commit_index, reach), threshold)
     _check_chain(disk, extents)
     found.tail, found.unused = tail, unused
     if kept is not None:
@@ -466,7 +470,9 @@ def _fold(
     begin: _Begin,
     scans: dict[int, Scan],
     commit_index: LogIndex,
+    threshold: Threshold,
 ) -> Found:
+    sparse_bytes, settle_batches = threshold(SPARSE_BYTES), threshold(SETTLE_BATCHES)
     folded = begin.summary
     hard_state = HardState()
     batches: list[Batch] = []
@@ -481,11 +487,11 @@ def _fold(
         hard_state = extent.header.hard_state
         for record, batch in scans[at]:
             if batch is not None:
-                extent.note(batch, record.offset)
+                extent.note(batch, record.offset, sparse_bytes)
                 batches.append(batch)
                 if folds and batch.first_index > begin.skip:
                     folded.append(batch)
-                if len(batches) % SETTLE_BATCHES == 0:
+                if len(batches) % settle_batches == 0:
                     # Entries that were committed when this record was written are never truncated.
                     folded.settle(min(record.commit_index, batch.last_index))
             elif record.type == RecordType.HARD_STATE:
@@ -503,7 +509,8 @@ def _fold(
             extent.sparse = None
     newest = scans[len(extents) - 1]
     marked = not newest or newest[-1][0].type == RecordType.MARK
-    return Found(extents, hard_state, commit_index, folded, _newest(batches), Tail(), marked, unsealed, [])
+    batches = _newest(batches, threshold(TAIL_BYTES_MAX))
+    return Found(extents, hard_state, commit_index, folded, batches, Tail(), marked, unsealed, [])
 
 
 def _truncate(extent: Extent, summary: LogSummary, batches: list[Batch], index: LogIndex) -> list[Batch]:
@@ -512,10 +519,10 @@ def _truncate(extent: Extent, summary: LogSummary, batches: list[Batch], index: 
     return [batch for batch in batches if batch.last_index <= index]
 
 
-def _newest(batches: list[Batch]) -> list[Batch]:
+def _newest(batches: list[Batch], max_bytes: int) -> list[Batch]:
     size_bytes = 0
     for at in range(len(batches) - 1, -1, -1):
         size_bytes += len(batches[at].data)
-        if size_bytes > TAIL_BYTES_MAX:
+        if size_bytes > max_bytes:
             return batches[at + 1 :]
     return batches
