@@ -87,7 +87,9 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     m.RequestRead(98, True),
     m.TimeoutNow(4, 1, 11),
     m.RequestTransfer(94, 2),
-    m.RequestChange(92, Change((Wanted(4, "127.0.0.1", 4), Wanted(5, voter=False)), (2,), 7, 500_000_000)),
+    m.RequestChange(
+        92, Change((Wanted(4, "127.0.0.1", 4, voter=True), Wanted(5, voter=False)), (2,), 7, 500_000_000)
+    ),
     m.InstallSnapshot(4, 1, _SNAPSHOT),
     m.RequestChunk(90, _SNAPSHOT, 262_144, 1_000),
     m.VoteAccepted(4, None),
@@ -112,7 +114,7 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     c.HandOver(93, 5_000_000_000, 2),
     c.HandedOver(93, 2),
     c.RequestMembers(91, 5_000_000_000),
-    c.ChangeMembers(92, 5_000_000_000, Change((Wanted(4, "127.0.0.1", 4),), (2,), 7)),
+    c.ChangeMembers(92, 5_000_000_000, Change((Wanted(4, "127.0.0.1", 4, voter=True),), (2,), 7)),
     c.MembersReport(
         91,
         Membership(

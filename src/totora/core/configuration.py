@@ -48,13 +48,18 @@ class Wanted(msgspec.Struct, frozen=True, array_like=True):
     """The requested state of a member.
 
     host, port: its address. None: a member keeps its address. Set both or neither.
-    voter: False: it receives the log but does not vote.
+    voter: False: it receives the log but does not vote. None: it votes, but a member that gets a new address keeps its role.
+        `Members.change` decides this before it sends the change.
     """
 
     id: NodeId
     host: str | None = None
     port: int | None = None
-    voter: bool = True
+    voter: bool | None = None
+
+    @property
+    def votes(self) -> bool:
+        return self.voter is not False
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True):
@@ -129,7 +134,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         member = self.member(wanted.id)
         return (
             member is not None
-            and (wanted.id in self.voters) == wanted.voter
+            and (wanted.id in self.voters) == wanted.votes
             and (wanted.host is None or wanted.host == member.host)
             and (wanted.port is None or wanted.port == member.port)
         )
@@ -162,9 +167,9 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             if (wanted.host, wanted.port) != (None, None) and (fault := _fault(wanted)) is not None:
                 yield fault
             if member is not None and self._has(wanted):
-                vote = "votes already" if wanted.voter else "is a learner already"
+                vote = "votes already" if wanted.votes else "is a learner already"
                 yield f"node {wanted.id} {vote}" + ("" if wanted.host is None else ", at this address")
-            if member is not None and wanted.id in self.voters and not wanted.voter:
+            if member is not None and wanted.id in self.voters and not wanted.votes:
                 yield f"node {wanted.id} votes: remove it, then add it as a learner"
             if wanted.host is not None and wanted.port is not None:
                 other = addresses.setdefault((wanted.host, wanted.port), wanted.id)
@@ -172,7 +177,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
                     yield f"{format_address((wanted.host, wanted.port))} is the address of node {other} already"
         if len(addresses) > MEMBERS_MAX:
             yield f"a cluster has at most {MEMBERS_MAX} members"
-        if not self.voters - gone and not any(wanted.voter for wanted in change.add):
+        if not self.voters - gone and not any(wanted.votes for wanted in change.add):
             yield "a cluster needs a voter: add another one first"
 
     # -- changes
@@ -219,7 +224,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             members=tuple(members.values()),
             version=self.version + 1,
             lease_ns=self.lease_ns if change.lease_ns is None else change.lease_ns,
-            joining=frozenset(wanted.id for wanted in change.add if wanted.voter) - self.voters,
+            joining=frozenset(wanted.id for wanted in change.add if wanted.votes) - self.voters,
             leaving=frozenset(change.remove),
             removed=tuple(id for id in self.removed if id not in asked),
         )

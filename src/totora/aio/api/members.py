@@ -8,7 +8,7 @@ from typing import Any
 from ...config import SECONDS_MAX, check_member
 from ...core.configuration import Change, Configuration, Wanted
 from ...errors import ConfigurationError, InvalidRequest
-from ...types import Address, MemberRole, Membership, MemberStatus, NodeId
+from ...types import NUMBER_MAX, Address, MemberRole, Membership, MemberStatus, NodeId
 from .backend import Backend
 
 __all__ = ["Members", "lease_s_of", "membership_of", "role_of"]
@@ -34,9 +34,13 @@ class Members:
         return await self._backend().members(timeout_s)
 
     async def add(
-        self, id: NodeId, address: Address, *, voter: bool = True, timeout_s: float | None = None
+        self, id: NodeId, address: Address, *, voter: bool | None = None, timeout_s: float | None = None
     ) -> Membership:
-        """Add a member, or change the address of one. voter: False: add a learner, which receives the log but does not vote."""
+        """Add a member, or change the address of one.
+
+        voter: False: add a learner, which receives the log but does not vote. By default the node becomes a voter, but a member
+            that gets a new address keeps its role.
+        """
         return await self.change([Wanted(id, *_pair(address), voter)], timeout_s=timeout_s)
 
     async def promote(self, id: NodeId, *, timeout_s: float | None = None) -> Membership:
@@ -51,7 +55,7 @@ class Members:
         self, old: NodeId, new: NodeId, address: Address, *, timeout_s: float | None = None
     ) -> Membership:
         """Replace a member in one step, once the new one has caught up. The old one may have failed."""
-        return await self.change([Wanted(new, *_pair(address))], [old], timeout_s=timeout_s)
+        return await self.change([Wanted(new, *_pair(address), voter=True)], [old], timeout_s=timeout_s)
 
     async def lease(self, seconds: float | None, *, timeout_s: float | None = None) -> Membership:
         """Set the duration of the leader lease, so that `Leased` reads need no round trip; None: turn leases off.
@@ -64,14 +68,36 @@ class Members:
         return await self._backend().change(Change(basis=known.version, lease_ns=lease_ns), timeout_s)
 
     async def change(
-        self, add: Iterable[Wanted] = (), remove: Iterable[NodeId] = (), *, timeout_s: float | None = None
+        self,
+        add: Iterable[Wanted] = (),
+        remove: Iterable[NodeId] = (),
+        *,
+        version: int | None = None,
+        timeout_s: float | None = None,
     ) -> Membership:
-        """Make any change in one step: members to add, move or promote (`Wanted`), and members to remove."""
+        """Make any change in one step: members to add, move or promote (`Wanted`), and members to remove.
+
+        version: raise ChangeFailed if the members have changed since they had this `Membership.version`.
+        """
         added, removed = tuple(add), tuple(map(_checked, remove))
+        if version is not None and (type(version) is not int or not 0 <= version <= NUMBER_MAX):
+            raise InvalidRequest(f"version is a `Membership.version`, not {version!r}")
         for wanted in added:
             _check_wanted(wanted)
         known = await self.list(timeout_s=timeout_s)
-        return await self._backend().change(Change(added, removed, known.version), timeout_s)
+        added = tuple(_with_role(wanted, known) for wanted in added)
+        basis = known.version if version is None else version
+        return await self._backend().change(Change(added, removed, basis), timeout_s)
+
+
+def _with_role(wanted: Wanted, known: Membership) -> Wanted:
+    """Decide whether a node votes, if the caller has not said so. A new address never changes a role."""
+    if wanted.voter is not None:
+        return wanted
+    learners = {each.id: (each.host, each.port) for each in known.members if each.role == "learner"}
+    address = wanted.host, wanted.port
+    moves_learner = wanted.id in learners and address not in ((None, None), learners[wanted.id])
+    return Wanted(wanted.id, *address, voter=not moves_learner)
 
 
 def _pair(address: Any) -> Address:
