@@ -98,7 +98,7 @@ def test_5_1_a_call_of_a_stale_term_is_rejected_with_the_current_one(role: RoleN
     log = list(c.log(1))
     append = AppendEntries(2, 2, 1, 1, 0, 7, tuple(entries(1, 2)[1:]))
     leader_id = 1 if role == "leader" else None
-    assert sent(c.receive(1, 2, append)) == [(2, AppendRejected(term, leader_id, 1, 0, 0, 7))]
+    assert sent(c.receive(1, 2, append)) == [(2, AppendRejected(term, leader_id, 1, 0, 0, 0))]
     assert sent(c.receive(1, 2, RequestVote(2, 2, 9, 2))) == [(2, VoteRejected(term, leader_id))]
     assert (c.role(1), c.nodes[1].current_term, c.log(1)) == (role, term, log)
     assert c.nodes[1].deadline() == deadline

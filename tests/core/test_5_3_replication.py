@@ -34,7 +34,7 @@ def test_5_3_receiver_1_a_stale_term_is_refused() -> None:
     """Reply false if term < currentTerm. The log does not change."""
     c = follower(1, 1)
     effects = c.receive(1, 2, append((2, 1), entry(3, 4), term=4))
-    assert effects == [fx.Send(2, AppendRejected(5, None, 2, 0, 0, 1), None)]
+    assert effects == [fx.Send(2, AppendRejected(5, None, 2, 0, 0, 0), None)]
     assert terms(c.log(1)) == [1, 1]
 
 

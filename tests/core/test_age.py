@@ -5,6 +5,9 @@ Sessions and locks end at the same entry on all servers, and a wrong clock does 
 
 from __future__ import annotations
 
+import pytest
+
+from totora import Settings
 from totora.core import events as ev
 from totora.core.batch import Kind, LogClock
 
@@ -133,3 +136,14 @@ def test_a_leader_knows_how_old_its_log_would_be() -> None:
     c.propose(1, b"x")
     assert age_ns(c, 1) == expected
     assert c.nodes[2].log_age_ns(c.now) is None
+
+
+@pytest.mark.parametrize("size_bytes", [44_000, 45_000, 60_000])
+def test_note_never_exceeds_the_limit_of_a_batch(size_bytes):
+    settings = Settings(transport="udp")
+    c = Cluster(3, settings=settings)
+    c.elect(1)
+    c.step(1, ev.AgeRequested(bytes(size_bytes), 0))
+    batch = c.log(1)[-1]
+    assert batch.size_bytes <= settings.batch_limit_bytes
+    assert bool(batch.payloads()[0]) == (size_bytes == 44_000)

@@ -226,7 +226,7 @@ def test_a_refusal_of_what_has_matched_since_is_ignored() -> None:
     c = led()
     c.propose(1, b"x")
     c.deliver()
-    assert c.receive(1, 2, AppendRejected(1, 1, 2, 1, 1, 1)) == []
+    assert c.receive(1, 2, AppendRejected(1, 1, 2, 1, 1, c.leader(1).round)) == []
     assert c.leader(1).progress[2].phase == "stream"
 
 

@@ -8,7 +8,7 @@ import time
 from collections.abc import Generator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -21,14 +21,19 @@ from ..storage.backup import Account, Backup, BackupWriter, Details, open_backup
 from ..storage.identity import LOCK
 from ..storage.restoring import plan
 from ..storage.restoring import restore as restore_data
-from ..types import Address, NodeId, format_address
+from ..types import Address, NodeId, NodeStatus, format_address
 from .cluster_options import ClusterOptions, cluster_options
 from .ending import Failed
 from .options import INDEX, json_option, parse_address
-from .running import run, why_failed
+from .running import new_client, run, why_failed
 from .text import NEW_NUMBERS, count, to_json
 
 __all__ = ["backup", "restore"]
+
+_SALVAGED: Final = (
+    "warning: the data directory of node {} was deleted. The backup lacks writes that other members have acknowledged since: "
+    "if one of them still has its directory, use that"
+)
 
 
 @click.command()
@@ -46,6 +51,8 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
     FILE appears when the backup is complete, on disk, and has been read back and checked. Until then its name ends in .part. Use
     totora restore to make a new cluster from it.
 
+    If no member can confirm that, a new FILE is copied from a running node whose data directory was deleted, with a warning.
+
     --json: an object with file, node, cluster_id, made_at (seconds since 1970), index and term of the last entry,
     snapshot_index, first_index, entries, batches and size_bytes.
     """
@@ -62,18 +69,28 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
     def begin(details: Details) -> BackupWriter:
         return BackupWriter(disk, file.name, details, replace=force)
 
+    async def copy_from(ids: list[NodeId], *, salvage: bool = False) -> Account:
+        ports = real_ports(None, options.security.contexts())
+        return await back_up(
+            [options.nodes[id] for id in ids], ports, begin, options.timeout_s, salvage=salvage
+        )
+
     async def copying() -> Account:
-        addresses = list(options.nodes.values()) if node_id is None else [options.nodes[node_id]]
+        ids = list(options.nodes) if node_id is None else [node_id]
         try:
-            return await back_up(
-                addresses, real_ports(None, options.security.contexts()), begin, options.timeout_s
-            )
+            return await copy_from(ids)
         except Unavailable as error:
+            # A backup that may lack writes never replaces another one.
+            if is_new and (deleted := await _without_directory(options, ids)):
+                account = await copy_from(deleted, salvage=True)
+                print(_SALVAGED.format(account.details.node_id), file=sys.stderr)
+                return account
             raise Failed(await why_failed(options, error)) from error
 
     if file.is_dir():
         raise Failed(f"{file} is a directory: give the name of a file in it")
-    if not force and file.exists():
+    is_new = not file.exists()
+    if not force and not is_new:
         raise Failed(f"{file} exists: give --force to replace it")
     _print(file, run(copying, "in order"), options.as_json)
 
@@ -131,6 +148,14 @@ def restore(
         print(f"done: start node {node_id}; start the others with --join and empty directories, and add them")
     else:
         print("nothing was changed: give --write to do it", file=sys.stderr)
+
+
+async def _without_directory(options: ClusterOptions, ids: list[NodeId]) -> list[NodeId]:
+    """Those of the nodes whose directory was deleted. The one with the most committed entries comes first."""
+    async with new_client(options) as client:
+        found = await client.statuses()
+    statuses = [each for each in map(found.get, ids) if isinstance(each, NodeStatus) and each.directory_lost]
+    return [each.id for each in sorted(statuses, key=lambda each: -each.commit_index)]
 
 
 def _folder(file: Path) -> RealDisk:

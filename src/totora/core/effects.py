@@ -36,6 +36,7 @@ __all__ = [
     "Reconfigured",
     "Refused",
     "RequestKey",
+    "RolledBack",
     "Send",
     "SendChunk",
     "SnapshotRefused",
@@ -249,6 +250,13 @@ class Became(msgspec.Struct):
     leader_id: NodeId | None
 
 
+class RolledBack(msgspec.Struct):
+    """A follower no longer has the entry at `index`, which it had acknowledged. The leader sends what it is missing."""
+
+    peer: NodeId
+    index: LogIndex
+
+
 class Reconfigured(msgspec.Struct):
     """The configuration in force or the neighbours have changed.
 
@@ -277,6 +285,7 @@ Told: TypeAlias = (
     | Changed
     | ChangeRefused
     | Became
+    | RolledBack
     | Reconfigured
 )
 """The less frequent effects. Their order relative to writes and messages does not matter, like that of `Apply`."""

@@ -164,10 +164,14 @@ class SnapshotReport(msgspec.Struct, frozen=True, array_like=True, tag=44):
 
 
 class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
-    """Start a backup. It will contain all entries that were acknowledged before this request."""
+    """Start a backup. It will contain all entries that were acknowledged before this request.
+
+    salvage: a node whose directory was deleted may answer with what it knows to be committed.
+    """
 
     request_id: int
     remaining_ns: int
+    salvage: bool = False
 
 
 class BackupBegun(msgspec.Struct, frozen=True, array_like=True, tag=46):

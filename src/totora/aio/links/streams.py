@@ -8,13 +8,12 @@ from typing import Final, Protocol
 from ...core.messages import Message
 from ...errors import ProtocolError
 from ...ports import Clock, Stream, Timer
-from ...types import NodeId
+from ...types import Address, NodeId
 from ...wire import codec
 from ...wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, FrameReader
 from ...wire.handshake import (
     Hello,
     Refusal,
-    StreamRole,
     Welcome,
     decode_answer,
     decode_hello,
@@ -164,13 +163,13 @@ class Dialled(StreamEnd):
         clock: Clock,
         handshake_timeout_ns: int,
         peer: NodeId,
-        role: StreamRole,
+        address: Address,
         hello: Callable[[], Hello],
         answered: Callable[[Dialled, Welcome | Refusal], None],
     ) -> None:
         super().__init__(owner, clock, handshake_timeout_ns)
         self.peer = peer
-        self.role = role
+        self.address = address
         self.opened = self.answered = self.welcomed = False
         self._hello = hello
         self._answered = answered
@@ -221,6 +220,8 @@ class Accepted(StreamEnd):
         if self.hello is None:
             self.hello = decode_hello(header)
             self._greeted(self, self.hello)
+        elif self._deadline is not None:
+            raise ProtocolError("handshake", "sent a message before it was accepted")
         else:
             self.delivered(self, self._decode(header, blob))
 

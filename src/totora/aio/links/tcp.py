@@ -17,11 +17,21 @@ from ...ports import Clock, Listener, Network, Ports, StreamHandler, Timer
 from ...types import Address, NodeId
 from ...wire import codec
 from ...wire.client import CLIENT_MESSAGES, ClientMessage
-from ...wire.handshake import Hello, Refusal, Welcome, encode_handshake, judge, judge_welcome
+from ...wire.handshake import (
+    Hello,
+    Refusal,
+    Welcome,
+    duplicate_refusal,
+    encode_handshake,
+    is_same_process,
+    judge,
+    judge_welcome,
+)
 from ...wire.presence import encode_presence, present_of
 from ..system.rate_limit import RateLimiter
 from ..system.tls import TlsFailed
 from .interface import Client, Counters, Observer
+from .probe import Probe
 from .streams import Accepted, Dialled, StreamEnd
 
 __all__ = ["Links"]
@@ -46,8 +56,10 @@ COMPLAIN_EVERY_NS: Final = 60_000_000_000
 class _Peer:
     """The link to one peer: two streams, and whether its own control stream reaches this node.
 
-    listed: its address in the list of members; address: its own latest statement. guest: it is not in the list, and knows later
-        members. The link to it lasts as long as its own connection.
+    listed: its address in the list of members.
+    address: the address for the next attempt: the listed one, or the one that the peer has announced.
+    guest: it is not in the list, and knows later members. The link to it lasts as long as its own connection.
+    hello: its latest introduction.
     """
 
     def __init__(self, id: NodeId, address: Address, *, guest: bool = False) -> None:
@@ -57,6 +69,7 @@ class _Peer:
         self.control: Dialled | None = None
         self.bulk: Dialled | None = None
         self.welcome: Welcome | None = None
+        self.hello: Hello | None = None
         self.deaf = False
         self.up = False
         self.unanswered = 0
@@ -66,6 +79,19 @@ class _Peer:
     @property
     def reachable(self) -> bool:
         return all(end is not None and end.welcomed and not end.closed for end in (self.control, self.bulk))
+
+    def is_outdated_by(self, hello: Hello) -> bool:
+        """Whether the streams of this node lead to an earlier process of the peer, or to the address that it has left."""
+        if self.reachable and self.welcome is not None:
+            return not is_same_process(self.welcome, hello)
+        return self.hello is not None and (self.hello.host, self.hello.port) != (hello.host, hello.port)
+
+    def attempt_failed(self, address: Address) -> None:
+        """Try the listed and the announced address in turn, while the peer is connected to this node."""
+        if address == self.listed and self.hello is not None and not self.deaf:
+            self.address = self.hello.host, self.hello.port
+        else:
+            self.address = self.listed
 
 
 class Links:
@@ -83,6 +109,8 @@ class Links:
         self._peers: dict[NodeId, _Peer] = {}
         self._unidentified: dict[Accepted, None] = {}
         self._accepted: dict[Accepted, Hello] = {}
+        self._probes: dict[Accepted, Probe] = {}
+        """For unidentified streams that wait until it is known whether another process with their ID still runs."""
         self._received_bytes: Counter[NodeId] = Counter()
         """Over connections that are closed."""
         self.unflushed: list[StreamEnd] = []
@@ -158,8 +186,13 @@ class Links:
         self._closed = True
         if self._listener is not None:
             self._listener.close()
-        for peer in self._peers.values():
-            self._drop(peer)
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        for id in list(self._peers):
+            self._drop(self._peers.pop(id))
+        for probe in self._probes.values():
+            probe.cancel()
         ends = [*self._unidentified, *self._accepted]
         for end in ends:
             end.close()
@@ -189,7 +222,7 @@ class Links:
             self._clock,
             self._settings.handshake_timeout_ns,
             peer.id,
-            role,
+            peer.address,
             lambda: self._observer.local().hello(role, peer.id),
             self._answered,
         )
@@ -294,44 +327,90 @@ class Links:
             answer = Refusal(
                 "store", f"a second node uses the id {hello.node_id}: give every node its own id"
             )
-        end.write(encode_handshake(answer))
-        if isinstance(answer, Refusal):
-            self.counters.refused += 1
-            sender = "a client" if hello.role == "client" else f"node {hello.node_id}"
-            who = f"{sender} at {end.peer_address}"
-            self._log_limited((answer.code, _host(end)), who, f"was refused: {answer.text}")
-            end.close()
+        elif isinstance(answer, Welcome) and (other := self._other_process(hello)) is not None:
+            self._probe(end, hello, other)
             return
+        if isinstance(answer, Refusal):
+            self._refuse_stream(end, hello, answer)
+            return
+        end.write(encode_handshake(answer))
         end.identified()
         self._accepted[end] = hello
         if hello.role == "client":
             return
         end.delivered = self._peer_sent
         self._observer.let_in(hello)
-        if hello.role != "control":
-            return
+        if hello.role == "control":
+            self._connect_back(hello)
+
+    def _refuse_stream(self, end: Accepted, hello: Hello, refusal: Refusal) -> None:
+        end.write(encode_handshake(refusal))
+        self.counters.refused += 1
+        sender = "a client" if hello.role == "client" else f"node {hello.node_id}"
+        who = f"{sender} at {end.peer_address}"
+        self._log_limited((refusal.code, _host(end)), who, f"was refused: {refusal.text}")
+        end.close()
+
+    def _connect_back(self, hello: Hello) -> None:
+        """A peer has opened its control stream. Complete the link without waiting for the next attempt."""
+        announced = hello.host, hello.port
         peer = self._peers.get(hello.node_id)
         if peer is None:
-            peer = self._peers[hello.node_id] = _Peer(hello.node_id, (hello.host, hello.port), guest=True)
+            peer = self._peers[hello.node_id] = _Peer(hello.node_id, announced, guest=True)
+        if peer.is_outdated_by(hello):
+            self._drop(peer)
+        if peer.hello is not None and _repeats_start(peer.hello, hello):
+            why = f"start {hello.incarnation} of the directory follows start {peer.hello.incarnation}"
+            self._observer.rolled_back(peer.id, why)
+        peer.hello, peer.deaf = hello, False
+        if peer.reachable:
+            self._update(peer)
+            return
+        peer.address, peer.backoff_ns = announced, 0
+        if peer.control is None or peer.bulk is None:
+            if peer.retry is not None:
+                peer.retry.cancel()
             self._dial(peer)
-        else:
-            peer.deaf = False
-            if peer.reachable:
-                self._update(peer)
-            else:
-                # It is there, where it says it is: do not wait for the next attempt.
-                peer.address = hello.host, hello.port
-                peer.backoff_ns = 0
-                if peer.retry is not None:
-                    peer.retry.cancel()
-                    self._dial(peer)
+
+    def _other_process(self, hello: Hello) -> Hello | None:
+        """The introduction of another process that is connected as the same member."""
+        known = self._streams_of(hello.node_id).values()
+        return next((each for each in known if not is_same_process(each, hello)), None)
+
+    def _streams_of(self, id: NodeId) -> dict[Accepted, Hello]:
+        return {
+            e: known for e, known in self._accepted.items() if known.role != "client" and known.node_id == id
+        }
+
+    def _probe(self, end: Accepted, hello: Hello, other: Hello) -> None:
+        """Refuse a stream if the `other` process still runs. Its open streams prove nothing: its host may have lost power."""
+
+        def probed(welcome: Welcome | None) -> None:
+            del self._probes[end]
+            if end.closed:
+                return
+            if welcome is not None and is_same_process(welcome, other):
+                self._refuse_stream(end, hello, duplicate_refusal(hello))
+                return
+            for stale, known in self._streams_of(other.node_id).items():
+                if is_same_process(known, other):
+                    self.lost(stale)
+                    stale.abort()
+            self._greeted(end, hello)
+
+        peer = self._peers.get(other.node_id)
+        control = peer.control if peer is not None and peer.reachable else None
+        address = (other.host, other.port) if control is None else control.address
+        own, timeout_ns = (
+            self._observer.local().hello("bulk", other.node_id),
+            self._settings.handshake_timeout_ns // 2,
+        )
+        self._unidentified[end] = None
+        self._probes[end] = Probe(self._network, self._clock, address, own, timeout_ns, probed)
 
     def _has_twin(self, hello: Hello) -> bool:
         """Whether another data directory is connected as the same node."""
-        return any(
-            known.role != "client" and known.node_id == hello.node_id and known.store_id != hello.store_id
-            for known in self._accepted.values()
-        )
+        return any(known.store_id != hello.store_id for known in self._streams_of(hello.node_id).values())
 
     def _client_sent(self, end: Accepted, message: codec.WireMessage) -> None:
         self.counters.received += 1
@@ -374,6 +453,8 @@ class Links:
             self._dialled_lost(end)
         elif isinstance(end, Accepted):
             self._unidentified.pop(end, None)
+            if end in self._probes:
+                self._probes.pop(end).cancel()
             hello = self._accepted.pop(end, None)
             if isinstance(end.error, TlsFailed) and not self._closed:
                 self.counters.refused += 1
@@ -394,7 +475,7 @@ class Links:
             return
         self._update(peer)
         if not end.welcomed:
-            peer.address = peer.listed  # The address that the peer had sent does not accept this node.
+            peer.attempt_failed(end.address)
         if isinstance(end.error, TlsFailed) and not end.welcomed:
             self._shown(peer, Refusal("certificate", f"node {peer.id} {end.error}"))
         elif end.opened and not end.answered:
@@ -441,6 +522,12 @@ class Links:
         if self._logged.allows(cause, self._clock.now_ns()):
             fields = {"node": self._observer.local().node_id, "peer": who, "why": why}
             self._log("warning", "peer_trouble", fields)
+
+
+def _repeats_start(before: Hello, hello: Hello) -> bool:
+    """Whether a directory has forgotten an earlier start, which it had counted."""
+    is_restarted = hello.store_id == before.store_id and not is_same_process(before, hello)
+    return is_restarted and hello.incarnation <= before.incarnation
 
 
 def _host(end: StreamEnd) -> str:

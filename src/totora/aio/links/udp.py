@@ -116,25 +116,32 @@ class UdpLinks(Links):
             if not member.guest and (listed is None or listed.store_id not in (None, member.store_id)):
                 self._fell_silent(member)
 
+    def disconnect(self) -> None:
+        for member in self._members.values():
+            # Tell the peers that this node no longer receives, so that its followers need not wait for a timeout.
+            member.heard_ns = None
+            if member.up:
+                self._greet(member)
+        self._members.clear()
+        super().disconnect()
+
     def close(self) -> None:
-        if not self._closed:
-            for member in self._members.values():
-                # Tell the peers that this node no longer receives, so that its followers need not wait for a timeout.
-                member.heard_ns = None
-                if member.up:
-                    self._greet(member)
+        super().close()
         if self._beat_timer is not None:
             self._beat_timer.cancel()
         if self._datagrams is not None:
             self._datagrams.close()
-        super().close()
 
     # -- sending
 
     def _send(self, member: _Member, content: Message | None) -> bool:
         hello = self._observer.local().hello("control", member.id)
         data = encode_datagram(hello, member.heard_ns is not None, content)
-        if len(data) > DATAGRAM_BYTES_MAX or self._datagrams is None:
+        if len(data) > DATAGRAM_BYTES_MAX:
+            why = f"a message of {len(data):,} bytes does not fit into a datagram: use transport 'tcp'"
+            self._log_limited(("size", member.id), f"node {member.id}", why)
+            return False
+        if self._datagrams is None:
             return False
         member.sent_ns = self._clock.now_ns()
         self._datagrams.send(member.address, data)

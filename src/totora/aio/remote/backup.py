@@ -62,17 +62,19 @@ async def back_up(
     ports: Ports,
     begin: Callable[[Details], BackupWriter],
     timeout_s: float,
+    *,
+    salvage: bool = False,
 ) -> Account:
     """Copy from the first node that allows it. Returns a description of the backup, which was read back and checked.
 
     ports: Network, Clock, Random and the writer, which runs `begin` and all writes, and is closed at the end. timeout_s: of each
-        response. Raises ConfigurationError, StorageError, and the error of the last node.
+        response. salvage: see `BeginBackup`. Raises ConfigurationError, StorageError, and the error of the last node.
     """
     why: RaftError = Unavailable("there is no node to ask")
     try:
         for address in addresses:
             try:
-                return await _Copy(ports, address, begin, round(timeout_s * 1e9)).carry_out()
+                return await _Copy(ports, address, begin, round(timeout_s * 1e9), salvage).carry_out()
             except RaftError as error:
                 if _is_ours(error):
                     raise
@@ -106,11 +108,17 @@ class _Copy:
     """The copy from one node."""
 
     def __init__(
-        self, ports: Ports, address: Address, begin: Callable[[Details], BackupWriter], timeout_ns: int
+        self,
+        ports: Ports,
+        address: Address,
+        begin: Callable[[Details], BackupWriter],
+        timeout_ns: int,
+        salvage: bool,
     ) -> None:
         self._ports = ports
         self._address = address
         self._begin = begin
+        self._salvage = salvage
         self._timeout_ns = timeout_ns
         self._dialogue = Dialogue(ports, address, Greeting(b""))
         self._page_entries = PAGE_ENTRIES
@@ -131,7 +139,7 @@ class _Copy:
 
     async def _attempt(self) -> Account:
         writer_of = self._ports.writer
-        begun = await self._ask(BackupBegun, BeginBackup(self._next(), self._patience_ns))
+        begun = await self._ask(BackupBegun, BeginBackup(self._next(), self._patience_ns, self._salvage))
         details = Details(
             begun.node_id,
             begun.cluster_id,

@@ -6,14 +6,14 @@ import contextlib
 import errno
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from ...ports import LARGE_BYTES
 from .descriptors import opened
 from .forking import keep_from_children
 
-__all__ = ["RealDisk"]
+__all__ = ["FlockLock", "RealDisk", "RealFile"]
 
 PARTS_MAX: Final = 1_024
 """What every system takes in one call."""
@@ -140,11 +140,16 @@ class RealFile:
         os.close(self._descriptor)
 
 
-class _FlockLock:
+class FlockLock:
+    """`ports.Lock` on file descriptors."""
+
     def __init__(self, *descriptors: int) -> None:
         self._descriptors = list(descriptors)
+        self.on_release: Callable[[], None] = lambda: None
 
     def release(self) -> None:
+        if self._descriptors:
+            self.on_release()
         while self._descriptors:
             os.close(self._descriptors.pop())
 
@@ -155,7 +160,7 @@ class RealDisk:
     def __init__(self, path: str, *, read_only: bool = False) -> None:
         self._path = os.path.abspath(path)
         self._mode = os.O_RDONLY if read_only else os.O_RDWR
-        self._lock: _FlockLock | None = None
+        self._lock: FlockLock | None = None
 
     @property
     def path(self) -> str:
@@ -214,7 +219,7 @@ class RealDisk:
     def sync_dir(self) -> None:
         _sync_dir(self._path)
 
-    def lock(self, name: str, *, directory: bool = False) -> _FlockLock:
+    def lock(self, name: str, *, directory: bool = False) -> FlockLock:
         path = os.path.join(self._path, name)
         is_new = not os.path.lexists(path)
         descriptors = [_open_locked(path, os.O_RDWR | os.O_CREAT)]
@@ -229,7 +234,7 @@ class RealDisk:
                     raise
             except OSError:
                 pass  # NFS can lock only files that are open for writing.
-        self._lock = _FlockLock(*descriptors)
+        self._lock = FlockLock(*descriptors)
         return self._lock
 
     def unlock(self) -> None:

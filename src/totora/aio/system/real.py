@@ -17,6 +17,7 @@ from .descriptors import refill
 from .disk import RealDisk
 from .log_messages import log_event
 from .network import AsyncioNetwork
+from .node_disk import NodeDisk
 from .worker import ThreadWorker
 
 __all__ = ["node_ports", "real_ports", "release_abandoned"]
@@ -91,15 +92,17 @@ def real_ports(
 ) -> Ports:
     """The ports on the running event loop. Logs go to the logger `totora`. nodes: see `AsyncioNetwork`."""
     loop = asyncio.get_running_loop()
+    disk = None if data_dir is None else NodeDisk(fspath(data_dir))
     return Ports(
         network=AsyncioNetwork(tls, nodes),
         clock=LoopClock(loop),
         # Not SystemRandom: a follower draws an election timeout for each message of its leader.
         random=random.Random(),
-        disk=None if data_dir is None else RealDisk(fspath(data_dir)),
+        disk=disk,
         writer=ThreadWorker(loop, "totora-writer"),
         reader=ThreadWorker(loop, "totora-reader"),
         keeper=ThreadWorker(loop, "totora-keeper"),
         log=_log,
         has_room=refill,
+        missing_file=None if disk is None else disk.missing_file,
     )

@@ -1,0 +1,65 @@
+"""`DirectoryWatch`: checks regularly that the files of a running node still exist."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ...errors import StorageError
+from ...ports import Ports, Timer
+from ..system.worker import on_worker
+
+__all__ = ["DirectoryWatch"]
+
+CHECK_NS: Final = 500_000_000
+
+
+class DirectoryWatch:
+    """Calls `fail` when a file of the data directory was deleted.
+
+    The check runs between the writes of the log, so no write completes while it is delayed.
+    """
+
+    def __init__(self, ports: Ports, fail: Callable[[BaseException], None]) -> None:
+        self._ports = ports
+        self._fail = fail
+        self._timer: Timer | None = None
+
+    def start(self) -> None:
+        ports = self._ports
+        if ports.missing_file is not None:
+            when_ns = ports.clock.now_ns() + CHECK_NS
+            self._timer = ports.clock.call_at(
+                when_ns, lambda: ports.writer.submit(self._check, self._checked)
+            )
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    async def check_now(self) -> StorageError | None:
+        """Return the error that describes a deletion. None: there was none."""
+        return None if self._ports.missing_file is None else await on_worker(self._ports.writer, self._check)
+
+    def _check(self) -> StorageError | None:
+        disk, missing_file = self._ports.disk, self._ports.missing_file
+        try:
+            if disk is None or missing_file is None or (name := missing_file()) is None:
+                return None
+        except OSError:
+            return None  # The log itself reports a failing disk or a lack of file descriptors.
+        return StorageError(
+            f"{disk.path}/{name}",
+            None,
+            "deleted or replaced while the node was running. The node has left the cluster, and its data is gone when "
+            "this process ends: run `totora backup` first",
+        )
+
+    def _checked(self, deletion: StorageError | None, error: BaseException | None) -> None:
+        if self._timer is None:
+            return
+        if (cause := error or deletion) is None:
+            self.start()
+        else:
+            self._fail(cause)
