@@ -32,6 +32,12 @@ STEPS: Final = 16
 """While something is to end, the log is made older each second, or if that is later with each sixteenth of what remains.
 So when a leader is lost, no more than this is lost of the time."""
 
+FIRST_STEP_NS: Final = 100_000_000
+"""After an election, the steps begin with this time and double. Otherwise no time would pass in short terms."""
+
+TERM_RULES: Final = 4
+"""The first rules by which the objects of totora learn that a term begins."""
+
 COMPLAIN_EVERY_NS: Final = 60_000_000_000
 
 T = TypeVar("T")
@@ -57,6 +63,11 @@ class MachineTime:
         self._versioned = machine if isinstance(machine, VersionedMachine) else None
         self._numbering = machine if isinstance(machine, NumberingMachine) else None
         self._has_objects = has_objects
+        self._begin_term: Callable[[], None] | None = (
+            getattr(machine, "begin_term", None) if has_objects else None
+        )
+        self._election_ns: int | None = None
+        """The age of the log at the last change of the term; None: none was applied."""
         self.version = 1
         self._log_clock = LogClock()
         self._complained = RateLimiter(COMPLAIN_EVERY_NS)
@@ -94,6 +105,10 @@ class MachineTime:
     def follow(self, batch: Batch) -> bool:
         """The state machine has reached this batch. Returns whether time has passed since the last one."""
         before_ns = self._log_clock.age_ns
+        if batch.term != self._log_clock.term and self._log_clock.term:
+            self._election_ns = before_ns
+            if self._begin_term is not None and batch.rules >= TERM_RULES:
+                self._call(self._begin_term)
         if self._log_clock.advance(batch.term, batch.leader_time_ns) == before_ns:
             return False
         self.tell()
@@ -108,6 +123,13 @@ class MachineTime:
     def next_deadline(self) -> int | None:
         """The age at which something expires next."""
         return None if self._machine is None else self._call(self._machine.next_deadline)
+
+    def step_ns(self, deadline_ns: int) -> int:
+        """How long after the last batch the leader must append another one, if something expires at this age."""
+        step_ns = wait_ns(deadline_ns - self.age_ns)
+        if self._election_ns is None:
+            return step_ns
+        return min(step_ns, max(FIRST_STEP_NS, self.age_ns - self._election_ns))
 
     def _call(self, method: Callable[..., T], *arguments: int) -> T | None:
         if self._run is not None:
@@ -172,8 +194,7 @@ class Timekeeper:
         now = self._clock.now_ns()
         age_ns = self._engine.log_age_ns(now)
         assert age_ns is not None, "this node leads"
-        last_ns = self._time.age_ns
-        due_ns = now + last_ns + wait_ns(deadline_ns - last_ns) - age_ns
+        due_ns = now + self._time.age_ns + self._time.step_ns(deadline_ns) - age_ns
         if due_ns <= now:
             self._engine.keep_time()
             # A leader appends nothing during a leadership transfer. If the transfer fails, it must try again.
