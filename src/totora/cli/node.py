@@ -6,24 +6,25 @@ import logging
 import signal
 import sys
 import time
-from collections.abc import AsyncGenerator, Callable, Generator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from collections.abc import Callable, Generator
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal, TypeAlias
 
 import click
 
 from ..aio.api.discovery_names import Discovery
 from ..aio.node import Node
 from ..aio.system.descriptors import raise_limit
-from ..config import Settings, is_loopback
+from ..config import Settings
 from ..core.version_numbers import library_version
 from ..errors import ConfigurationError, RaftError
-from ..machines.objects import Since
+from ..machines.objects import Handle, Since
 from ..objects import Batteries
 from ..types import Address, NodeId
 from .discovery import discovered, listed
 from .ending import Failed, Interrupted, discard
+from .listeners import Listener, listener_options
 from .options import (
     INDEX,
     Security,
@@ -31,21 +32,20 @@ from .options import (
     discovery_options,
     json_option,
     nodes_option,
-    parse_address,
     require_encryption,
     security_options,
 )
 from .running import run
 from .text import to_json
 
-if TYPE_CHECKING:
-    from ..etcd import Etcd
-
 __all__ = ["node", "serve"]
 
 
 STORE_RULES: Final = 3
 """The first rules of `core.versions.RULES` that include the store for etcd's API."""
+
+_Server: TypeAlias = Callable[[Node[Any]], AbstractAsyncContextManager[object]]
+"""Opens an additional port of a running node."""
 
 
 class _EventPrinter(logging.Handler):
@@ -117,12 +117,12 @@ def _node_options(command: Callable[..., None]) -> Callable[..., None]:
                 is_flag=True,
                 help="Wait to be added to an existing cluster with totora members add. Ignored once it is a member.",
             ),
-            click.option(
-                "--http",
-                metavar="HOST:PORT",
-                callback=lambda context, option, text: None if text is None else parse_address(text),
-                help="Serve metrics, health checks and a page with the state of the cluster on this address. "
-                "A loopback address is not encrypted.",
+            listener_options(
+                "http",
+                "Serve metrics, health checks and a page with the state of the cluster on this address. "
+                "A loopback address is only encrypted with --http-cert.",
+                # Browsers and Prometheus would need certificates.
+                encrypts_loopback=False,
             ),
             security_options,
             json_option,
@@ -133,28 +133,69 @@ def _node_options(command: Callable[..., None]) -> Callable[..., None]:
     return command
 
 
-@asynccontextmanager
-async def _serving(
-    node: Node[Any], store: Etcd | None, security: Security, http: Address | None, etcd: Address | None
-) -> AsyncGenerator[None]:
-    """Serve the state of a node at `http`, and etcd's API at `etcd`. None: do not.
+def _etcd_options(command: Callable[..., None]) -> Callable[..., None]:
+    """The options of `totora serve` for etcd's API."""
+    for option in reversed(
+        (
+            listener_options(
+                "etcd",
+                "Also serve etcd's API (version 3) on this address. Without --etcd-cert, it uses the certificates of the node.",
+                encrypts_loopback=True,
+            ),
+            click.option(
+                "--etcd-advertise",
+                metavar="URLS",
+                help="Where clients reach this member, for etcd's list of members, separated by commas. "
+                "Default: the address of --etcd.",
+            ),
+            click.option(
+                "--etcd-name", metavar="NAME", help="Name in etcd's list of members. Default: node-<id>."
+            ),
+            click.option(
+                "--etcd-quota-bytes",
+                type=click.IntRange(1, 1 << 62),
+                metavar="N",
+                help="Maximum size of etcd's keys and values, with their history. Default: 2 GiB.",
+            ),
+        )
+    ):
+        command = option(command)
+    return command
 
-    On a loopback address, the state is not encrypted, because browsers and Prometheus would need certificates.
-    """
-    contexts = security.contexts()
-    tls = None if contexts is None else contexts[0]
-    allowed = security.insecure_plaintext
-    async with AsyncExitStack() as stack:
-        if http is not None:
-            from ..monitoring import Monitor
 
-            encrypted = None if is_loopback(http[0]) else tls
-            await stack.enter_async_context(
-                Monitor(node).listen(http, tls=encrypted, insecure_plaintext=allowed)
-            )
-        if etcd is not None and store is not None:
-            await stack.enter_async_context(store.listen(etcd, tls=tls, insecure_plaintext=allowed))
-        yield
+def _served_objects(
+    security: Security,
+    etcd: Listener | None,
+    etcd_advertise: str | None,
+    etcd_name: str | None,
+    etcd_quota_bytes: int | None,
+) -> tuple[list[Handle], list[_Server]]:
+    """The objects of `totora serve`, and the server for etcd's API if there is one."""
+    from ..etcd.api import QUOTA_BYTES, Etcd  # Only this command needs it.
+
+    store = Etcd(quota_bytes=etcd_quota_bytes or QUOTA_BYTES)
+    # Members with an earlier release do not know the store. Its requests fail until all members are upgraded.
+    objects: list[Handle] = [Batteries(), Since(library_version(STORE_RULES), store)]
+    if etcd is None:
+        if etcd_advertise or etcd_name:
+            raise click.UsageError("--etcd-advertise and --etcd-name need --etcd HOST:PORT")
+        return objects, []
+    server = store.listen(
+        etcd.address,
+        tls=etcd.context(security),
+        insecure_plaintext=security.insecure_plaintext,
+        advertise=etcd_advertise,
+        name=etcd_name,
+    )
+    return objects, [lambda _: server]
+
+
+def _monitor(security: Security, http: Listener) -> _Server:
+    """The server for metrics, health checks and the live page."""
+    from ..monitoring import Monitor
+
+    tls, allowed = http.context(security), security.insecure_plaintext
+    return lambda node: Monitor(node).listen(http.address, tls=tls, insecure_plaintext=allowed)
 
 
 def _run_node(
@@ -172,8 +213,8 @@ def _run_node(
     join: bool,
     security: Security,
     as_json: bool,
-    http: Address | None,
-    etcd: Address | None = None,
+    http: Listener | None,
+    **etcd_options: Any,
 ) -> None:
     """Run `totora node` or `totora serve` until SIGTERM or Ctrl-C; raises SystemExit then.
 
@@ -199,16 +240,13 @@ def _run_node(
         addresses = [*members.names, members.own_address()]
         bind = bind or members.listens_at()
     require_encryption(addresses if bind is None else [*addresses, bind], security, udp=transport == "udp")
-    require_encryption([address for address in (http, etcd) if address is not None], security)
     raise_limit()
-    store: Etcd | None = None
+    servers = [] if http is None else [_monitor(security, http)]
     contents: dict[str, Any] = {"entry_type": str}
     if context.command.name == "serve":
-        from ..etcd import Etcd  # Only this command needs it.
-
-        # Members with an earlier release do not know the store. Its requests fail until all members are upgraded.
-        store = Etcd()
-        contents = {"objects": [Batteries(), Since(library_version(STORE_RULES), store)]}
+        objects, etcd_servers = _served_objects(security, **etcd_options)
+        contents = {"objects": objects}
+        servers += etcd_servers
 
     async def running() -> None:
         node: Node[Any] = Node(
@@ -222,7 +260,9 @@ def _run_node(
             insecure_plaintext=security.insecure_plaintext,
             settings=Settings(transport=transport, priority=priority, snapshot_bytes=snapshot_bytes),
         )
-        async with node, _serving(node, store, security, http, etcd):
+        async with node, AsyncExitStack() as stack:
+            for server in servers:
+                await stack.enter_async_context(server(node))
             cause = await node.stopped()
             if isinstance(cause, RaftError | OSError):
                 raise cause
@@ -274,11 +314,4 @@ peer, term, leader, address and cause.
 """
 
 node: Final = click.command("node", help=_RUNS + _MORE)(_node_options(_run_node))
-serve: Final = click.command("serve", help=_RUNS + _SERVES + _MORE)(
-    click.option(
-        "--etcd",
-        metavar="HOST:PORT",
-        callback=lambda context, option, text: None if text is None else parse_address(text),
-        help="Also serve etcd's API (version 3) on this address, with the certificates of the node if it has any.",
-    )(_node_options(_run_node))
-)
+serve: Final = click.command("serve", help=_RUNS + _SERVES + _MORE)(_etcd_options(_node_options(_run_node)))

@@ -150,6 +150,11 @@ class StreamEnd:
         return None if self.stream is None else self.stream.peer_names
 
     @property
+    def peer_common_name(self) -> str:
+        """The common name in the peer's certificate; empty: there is none. Only networks with TLS provide it."""
+        return getattr(self.stream, "peer_common_name", "")
+
+    @property
     def peer_address(self) -> str:
         return "?" if self.stream is None else self.stream.peer
 

@@ -313,7 +313,9 @@ class Links:
         answer = judge(hello, local, end.peer_names)
         if isinstance(answer, Welcome) and hello.role == "client":
             clients = sum(known.role == "client" for known in self._accepted.values())
-            if clients >= CLIENTS_MAX:
+            if (why := self._observer.client_refusal(end)) is not None:
+                answer = Refusal("certificate", why)
+            elif clients >= CLIENTS_MAX:
                 answer = Refusal(
                     "full", f"node {local.node_id} serves {CLIENTS_MAX} clients already: ask another"
                 )

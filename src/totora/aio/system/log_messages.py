@@ -44,6 +44,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "machine_version": "uses version {version} of the state machine from entry {index:,} on",
     "machine_failed": "got an error from {method} of the state machine: {cause}",
     "diverged": "has another state than the leader from entry {index:,} on: a command depends on more than state and arguments",
+    "shared_authority": "has etcd users, but also accepts their CA on its own port, where a certificate that names no user has "
+    "full access: use another CA for etcd's clients (--etcd-cert, --etcd-key, --etcd-ca)",
     "quota_near": "has used {used_bytes:,} of {quota_bytes:,} bytes for etcd's clients: delete keys, or raise quota_bytes",
     "failed": "stopped because of an error: {cause}",
     "not_closed": "could not close everything: {cause}",

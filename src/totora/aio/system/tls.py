@@ -1,22 +1,29 @@
-"""TLS contexts for mutual authentication, made from files, and errors of handshakes."""
+"""TLS contexts that are made from files, and errors of handshakes."""
 
 from __future__ import annotations
 
 import logging
 import os
 import ssl
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from os import PathLike, fspath
-from typing import Final, NoReturn, TypeAlias, TypeVar
+from typing import Any, Final, NoReturn, TypeAlias
 
 from ...errors import ConfigurationError
 from .log_messages import log_event
 
-__all__ = ["TlsFailed", "current_context", "tls_contexts", "tls_failure"]
+__all__ = [
+    "TlsFailed",
+    "common_name",
+    "current_context",
+    "share_authority",
+    "tls_contexts",
+    "tls_failure",
+    "tls_server_context",
+]
 
-C = TypeVar("C", bound=ssl.SSLContext)
-
-_Paths: TypeAlias = tuple[str | PathLike[str], str | PathLike[str], str | PathLike[str]]
-"""Certificate, key, authority."""
+_Path: TypeAlias = str | PathLike[str]
 
 
 class TlsFailed(ConnectionError):
@@ -82,19 +89,37 @@ def _why(error: Exception | None) -> str:
             return "ended the TLS handshake: does it use tls, and accept this certificate?"
 
 
-class _Files:
-    """PEM files, and the latest contexts that were made from them."""
+def common_name(certificate: Mapping[str, Any] | None) -> str:
+    """The common name in a certificate as `getpeercert` returns it; empty: there is none."""
+    subject = (certificate or {}).get("subject", ())
+    return next((value for part in subject for name, value in part if name == "commonName"), "")
 
-    def __init__(self, paths: _Paths, pair: tuple[ssl.SSLContext, ssl.SSLContext]) -> None:
-        self._paths = paths
-        self._pair = pair
+
+def share_authority(first: ssl.SSLContext, second: ssl.SSLContext) -> bool:
+    """Whether two contexts trust a common CA."""
+    known = set(current_context(first).get_ca_certs(binary_form=True))
+    return not known.isdisjoint(current_context(second).get_ca_certs(binary_form=True))
+
+
+class _Files:
+    """PEM files, and the latest contexts that `load` has made from them. Raises ConfigurationError."""
+
+    def __init__(self, paths: Sequence[_Path], load: Callable[[], Sequence[_FileContext]]) -> None:
+        self._paths, self._load = paths, load
         self._state = self._read_state()
+        self.contexts = self._loaded()
+
+    def _loaded(self) -> Sequence[ssl.SSLContext]:
+        contexts = self._load()
+        for index, context in enumerate(contexts):
+            context.files, context.index = self, index
+        return contexts
 
     def _read_state(self) -> list[tuple[int, int, int] | None]:
         """A value that changes when a file is replaced or written."""
         return [_state_of(path) for path in self._paths]
 
-    def newest(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    def newest(self) -> Sequence[ssl.SSLContext]:
         """The current contexts. They are made again if a file has changed. If new files are invalid, this is logged once, and the
         old contexts remain.
         """
@@ -102,22 +127,22 @@ class _Files:
         if state != self._state:
             self._state = state
             try:
-                self._pair = _made_of(self._paths, ssl.SSLContext)
+                self.contexts = self._loaded()
             except ConfigurationError as error:
                 log_event(logging.WARNING, "certificate_not_renewed", {"cause": str(error)})
-        return self._pair
+        return self.contexts
 
 
 class _FileContext(ssl.SSLContext):
     """A context that knows the files it was made from."""
 
     files: _Files
-    place: int
+    index: int
 
 
 def current_context(context: ssl.SSLContext) -> ssl.SSLContext:
-    """The context for the next connection. A context of `tls_contexts` is replaced if its files have changed."""
-    return context.files.newest()[context.place] if isinstance(context, _FileContext) else context
+    """The context for the next connection. A context of this module is replaced if its files have changed."""
+    return context.files.newest()[context.index] if isinstance(context, _FileContext) else context
 
 
 def tls_contexts(
@@ -134,42 +159,60 @@ def tls_contexts(
     Raises ConfigurationError.
     """
     paths = (certificate, key, authority)
-    pair = _made_of(paths, _FileContext)
-    files = _Files(paths, pair)
-    for place, context in enumerate(pair):
-        context.files, context.place = files, place
-    return pair
+    server, client = _Files(paths, partial(_load_pair, *paths)).contexts
+    return server, client
 
 
-def _made_of(paths: _Paths, kind: type[C]) -> tuple[C, C]:
-    """Contexts for a server and a client. Raises ConfigurationError."""
-    certificate, key, authority = paths
-    server, client = kind(ssl.PROTOCOL_TLS_SERVER), kind(ssl.PROTOCOL_TLS_CLIENT)
+def tls_server_context(
+    certificate: str | PathLike[str], key: str | PathLike[str], authority: str | PathLike[str] | None = None
+) -> ssl.SSLContext:
+    """A context with TLS 1.2 or later for `Etcd.listen` and `Monitor.listen`, independent of the certificates of nodes.
+
+    certificate, key: PEM files. The certificate has the host names or addresses that clients connect to.
+    authority: PEM file of a CA. Clients must show a certificate that it signed. None: they need no certificate.
+
+    New connections use the current content of the files. Raises ConfigurationError.
+    """
+    paths = [path for path in (certificate, key, authority) if path is not None]
+    return _Files(paths, lambda: [_load(certificate, key, authority, is_server=True)]).contexts[0]
+
+
+def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[_FileContext]:
+    """The contexts of a node as a server and as a client. Raises ConfigurationError."""
+    server = _load(certificate, key, authority, is_server=True)
+    client = _load(certificate, key, authority, is_server=False)
     # Certificates contain node IDs instead of hostnames. The handshake of totora checks them.
     client.check_hostname = False
+    server.minimum_version = client.minimum_version = ssl.TLSVersion.TLSv1_3
+    return server, client
+
+
+def _load(certificate: _Path, key: _Path, authority: _Path | None, *, is_server: bool) -> _FileContext:
+    """Make one context. Raises ConfigurationError."""
 
     def has_no_password() -> NoReturn:
         # Otherwise OpenSSL would ask for a password at the terminal, and a service would wait for ever.
         raise ConfigurationError(f"tls: the key {fspath(key)} is encrypted: give one without a password")
 
-    for name, path in (("certificate", certificate), ("key", key), ("authority", authority)):
-        _check_readable(name, path)
-    _load_authority(server, "authority", authority)
-    _load_authority(client, "authority", authority)
-    for context in (server, client):
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context = _FileContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    _check_readable("certificate", certificate)
+    _check_readable("key", key)
+    if authority is not None:
+        _check_readable("authority", authority)
+        _load_authority(context, "authority", authority)
         context.verify_mode = ssl.CERT_REQUIRED
-        try:
-            context.load_cert_chain(certificate, key, has_no_password)
-        except ssl.SSLError as error:
-            # It does not say which of both files it means; a certificate alone can be tried as an authority's.
-            _load_authority(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "certificate", certificate)
-            if error.reason == "KEY_VALUES_MISMATCH":
-                raise ConfigurationError(
-                    f"tls: the key {fspath(key)} is not that of the certificate {fspath(certificate)}: give both of one pair"
-                ) from error
-            raise ConfigurationError(_no_pem("key", key)) from error
-    return server, client
+    try:
+        context.load_cert_chain(certificate, key, has_no_password)
+    except ssl.SSLError as error:
+        # It does not say which of both files it means; a certificate alone can be tried as an authority's.
+        _load_authority(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "certificate", certificate)
+        if error.reason == "KEY_VALUES_MISMATCH":
+            raise ConfigurationError(
+                f"tls: the key {fspath(key)} is not that of the certificate {fspath(certificate)}: give both of one pair"
+            ) from error
+        raise ConfigurationError(_no_pem("key", key)) from error
+    return context
 
 
 def _state_of(path: str | PathLike[str]) -> tuple[int, int, int] | None:

@@ -1,0 +1,119 @@
+"""Each port has its own trust, and a restricted user cannot use the node's own port."""
+
+import asyncio
+import ssl
+
+import pytest
+
+from tests.aio.certificates import Authority
+from tests.etcd.serving import ask
+from tests.http.clients import connected
+from tests.processes.waiting import eventually, run
+from totora import Client, ConfigurationError, Node, RaftError, Stale, tls_server_context
+from totora.cli.demo_cluster import free_addresses
+from totora.etcd import Etcd
+from totora.objects import Counter
+
+
+@pytest.fixture
+def authority(tmp_path):
+    return Authority(tmp_path / "ca")
+
+
+def named(authority, name):
+    context = authority.without_certificate()
+    authority.ca.issue_cert(f"{name}.example", common_name=name).configure_cert(context)
+    return context
+
+
+async def enable_users(kv):
+    async with kv.listen("127.0.0.1:0") as address:
+        for path, body in (
+            ("user/add", {"name": "root", "options": {"no_password": True}}),
+            ("user/grant", {"user": "root", "role": "root"}),
+            ("user/add", {"name": "app", "options": {"no_password": True}}),
+            ("enable", {}),
+        ):
+            assert (await ask(address, f"/v3/auth/{path}", body))[0] == 200
+
+
+REQUESTS = {
+    "command": lambda client, counter: counter.add(1),
+    "query": lambda client, counter: counter.get(),
+    "log": lambda client, counter: client.index_range(1, 2),
+    "stale log": lambda client, counter: client.index_range(1, 2, read=Stale(60)),
+    "members": lambda client, counter: client.members.list(),
+}
+
+
+async def is_served(nodes, tls, request):
+    async with Client(nodes, objects=[Etcd(), counter := Counter()], tls=tls) as client:
+        try:
+            await REQUESTS[request](client, counter)
+        except RaftError as error:
+            assert "lacks the role root" in str(error)  # noqa: PT017
+            return False
+        return True
+
+
+def test_own_port_refuses_restricted_users(authority):
+    async def scenario():
+        nodes, app = free_addresses(1), named(authority, "app")
+        async with (
+            Node(1, nodes, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1)),
+            Client(nodes, objects=[Etcd(), counter := Counter()], tls=app),
+        ):
+            await counter.add(1)
+            await enable_users(kv)
+            with pytest.raises(ConfigurationError, match="etcd user 'app'"):
+                await counter.get()
+            for name in "app", "root", "no-user":
+                tls = named(authority, name)
+                for request in REQUESTS:
+                    assert await is_served(nodes, tls, request) == (name != "app"), (name, request)
+
+    run(scenario())
+
+
+def test_own_port_decides_after_catching_up(authority):
+    """The clients connect to a new member, whose empty store has no users."""
+
+    async def scenario():
+        nodes = free_addresses(2)
+        first = Node(1, {1: nodes[1]}, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1))
+        second = Node(2, nodes, objects=[Etcd(), Counter()], tls=authority.of_node(2), join=True)
+        app = named(authority, "app")
+        async with first, second:
+            await enable_users(kv)
+            # The member forwards requests to the leader, but applies nothing.
+            second._applier.suspend()
+            await first.members.add(2, nodes[2], voter=False)
+            await eventually("a leader", lambda: second.status().leader)
+            answers = [asyncio.create_task(is_served({2: nodes[2]}, app, each)) for each in REQUESTS]
+            await eventually("waiting requests", lambda: second._applier.calls.count >= len(REQUESTS))
+            second._applier.restored(0)
+            assert not any(await asyncio.gather(*answers))
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("has_authority", [False, True])
+def test_client_certificates_are_optional(authority, has_authority):
+    async def is_answered(address, tls):
+        async with connected(address, tls) as (reader, writer):
+            writer.write(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n")
+            try:
+                return b"200" in await reader.readline()
+            except (ssl.SSLError, ConnectionError):
+                return False
+
+    async def scenario():
+        tls = tls_server_context(*authority.files("127.0.0.1"), authority.file if has_authority else None)
+        async with (
+            Node(1, free_addresses(1), objects=[kv := Etcd()]),
+            kv.listen("127.0.0.1:0", tls=tls) as address,
+        ):
+            assert await is_answered(address, named(authority, "app"))
+            assert await is_answered(address, authority.without_certificate()) != has_authority
+
+    run(scenario())
