@@ -29,6 +29,10 @@ class Running(Protocol):
         """Report that a command has changed this attribute although no snapshot contains it."""
         ...
 
+    def omit_result(self) -> None:
+        """Report that a command does not build a result that an earlier release builds. Replicas cannot compare it."""
+        ...
+
     def ignored(self, call: str) -> Awaitable[Any]:
         """The result of a call within a command or query, with rules 0: a future that never completes. Nothing is sent."""
         ...

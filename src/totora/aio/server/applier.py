@@ -371,6 +371,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         results, digests = encode_with_digests(outcomes, has_arguments=self._rules < KIND_RULES)
         self._kept.add(first_index, results)
         self.digests.applied(first_index, digests)
+        if self._run.has_omitted_result:
+            self._run.has_omitted_result = False
+            self.digests.restart()
         self.calls.applied(first_index, outcomes)
         self.calls.reached(self._first_index - 1)
         if self.calls.parked:

@@ -44,6 +44,18 @@ class OrderedKeys(SortedKeys):
                 break
         return found
 
+    def last(self, begin: str, end: str, limit: int) -> list[str]:
+        """The last keys of a range, in order. limit: their maximum number; 0: all."""
+        spans: list[list[str]] = []
+        count = 0
+        for index in reversed(range(bisect_right(self._firsts, end))):
+            keys = self._chunks[index].tidy()
+            spans.append(keys[bisect_left(keys, begin) : bisect_left(keys, end)])
+            count += len(spans[-1])
+            if self._firsts[index] <= begin or 0 < limit <= count:
+                break
+        return list(chain.from_iterable(reversed(spans)))[-limit:]
+
     def count(self, begin: str, end: str) -> int:
         """The number of keys in a range. Only the ends of the range are read."""
         if end <= begin:

@@ -1,0 +1,54 @@
+"""`Quota`: the alarm NOSPACE of one member, and the warning before it."""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from ...aio.system.log_messages import log_event
+from ...types import NodeId
+from ..store import Store
+from ..store.limits import space_exceeded
+from .sender import REQUEST_BYTES_MAX
+
+__all__ = ["Quota"]
+
+WARN_AT: Final = 0.8
+"""The part of the quota at which a warning is logged."""
+
+
+class Quota:
+    """Keeps writes out of the log while the store is full.
+
+    The store itself refuses the first write that does not fit, so all members raise the alarm.
+    """
+
+    def __init__(self, id: NodeId, store: Store, quota_bytes: int) -> None:
+        self._id, self._store, self._quota_bytes = id, store, quota_bytes
+        self._has_warned = False
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the alarm is active: from a refused write until the store is smaller than it was then."""
+        used_bytes, refused = self._store.size_bytes, self._store.limits.refused
+        if refused is None or used_bytes >= self._quota_bytes:
+            return used_bytes >= self._quota_bytes
+        then_bytes, quota_bytes = refused
+        # A transaction that copies many values, or a member with a lower quota, must not stop all writes.
+        is_near = used_bytes + REQUEST_BYTES_MAX > quota_bytes >= self._quota_bytes
+        return is_near and used_bytes >= then_bytes
+
+    def disarm(self) -> None:
+        """End the alarm until the next write that does not fit."""
+        self._store.limits.refused = None
+
+    def require_space(self) -> None:
+        """Raises EtcdError while the alarm is active."""
+        if self.is_full:
+            raise space_exceeded()
+        used_bytes = self._store.size_bytes
+        is_near = used_bytes > WARN_AT * self._quota_bytes
+        if is_near and not self._has_warned:
+            fields = {"node": self._id, "used_bytes": used_bytes, "quota_bytes": self._quota_bytes}
+            log_event(logging.WARNING, "quota_near", fields)
+        self._has_warned = is_near

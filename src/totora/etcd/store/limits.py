@@ -1,0 +1,94 @@
+"""Limits for the result of a request, and for the size of the store after it.
+
+A request begins with its limits, so all replicas decide the same, whatever their settings are. They are a
+protobuf field with an unused number, which release 23565f5 ignores.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import Any, Final, Self
+
+from ...machines.running import running_here
+from ..wire.status import Code, EtcdError
+from .answers import error
+
+__all__ = ["RESERVE_MORE", "RESULT_BYTES_MAX", "Limits", "result_omitted", "space_exceeded", "with_limits"]
+
+LIMITS_RULES: Final = 4
+"""The first rules by which a command fails if it exceeds a limit."""
+
+RESULT_BYTES_MAX: Final = 16 << 20
+"""Maximum size of the keys and values that a command returns. Every replica builds and keeps the result."""
+
+RESERVE_MORE: Final = -1
+"""The code of an answer if the result is larger than its sender has reserved. Nothing has changed, and the text
+is the size.
+"""
+
+_UNLIMITED: Final = (1 << 64) - 1
+_HEAD: Final = b"\xfa\x7f\x0c"
+"""Field 2,047, with 12 bytes."""
+_FIELD: Final = Struct("<3sIQ")
+
+space_exceeded: Final = error(Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
+result_omitted: Final = error(Code.UNKNOWN, "the request took effect, but its response is too large")
+
+
+def with_limits(request: bytes, reserved_bytes: int, quota_bytes: int) -> bytes:
+    """Put limits in front of an encoded request. reserved_bytes: the memory that is reserved for the result."""
+    return _FIELD.pack(_HEAD, min(reserved_bytes, 0xFFFF_FFFF), min(quota_bytes, _UNLIMITED)) + request
+
+
+class Limits:
+    """Checks the limits of the current request. It is not part of the state.
+
+    refused: the size of the store and the quota when the latest write was refused; None: it was accepted.
+    """
+
+    def __init__(self) -> None:
+        self._reserved_bytes = self._quota_bytes = _UNLIMITED
+        self.refused: tuple[int, int] | None = None
+
+    def __reduce__(self) -> tuple[type[Self], tuple[Any, ...]]:
+        """Copy and compare nothing."""
+        return type(self), ()
+
+    def begin(self, request: bytes) -> bytes:
+        """Use the limits of this request, and return the rest of it."""
+        if request.startswith(_HEAD) and len(request) >= _FIELD.size:
+            _, self._reserved_bytes, self._quota_bytes = _FIELD.unpack_from(request)
+            return request[_FIELD.size :]
+        self._reserved_bytes = self._quota_bytes = _UNLIMITED
+        return request
+
+    def check_space(self, used_bytes: int, added_bytes: int) -> None:
+        """Raises EtcdError if a write would exceed the quota."""
+        if used_bytes + added_bytes <= self._quota_bytes:
+            self.refused = None
+        elif (running := running_here()) is None or running.rules >= LIMITS_RULES:
+            self.refused = used_bytes, self._quota_bytes
+            raise space_exceeded()
+
+    def check_result(self, size_bytes: int, max_bytes: int = _UNLIMITED) -> None:
+        """Raises EtcdError if a result is too large."""
+        if size_bytes > max_bytes:
+            raise EtcdError(
+                Code.RESOURCE_EXHAUSTED,
+                f"etcdserver: the response would exceed {max_bytes} bytes: request fewer keys at a time",
+            )
+        if size_bytes > self._reserved_bytes:
+            raise EtcdError(RESERVE_MORE, str(size_bytes))
+
+    def check_command(self, size_bytes: int) -> bool:
+        """Raises EtcdError if the result of a command is too large.
+
+        A command with earlier rules must keep its effect. Then this returns whether to build its result.
+        """
+        running = running_here() if size_bytes else None
+        if running is None or running.rules >= LIMITS_RULES:
+            self.check_result(size_bytes, RESULT_BYTES_MAX)
+        elif size_bytes > RESULT_BYTES_MAX:
+            running.omit_result()
+            return False
+        return True

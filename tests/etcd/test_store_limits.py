@@ -1,0 +1,131 @@
+"""The store checks the size of a result and the quota before it changes anything."""
+
+from __future__ import annotations
+
+import random
+import tracemalloc
+
+import pytest
+
+from tests.etcd.recorded.requests import ask, put, ranged
+from tests.levels import by_level
+from totora.aio.api.execution import marked
+from totora.etcd.store import Store
+from totora.etcd.store.limits import RESERVE_MORE, with_limits
+from totora.etcd.wire import kv
+from totora.etcd.wire.protobuf import decode, encode
+from totora.machines import sorted_keys
+from totora.machines.running import running_here
+
+ALL = {"key": b"\0", "range_end": b"\0"}
+READ = kv.RequestOp(request_range=kv.RangeRequest(**ALL))
+WRITE = kv.RequestOp(request_put=kv.PutRequest(key=b"new"))
+TOO_LARGE = {
+    "ranges": ("txn", kv.TxnRequest(success=[WRITE, *[READ] * 127])),
+    "nested": (
+        "txn",
+        kv.TxnRequest(success=[*[kv.RequestOp(request_txn=kv.TxnRequest(success=[READ] * 64))] * 63, WRITE]),
+    ),
+    "deletion": ("delete_range", kv.DeleteRangeRequest(**ALL, prev_kv=True)),
+}
+
+
+def filled():
+    store = Store()
+    for number in range(17):
+        put(store, b"%d" % number, bytes(1 << 20))
+    return store
+
+
+@pytest.mark.parametrize("name", TOO_LARGE)
+@pytest.mark.parametrize("rules", [3, 4])
+def test_large_result_is_not_built(name, rules):
+    store = filled()
+    before = store.latest
+    with marked():
+        running = running_here()
+        running.rules = rules
+        tracemalloc.start()
+        try:
+            answer = ask(store, *TOO_LARGE[name])
+            assert tracemalloc.get_traced_memory()[1] < 4 << 20
+        finally:
+            tracemalloc.stop()
+    expected = (2, before + 1, True) if rules == 3 else (8, before, False)
+    assert (answer.code, store.latest, running.has_omitted_result) == expected
+
+
+def test_read_only_transaction_may_return_the_store_once():
+    store = filled()
+    answers = [store.txn_reads.direct(encode(kv.TxnRequest(success=[READ] * count))) for count in (1, 2)]
+    assert [answer.code for answer in answers] == [0, 8]
+
+
+def test_rules_3_ignore_limits():
+    store = Store()
+    with marked():
+        running_here().rules = 3
+        request = with_limits(encode(kv.TxnRequest(success=[WRITE, READ])), 0, 0)
+        assert ask(store, "txn", request) == ask(Store(), "txn", encode(decode(kv.TxnRequest, request)))
+    assert ranged(store).count == 1
+
+
+def test_quota_counts_copied_values():
+    store = Store()
+    put(store, b"a", bytes(1_000))
+    request = with_limits(encode(kv.PutRequest(key=b"a", ignore_value=True)), 0, 2_500)
+    assert [ask(store, "put", request).code for _ in range(2)] == [0, 8]
+
+
+def random_operation(chance):
+    key, end = bytes([chance.randrange(1, 9)]), chance.choice([b"", b"\0", b"\5"])
+    yes = chance.random() < 0.5
+    match chance.randrange(6):
+        case 0 | 1:
+            value = bytes(chance.choice([0, 10, 900]))
+            return kv.RequestOp(request_put=kv.PutRequest(key, value, prev_kv=yes, ignore_value=not value))
+        case 2:
+            return kv.RequestOp(request_delete_range=kv.DeleteRangeRequest(key, end, yes))
+        case 3:
+            return kv.RequestOp(request_txn=kv.TxnRequest(success=[random_operation(chance)]))
+    limit, order, target = chance.randrange(3), chance.randrange(3), chance.randrange(5)
+    return kv.RequestOp(request_range=kv.RangeRequest(key, end, limit, 0, order, target, keys_only=yes))
+
+
+def returned_bytes(response):
+    pairs, nested = [], 0
+    for each in response.responses:
+        pairs += each.response_range.kvs if each.response_range else []
+        pairs += each.response_delete_range.prev_kvs if each.response_delete_range else []
+        pairs += [each.response_put.prev_kv] if each.response_put else []
+        nested += returned_bytes(each.response_txn) if each.response_txn else 0
+    return nested + sum(len(encode(pair)) for pair in pairs if pair)
+
+
+def test_result_never_exceeds_its_reservation():
+    chance, store, repeated = random.Random(1), Store(), 0
+    for _ in range(by_level(quick=300, ci=3_000)):
+        request = encode(kv.TxnRequest(success=[random_operation(chance) for _ in range(4)]))
+        before, reserved = (store.latest, store.size_bytes), 0
+        answer = ask(store, "txn", with_limits(request, reserved, 1 << 30))
+        if answer.code == RESERVE_MORE:
+            assert (store.latest, store.size_bytes) == before
+            reserved, repeated = int(answer.body), repeated + 1
+            answer = ask(store, "txn", with_limits(request, reserved, 1 << 30))
+            assert answer.code == 0
+        assert answer.code or returned_bytes(decode(kv.TxnResponse, answer.body)) <= reserved
+    assert repeated > 50
+
+
+def test_sorted_page_is_a_part_of_the_range(monkeypatch):
+    monkeypatch.setattr(sorted_keys, "CHUNK_MAX", 4)
+    chance, store = random.Random(1), Store()
+    for _ in range(300):
+        put(store, bytes([chance.randrange(1, 60)]))
+        ask(store, "delete_range", kv.DeleteRangeRequest(key=bytes([chance.randrange(1, 60)])))
+        ends, limit = (bytes([chance.randrange(60)]), bytes([chance.randrange(60)])), chance.randrange(1, 12)
+        revision = chance.choice([0, store.latest - 1])
+        whole = ranged(store, *ends, revision=revision).kvs
+        for order, expected in (kv.SortOrder.ASCEND, whole), (kv.SortOrder.DESCEND, whole[::-1]):
+            page = ranged(store, *ends, revision=revision, limit=limit, sort_order=order)
+            assert (page.kvs, page.more, page.count) == (expected[:limit], len(whole) > limit, len(whole))
