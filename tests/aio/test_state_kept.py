@@ -83,7 +83,7 @@ def test_a_directory_with_such_a_snapshot_opens_once_the_annotation_is_corrected
 
     async def scenario() -> None:
         with monkeypatch.context() as patch:
-            patch.setattr(Attribute, "verify", lambda *_: None)
+            patch.setattr(Attribute, "pieces", lambda *_: ())
             async with started(tmp_path, Account()) as (node, account):
                 await account.add(0.5)
                 await node.snapshot()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -13,20 +12,21 @@ from hypothesis import strategies as st
 
 from tests.levels import by_level
 from totora.machines import pieces
-from totora.machines.pieces import readable_in_pieces
+from totora.machines.pieces import split
 
 texts = st.text(st.characters(codec="utf-8"), max_size=30)
 
 
-def reader(kind: Any, sizes: list[int]) -> Callable[[bytes], Any]:
-    """Return a decoder that records the size of the data before each call."""
-    read = msgspec.msgpack.Decoder(kind).decode
-
-    def decode(data: bytes) -> Any:
-        sizes.append(len(data))
-        return read(data)
-
-    return decode
+def sizes_of_pieces(value):
+    """Split a collection, and check that the pieces have all its items in order."""
+    listed = (lambda each: list(each.items())) if isinstance(value, dict) else list
+    items, sizes = [], []
+    for start, piece in split(memoryview(msgspec.msgpack.encode(value))):
+        assert start == len(items)
+        items += listed(msgspec.msgpack.decode(piece))
+        sizes.append(len(piece))
+    assert items == listed(value)
+    return sizes
 
 
 @settings(max_examples=by_level(quick=30, ci=100), deadline=None)
@@ -38,40 +38,24 @@ def reader(kind: Any, sizes: list[int]) -> Callable[[bytes], Any]:
     window_bytes=st.integers(1, 300),
 )
 def test_every_collection_is_read_whatever_the_size_of_a_piece(value: Any, window_bytes: int) -> None:
-    encoded = memoryview(msgspec.msgpack.encode(value))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(pieces, "WINDOW_BYTES", window_bytes)
-        assert readable_in_pieces(encoded, reader(type(value), []))
+        sizes_of_pieces(value)
 
 
 @pytest.mark.parametrize("large", [{f"key {n}": n for n in range(70_000)}, list(range(1 << 20))])
 def test_a_piece_is_small(large: Any) -> None:
-    sizes: list[int] = []
-    encoded = memoryview(msgspec.msgpack.encode(large))
-    kind: Any = dict[str, int] if isinstance(large, dict) else list[int]
-    assert readable_in_pieces(encoded, reader(kind, sizes))
-    assert max(sizes) <= pieces.WINDOW_BYTES + 5 < len(encoded)
-    assert sum(sizes) < 2 * len(encoded)
+    assert max(sizes_of_pieces(large)) <= pieces.WINDOW_BYTES + 5
 
 
-def test_an_item_of_another_type_is_found_wherever_it_is() -> None:
-    for place in (0, 11_111, 29_999):
-        values: dict[str, Any] = {f"key {n}": n for n in range(30_000)}
-        values[f"key {place}"] = 0.5
-        assert not readable_in_pieces(memoryview(msgspec.msgpack.encode(values)), reader(dict[str, int], []))
+def test_items_of_very_different_sizes():
+    assert len(sizes_of_pieces(["x" * 60_000] * 50 + ["y"] * 50_000 + ["z" * 600_000] * 3)) < 500
 
 
-def test_items_of_very_different_sizes_take_few_readings() -> None:
-    sizes: list[int] = []
-    values = ["x" * 60_000] * 50 + ["y"] * 50_000 + ["z" * 600_000] * 3
-    encoded = memoryview(msgspec.msgpack.encode(values))
-    assert readable_in_pieces(encoded, reader(list[str], sizes))
-    assert len(sizes) < 200
+def test_a_scalar_is_one_piece():
+    assert sizes_of_pieces("text") == [5]
 
 
-def test_what_cannot_be_taken_apart_is_left_to_the_caller(monkeypatch: pytest.MonkeyPatch) -> None:
-    """This applies to a value that is not a collection, and to all values if msgspec does not report where an item ends."""
-    assert not readable_in_pieces(memoryview(msgspec.msgpack.encode("text")), reader(str, []))
+def test_one_piece_if_msgspec_reports_no_position(monkeypatch):
     monkeypatch.setattr(pieces, "_END", re.compile("in other words"))
-    encoded = memoryview(msgspec.msgpack.encode(list(range(1 << 19))))
-    assert not readable_in_pieces(encoded, reader(list[int], []))
+    assert len(sizes_of_pieces(list(range(1 << 17)))) == 1

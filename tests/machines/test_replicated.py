@@ -195,7 +195,7 @@ def parts(machine: Objects) -> list[bytes]:
     return list(machine.snapshot())
 
 
-def test_equal_states_give_equal_parts() -> None:
+def test_equal_states_give_equal_checksums() -> None:
     """The history does not matter. Sets have no order, and neither do sets within other values."""
     words = [f"word {number}" for number in range(50)]
     one, other = Store(), Store()
@@ -205,7 +205,7 @@ def test_equal_states_give_equal_parts() -> None:
         store.shelf.labels.append(Label(set(order)))
     one.weight, other.weight = 1, 1.0
     assert one.seen == other.seen
-    assert parts(Objects([one])) == parts(Objects([other]))
+    assert Objects([one]).checksums() == Objects([other]).checksums()
     other.shelf.labels[0].words.remove("word 7")
     assert parts(Objects([one])) != parts(Objects([other]))
 

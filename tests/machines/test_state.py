@@ -47,14 +47,14 @@ def restored(old: Replicated, new: ReplicatedT, version: int | None = None) -> R
 
 
 def test_a_snapshot_is_what_55eaf35_makes_of_the_same_state() -> None:
-    """Nodes of both releases share and compare their snapshots. The expected digest was computed with that release."""
+    """Nodes of both releases share their snapshots. The expected digest was computed with that release."""
     store = Store()
     for number in range(5_000):
         store.stock[f"sku {number}"] = number
-        store.prices[f"sku {number}"] = number
+        store.prices[f"sku {number}"] = float(number)
         store.seen.add(f"sku {number}")
     store.shelf.labels.append(Label({"b", "a"}))
-    store.weight = 1
+    store.weight = 1.0
     digest = hashlib.sha256(b"".join(Objects([store]).snapshot())).hexdigest()
     assert digest == "701e0ee62bf5a019c03d80d6f839270320a9f09c491a2fe0bb8a9ff9aa331b22"
 

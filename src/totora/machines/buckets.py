@@ -1,7 +1,7 @@
 """A mapping for state machines with a large state: a snapshot does not copy it, and commands can change it meanwhile.
 
 The keys are distributed over buckets. `frozen` returns the current buckets. A later change copies the bucket that it changes. So
-no command waits for a snapshot, however large the mapping is.
+no command waits for a snapshot, however large the mapping is, if its values are immutable.
 """
 
 from __future__ import annotations
@@ -78,6 +78,10 @@ class Buckets(MutableMapping[str, V]):
 
     def __repr__(self) -> str:
         return f"Buckets({dict(self)!r})"
+
+    def bucket_of(self, key: str) -> dict[str, V]:
+        """The bucket for this key. Only a restore may change it."""
+        return self._buckets[crc32(key.encode()) % BUCKETS]
 
     def _own(self, number: int) -> None:
         """Copy this bucket before a change if a snapshot uses it."""

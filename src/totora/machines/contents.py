@@ -1,23 +1,25 @@
 """The content of a snapshot of replicated objects: parts of the form (object, attribute, value).
 
-A value of type `Buckets` has one part for each bucket. Any other value has one part.
+A value of type `Buckets` has one part for each bucket. Any other value has one part. The last parts
+are `corrections`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import chain
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 import msgspec
 
 from ..core.version_numbers import includes, program_of
 from ..errors import ConfigurationError, SnapshotFailed
+from .capture import Capture
+from .corrections import PREFIX, Correction, correct, decode_corrections
 from .replicated import Replicated, prepare
 from .state import PART, state_of
 from .unsaved import require_saved
 
-__all__ = ["is_used", "removals", "restore", "verify", "written"]
+__all__ = ["capture", "is_used", "removals", "restore"]
 
 _WRITER: Final = ""
 """The attribute name of the part with the program version of the writer. Only snapshots of a later program than the version in
@@ -40,8 +42,8 @@ def is_used(replica: Replicated) -> bool:
     return not all(attribute.is_at_beginning(getattr(replica, attribute.name)) for attribute in attributes)
 
 
-def written(objects: Mapping[str, Replicated], version: int, newest: int) -> Iterator[bytes]:
-    """Encode the states of the objects as they are at this call.
+def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sort_sets: bool) -> Capture:
+    """Begin a snapshot of the objects.
 
     version: the version in force.
     newest: the latest version that this program knows.
@@ -61,21 +63,10 @@ def written(objects: Mapping[str, Replicated], version: int, newest: int) -> Ite
     }
     for replica in known.values():
         require_saved(replica)
-    parts: list[Iterable[bytes]] = [
-        attribute.parts(name, getattr(replica, attribute.name))
-        for name, replica in known.items()
-        for attribute in state_of(type(replica)).attributes.values()
-    ]
+    taken = Capture(known, sort_sets=sort_sets)
     if program_of(newest) > program:
-        parts.insert(0, (_ENCODE((next(iter(known)), _WRITER, program_of(newest))),))
-    return chain.from_iterable(parts)
-
-
-def verify(objects: Mapping[str, Replicated], part: bytes) -> None:
-    """Check that `restore` can read this part. Raises SnapshotFailed if it cannot."""
-    name, stored, value = PART.decode(part)
-    if stored != _WRITER:
-        state_of(type(objects[name])).stored[stored].verify(name, value)
+        taken.prepend(_ENCODE((next(iter(known)), _WRITER, program_of(newest))))
+    return taken
 
 
 def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int) -> None:
@@ -87,6 +78,8 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
     for replica in objects.values():
         replica.forget()
     writer = 0
+    corrections: list[Correction] = []
+    begun: set[tuple[str, str]] = set()
     for part in parts:
         name, stored, value = PART.decode(part)
         if name not in objects:
@@ -96,9 +89,13 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
         if stored == _WRITER:
             writer = msgspec.msgpack.decode(value, type=int)
         elif stored in state.stored:
-            state.stored[stored].restore(objects[name], value)
+            state.stored[stored].restore(objects[name], value, is_first=(name, stored) not in begun)
+            begun.add((name, stored))
+        elif stored.startswith(PREFIX):
+            corrections += decode_corrections(stored)
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise _gone(kind.__name__, stored, program_of(newest) + 1)
+    correct(objects, corrections)
     for replica in objects.values():
         prepare(replica)
 

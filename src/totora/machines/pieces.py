@@ -1,7 +1,7 @@
-"""Checks a large encoded collection piece by piece, so that memory never contains a decoded copy of all of it.
+"""Splits a large encoded collection into pieces, so that memory never contains a decoded copy of all of it.
 
 msgspec cannot decode a part of a collection. But if more bytes follow a value, its error contains the position where the value
-ends. So each piece is decoded as a separate collection, together with the bytes after it, and the next piece begins at that
+ends. So each piece is read as a separate collection, together with the bytes after it, and the next piece begins at that
 position.
 """
 
@@ -9,55 +9,58 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
-__all__ = ["LARGE_BYTES", "readable_in_pieces"]
+__all__ = ["LARGE_BYTES", "split"]
 
-LARGE_BYTES: Final = 1 << 20
+LARGE_BYTES: Final = 128 << 10
 """Values with fewer bytes are decoded at once."""
 
-WINDOW_BYTES: Final = 256 << 10
+WINDOW_BYTES: Final = 64 << 10
 """The number of bytes that are read for one piece. A larger item is one piece."""
 
 _END: Final = re.compile(r"trailing characters \(byte (\d+)\)")
+_SKIP: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
 
 
-def readable_in_pieces(value: memoryview, decode: Callable[[bytes], Any]) -> bool:
-    """Whether `decode` accepts all items of a list or mapping, piece by piece. If False, the value may still be valid: decode all
-    of it.
+def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
+    """Encoded collections with the items of a list or mapping, each with the number of items before it.
+
+    Any other value is one piece.
     """
     if (head := _read_head(value)) is None:
-        return False
-    is_mapping, left, at = head
+        yield 0, value
+        return
+    is_mapping, total, at = head
+    left = total
     window_bytes, count = WINDOW_BYTES, left
     while left:
         mean_bytes = (len(value) - at) / left
         count = max(1, min(left, 2 * count, int(0.8 * window_bytes / mean_bytes)))
         window = value[at : at + window_bytes]
-        try:
-            while (size_bytes := _read(window, is_mapping, count, decode)) is None and count > 1:
-                count //= 2  # These items are larger than the average.
-        except msgspec.ValidationError:
-            return False
-        if size_bytes is not None:
-            at, left, window_bytes = at + size_bytes, left - count, WINDOW_BYTES
-        elif len(window) == window_bytes:
+        while (size_bytes := _size_bytes(window, is_mapping, count)) is None and count > 1:
+            count //= 2  # These items are larger than the average.
+        if size_bytes is None and len(window) == window_bytes:
             window_bytes *= 4
-        else:
-            return False
-    return at == len(value)
+            continue
+        if size_bytes is None:  # This version of msgspec does not report the position.
+            count, size_bytes = left, len(window)
+        yield total - left, _head(is_mapping, count) + window[:size_bytes]
+        at, left, window_bytes = at + size_bytes, left - count, WINDOW_BYTES
 
 
-def _read(window: memoryview, is_mapping: bool, count: int, decode: Callable[[bytes], Any]) -> int | None:
-    """The size of the first `count` items in bytes; None: they do not fit into the window."""
-    head = struct.pack(">BI", 0xDF if is_mapping else 0xDD, count)
+def _head(is_mapping: bool, count: int) -> bytes:
+    return struct.pack(">BI", 0xDF if is_mapping else 0xDD, count)
+
+
+def _size_bytes(window: memoryview, is_mapping: bool, count: int) -> int | None:
+    """The size of the first `count` items; None: they do not fit into the window."""
+    head = _head(is_mapping, count)
     try:
-        decode(b"".join((head, window)))
-    except msgspec.ValidationError:
-        raise
+        _SKIP(head + window)
     except msgspec.DecodeError as error:
         end = _END.search(str(error))
         return None if end is None else int(end[1]) - len(head)

@@ -5,8 +5,9 @@ Then it is reset.
 from __future__ import annotations
 
 from ..errors import ConfigurationError, SnapshotFailed
-from .replicated import Replicated, prepare
-from .state import PART, state_of
+from .capture import Capture
+from .contents import is_used, restore
+from .replicated import Replicated
 
 __all__ = ["begin", "require_free"]
 
@@ -24,15 +25,10 @@ def begin(replica: Replicated) -> None:
     """Prepare an object for the start of a node or client. Resets it if it was used before, and raises ConfigurationError if that
     is not possible.
     """
-    own, state = replica.__totora__, state_of(type(replica))
+    own = replica.__totora__
     if own.beginning is None:
         try:
-            own.beginning = [
-                part
-                for attribute in state.attributes.values()
-                if not attribute.is_at_beginning(value := getattr(replica, attribute.name))
-                for part in attribute.parts(own.name, value)
-            ]
+            own.beginning = list(Capture({own.name: replica}).parts()) if is_used(replica) else []
         except SnapshotFailed as error:
             own.beginning = error
         return
@@ -43,9 +39,7 @@ def begin(replica: Replicated) -> None:
             f"contains: {what}"
         )
     own.log_age_ns = 0
-    replica.forget()
-    for part in own.beginning:
-        _, stored, value = PART.decode(part)
-        state.stored[stored].restore(replica, value)
     if own.beginning:
-        prepare(replica)
+        restore({own.name: replica}, iter(own.beginning), own.version)
+    else:
+        replica.forget()

@@ -9,6 +9,7 @@ from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
 
 from ..errors import ConfigurationError
 from ..wire.value_forms import Form
+from .checksums import fingerprint
 
 __all__ = ["Described", "Signature", "signature_of", "versions_of"]
 
@@ -22,11 +23,12 @@ class Signature:
     result_of, answer_of: return the result type of a command or query.
     packages: the packages whose errors a process may create again when it receives them from a node.
     has_objects: the state machine consists of replicated objects. Then callers get its errors unchanged, not within
-        `CommandFailed` or `QueryFailed`, and equal states give equal snapshots.
+        `CommandFailed` or `QueryFailed`, and states have checksums.
     version: the latest version that it knows.
     since: the version that added a command, by type, if it is later than 1.
     troubles: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
     values: the encoded form of the values, by object, for objects that store values as bytes.
+    result_types: a fingerprint of the result type, by command. Results are comparable while none differs.
     """
 
     command: Any
@@ -39,6 +41,7 @@ class Signature:
     since: Mapping[type, int] = field(default_factory=dict)
     troubles: Sequence[str] = ()
     values: Mapping[str, Form] = field(default_factory=dict)
+    result_types: Mapping[str, int] = field(default_factory=dict)
 
 
 @runtime_checkable
@@ -65,6 +68,7 @@ def signature_of(machine: object) -> Signature:
         frozenset((kind.__module__.partition(".")[0],)),
         version=max([1, *since.values(), *changed.values()]),
         since=since,
+        result_types={"apply": fingerprint(result)},
     )
 
 

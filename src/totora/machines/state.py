@@ -9,13 +9,12 @@ from copy import deepcopy
 from typing import Any, ClassVar, Final, get_args, get_origin
 
 import msgspec
-from msgspec import inspect as mi
 
 from ..errors import ConfigurationError, SnapshotFailed
-from ..wire.type_info import types_in
 from .buckets import Buckets
 from .generics import arguments, filled_in
-from .pieces import LARGE_BYTES, readable_in_pieces
+from .layout import layout_of
+from .pieces import LARGE_BYTES, split
 from .values import (
     custom_types,
     empty,
@@ -24,6 +23,7 @@ from .values import (
     refused,
     resolved,
     spelled,
+    too_deep,
     unresolved,
     unsupported,
 )
@@ -48,12 +48,12 @@ class Attribute:
     __slots__ = (
         "_decode",
         "_default",
-        "_has_floats",
-        "_has_sets",
         "_in_pieces",
+        "_kinds",
         "_type",
         "hint",
         "label",
+        "layout",
         "name",
         "stored",
         "trouble",
@@ -73,24 +73,24 @@ class Attribute:
             hint = dict[str, get_args(hint)[0]]  # type: ignore[misc]
         elif hint is Buckets:
             hint = dict[str, Any]
-        try:
-            types = set(map(type, types_in(hint)))
-        except NameError as error:
-            raise unresolved(self.label, error) from error
         self.hint = hint
-        self._has_floats = mi.FloatType in types
-        self._has_sets = not types.isdisjoint((mi.SetType, mi.FrozenSetType))
         restored = self._default
         try:
             self._decode = msgspec.msgpack.Decoder(hint).decode
-            self._in_pieces = not is_limited(hint)
+            self.layout = layout_of(hint)
             if not isinstance(restored, Buckets):
-                restored = self._decode(_ENCODE(self._plain(restored)))
+                restored = self._decode(_ENCODE(restored))
+        except NameError as error:
+            raise unresolved(self.label, error) from error
         except (TypeError, ValueError, NotImplementedError) as error:
             raise ConfigurationError(
                 self._reason(hint, error, has_default=default is not _NOTHING)
             ) from error
         self.trouble = self._trouble(hint, restored)
+        self._kinds = {variant.kind for variant in self.layout.within()}
+        self._in_pieces = not is_limited(hint) and all(
+            variant.is_collection for variant in self.layout.values() if variant.branches
+        )
 
     def _reason(self, hint: Any, error: Exception, *, has_default: bool) -> str:
         """Describe why a snapshot cannot contain the initial value."""
@@ -122,27 +122,35 @@ class Attribute:
 
     # -- writing snapshots
 
-    def parts(self, owner: str, value: Any) -> Iterator[bytes]:
-        """Encode the value as it is at this call. Buckets are encoded one by one during the iteration, any other value at once.
+    @property
+    def has_one_encoding(self) -> bool:
+        """Whether equal replicas encode the value as equal bytes."""
+        return self._kinds.isdisjoint((float, set, frozenset))
+
+    @property
+    def has_initial_items(self) -> bool:
+        """Whether the initial value of a collection is not empty."""
+        return bool(self._default)
+
+    @property
+    def has_mutable_items(self) -> bool:
+        """Whether the items of a collection can be changed in place."""
+        branches = [branch for variant in self.layout.values() for branch in variant.branches]
+        return any(item.may_change for branch in branches for item in branch.layout.values())
+
+    def part(self, owner: str, value: Any, *, sort_sets: bool) -> bytes:
+        """Encode the value, or one of its buckets. Raises SnapshotFailed if that is not possible.
 
         owner: the name of the object.
-
-        Equal values give equal parts. Raises SnapshotFailed if the value cannot be encoded.
         """
-        if isinstance(value, Buckets):
-            return self._each_bucket(owner, value.frozen())
         try:
-            return iter((_ENCODE((owner, self.stored, self._plain(value))),))
-        except (TypeError, ValueError, RecursionError) as error:
+            if sort_sets and not self.has_one_encoding:
+                value = in_order(value)
+            return _ENCODE((owner, self.stored, value))
+        except RecursionError as error:
+            raise SnapshotFailed(too_deep(self.label, value)) from error
+        except (TypeError, ValueError, OverflowError) as error:
             raise self._failed(owner, error) from error
-
-    def _each_bucket(self, owner: str, buckets: Iterator[dict[str, Any]]) -> Iterator[bytes]:
-        for bucket in buckets:
-            try:
-                part = _ENCODE((owner, self.stored, self._plain(bucket)))
-            except (TypeError, ValueError, RecursionError) as error:
-                raise self._failed(owner, error) from error
-            yield part
 
     def _failed(self, owner: str, error: Exception) -> SnapshotFailed:
         named = "" if owner == self.label.partition(".")[0] else f" of {owner!r}"
@@ -151,27 +159,25 @@ class Attribute:
             "correct the annotation or the commands that change it"
         )
 
-    def _plain(self, value: Any) -> Any:
-        """Normalize a value so that equal values have equal encodings: a float attribute has 1.0 instead of 1, and sets are
-        sorted lists.
-        """
-        if self._has_floats:
-            value = self._decode(_ENCODE(value))
-        return in_order(value) if self._has_sets else value
-
     # -- reading snapshots
 
-    def verify(self, owner: str, value: msgspec.Raw) -> None:
-        """Check that `restore` can read the value of a part. Raises SnapshotFailed if it cannot."""
+    def pieces(self, owner: str, value: msgspec.Raw) -> Iterator[tuple[int, Any]]:
+        """Decode the value of a part as `restore` does, a large collection in pieces (`pieces.split`).
+
+        Raises SnapshotFailed if that is not possible.
+        """
         view = memoryview(value)
         try:
-            if not (self._in_pieces and len(view) > LARGE_BYTES and readable_in_pieces(view, self._decode)):
-                self._decode(value)
+            for start, piece in split(view) if self._in_pieces and len(view) > LARGE_BYTES else [(0, view)]:
+                yield start, self._decode(piece)
         except (ValueError, RecursionError) as error:
             raise self._failed(owner, error) from error
 
-    def restore(self, replica: object, value: msgspec.Raw) -> None:
-        """Set the attribute to the value of a part. Raises ConfigurationError if the value has another type."""
+    def restore(self, replica: object, value: msgspec.Raw, *, is_first: bool) -> None:
+        """Set the attribute to the value of a part. Raises ConfigurationError if the value has another type.
+
+        is_first: no earlier part has a bucket of this attribute.
+        """
         try:
             decoded = self._decode(value)
         except (ValueError, RecursionError) as error:
@@ -180,6 +186,8 @@ class Attribute:
                 "annotate it as what commands put there"
             ) from error
         if isinstance(state := getattr(replica, self.name), Buckets):
+            if is_first and self.has_initial_items:
+                state.clear()
             state.update(decoded)
         else:
             setattr(replica, self.name, decoded)

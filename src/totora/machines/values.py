@@ -25,6 +25,7 @@ __all__ = [
     "resolved",
     "shortened",
     "spelled",
+    "too_deep",
     "unresolved",
     "unsupported",
 ]
@@ -186,5 +187,33 @@ def in_order(value: Any) -> Any:
         assign = msgspec.structs.force_setattr if isinstance(value, msgspec.Struct) else object.__setattr__
         value = copy(value)
         for name in names:
-            assign(value, name, in_order(getattr(value, name)))
+            if hasattr(value, name):
+                assign(value, name, in_order(getattr(value, name)))
     return value
+
+
+def too_deep(label: str, value: Any) -> str:
+    """Describe why the encoding of a value does not end, with both paths if it contains itself."""
+    above: dict[int, int] = {}
+    steps: list[str] = []
+    stack = [iter([(label, value)])]
+    while stack:
+        step, value = next(stack[-1], ("", None))
+        if not step:
+            stack.pop()
+            if above:
+                del steps[above.popitem()[1] :]
+        elif id(value) in above:
+            outer, inner = "".join(steps[: above[id(value)] + 1]), "".join([*steps, step])
+            return f"{outer} and {inner} are one object, which contains itself: refer to it by a key"
+        else:
+            above[id(value)] = len(steps)
+            steps.append(step)
+            stack.append(iter(_inner_values(value)))
+    return f"{label} is nested too deeply for a snapshot: keep the items in a dictionary"
+
+
+def _inner_values(value: Any) -> list[tuple[str, Any]]:
+    if isinstance(value, dict | list | tuple | set | frozenset):
+        return [("[...]", inner) for inner in (value.values() if isinstance(value, dict) else value)]
+    return [(f".{name}", getattr(value, name, None)) for name in fields_of(type(value))]

@@ -8,17 +8,20 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from inspect import isgeneratorfunction
 from itertools import chain
+from types import NoneType
 from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from ..core.version_numbers import includes
 from ..errors import SnapshotFailed
+from ..machines.capture import Capture
 from ..machines.objects import Handle, Objects
+from ..machines.own import is_ready_made
 from ..machines.replicated import Call, Replicated
 from ..machines.signature import signature_of
 from ..ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
@@ -34,6 +37,9 @@ REMEDY: Final = (
     "only the state and the command may decide what a machine does: no clock, no random number, no order of a set, "
     "and no query that changes the state"
 )
+
+SCANNED_COMMANDS: Final = 64
+"""The state is scanned for losses after each of the first commands, and then after each power of two."""
 
 
 class Divergence(AssertionError):
@@ -61,6 +67,8 @@ class Replicas:
         self._told = told
         self._fail = fail
         self._firsts: list[tuple[NodeId, str, Plain]] = []
+        self._loss: str | None = None
+        """The first value of an earlier state that a snapshot would not have restored."""
 
     def new(self) -> _Replica:
         """Make the state machine of a node that starts."""
@@ -81,11 +89,11 @@ class Replicas:
     def compare(self) -> None:
         """Compare the states of replicas with the same commands, time and versions. Raises Divergence.
 
-        This also checks that replicated objects can be restored from a snapshot.
+        This also checks that each state is the same after a restart from a snapshot.
         """
         firsts: dict[tuple[int, ...], tuple[NodeId, Plain]] = {}
         for id, replica in self._newest().items():
-            state = _state(replica.machine)
+            state = plain(_content(replica.machine))
             self._told(msgspec.json.encode(state, order="sorted"))
             known = replica.applied, replica.age_ns, replica.version, replica.signature.version
             one, expected = firsts.setdefault(known, (id, state))
@@ -96,29 +104,41 @@ class Replicas:
                 )
 
         for id, replica in self._newest().items():
-            if isinstance(replica.machine, Objects):
-                self._restart(id, replica, replica.machine)
+            if isinstance(replica, _Restorable):
+                self._scan(replica)
+                self._restart(id, replica)
 
-    def _restart(self, id: NodeId, replica: _Replica, machine: Objects) -> None:
-        """Check that replicated objects are the same after a restart from a snapshot. Raises Divergence."""
+    def _scan(self, replica: _Replica) -> None:
+        """Look for values that a snapshot would not restore. They may be gone when the states are compared."""
+        if self._loss is None and isinstance(replica.machine, Objects):
+            objects = replica.machine.objects.items()
+            capture = Capture({name: each for name, each in objects if not is_ready_made(type(each))})
+            with suppress(SnapshotFailed):  # A node keeps its log then, and loses nothing.
+                list(capture.parts())
+            self._loss = next((f"after command {replica.applied}, {loss}" for loss in capture.losses), None)
+
+    def _restart(self, id: NodeId, replica: _Restorable) -> None:
+        """Check that a state is the same after a restart from a snapshot. Raises Divergence."""
         restored = self.new()
-        if not restored.is_like(replica):
+        parts = _verified_parts(id, replica.machine) if restored.is_like(replica) else None
+        if self._loss is not None:
+            raise Divergence(self._loss)
+        if parts is None:
             return
-        try:
-            parts = list(machine.snapshot())
-            for part in parts:
-                machine.verify(part)
-        except SnapshotFailed as error:
-            raise Divergence(f"no snapshot can be taken of the objects of node {id}: {error.why}") from error
         restored.machine.restore(iter(parts))
         restored.use_version(replica.version)
         with suppress(Exception):  # A node logs such an error and continues.
             restored.pass_time(replica.age_ns)
-        where = difference(_state(machine), _state(restored.machine))
+        before, after = _content(replica.machine), _content(restored.machine)
+        where = difference(plain(before), plain(after)) or difference(_classes(before), _classes(after))
         if where is not None:
-            raise Divergence(
-                f"after a restart from a snapshot the objects of node {id} are not what they were: they differ at {where}: "
+            remedy = (
                 "annotate the attribute in the class, or assign it in prepare() if it follows from the state"
+                if replica.signature.has_objects
+                else "correct snapshot() or restore()"
+            )
+            raise Divergence(
+                f"after a restart from a snapshot node {id} has another state: they differ at {where}: {remedy}"
             )
 
     def applied(self, replica: _Replica, command: Any, outcome: Plain) -> None:
@@ -127,6 +147,8 @@ class Replicas:
         if replica.applied > len(self._firsts):
             self._firsts.append((id, repr(command), outcome))
             self._told(msgspec.json.encode(outcome, order="sorted"))
+            if replica.applied <= SCANNED_COMMANDS or replica.applied.bit_count() == 1:
+                self._scan(replica)
             return
         one, first, expected = self._firsts[replica.applied - 1]
         which = f"command {replica.applied}, {first}"
@@ -182,6 +204,10 @@ class _Replica:
         if isinstance(self.machine, NumberingMachine):
             self.machine.skip_numbers(next_number)
 
+    def begin_term(self) -> None:
+        if (begin_term := getattr(self.machine, "begin_term", None)) is not None:
+            begin_term()
+
     def next_deadline(self) -> int | None:
         return self.machine.next_deadline() if isinstance(self.machine, TimedMachine) else None
 
@@ -190,7 +216,10 @@ class _Replica:
 
         Before that version is in force, a snapshot may lack the newer state.
         """
-        kinds = [list(map(type, each.machine.objects.values())) for each in (self, other)]
+        kinds = [
+            list(map(type, each.objects.values())) if isinstance(each, Objects) else type(each)
+            for each in (self.machine, other.machine)
+        ]
         return kinds[0] == kinds[1] and includes(other.version, self.signature.version)
 
 
@@ -203,6 +232,16 @@ class _Restorable(_Replica):
             return chain((self._head,), list(self.machine.snapshot()))
         return chain((self._head,), self.machine.snapshot())
 
+    def capture(self) -> Capture:
+        """Only called for replicated objects. A run must not depend on the hash seed, so sets are sorted."""
+        capture: Capture = self.machine.capture(sort_sets=True)
+        capture.prepend(self.applied.to_bytes(8, "big"))
+        return capture
+
+    def checksums(self) -> dict[str, int]:
+        """Only called for replicated objects."""
+        return dict(self.machine.checksums())
+
     def verify(self, part: bytes) -> None:
         """Check a part of a snapshot. Only called for replicated objects."""
         if part is not self._head:
@@ -213,16 +252,50 @@ class _Restorable(_Replica):
         self.machine.restore(parts)
 
 
+def _verified_parts(id: NodeId, machine: SnapshotMachine) -> list[bytes] | None:
+    """A snapshot; None: a custom state machine takes none now. Raises Divergence if objects cannot take one."""
+    if not isinstance(machine, Objects):
+        with suppress(Exception):  # A node logs such an error and continues.
+            return list(machine.snapshot())
+        return None
+    try:
+        capture = machine.capture()
+        parts = list(capture.parts())
+        for part in parts:
+            capture.verify(part)
+    except SnapshotFailed as error:
+        raise Divergence(f"no snapshot can be taken of the objects of node {id}: {error.why}") from error
+    return parts
+
+
 # -- comparison of values
 
 
-def _state(machine: Any) -> Plain:
-    """The state of a machine as plain data. For replicated objects, this excludes the record of their method calls."""
-    return plain(machine.objects if isinstance(machine, Objects) else machine)
+def _content(machine: Any) -> Any:
+    """What is compared of a state machine. For replicated objects, this excludes the types of their calls."""
+    return machine.objects if isinstance(machine, Objects) else machine
+
+
+_SCALARS: Final = (enum.Enum, NoneType, int, str, float, bytes, bytearray, memoryview, type)
 
 
 def plain(value: Any, above: tuple[int, ...] = ()) -> Plain:
     """Convert a value to JSON data that is equal for equal contents. The order of sets and dictionaries does not matter."""
+    if isinstance(value, _SCALARS) or _is_function(value):
+        return _scalar(value)
+    if id(value) in above:
+        return "itself"
+    above = (*above, id(value))
+    if not isinstance(value, Replicated):
+        if isinstance(value, Set):
+            return dict.fromkeys(sorted(f"{{{_text(plain(member, above))}}}" for member in value), True)
+        if isinstance(value, Sequence):
+            return [plain(member, above) for member in value]
+    inner = {step: plain(each, above) for step, each in _inner(value, above).items()}
+    return inner if isinstance(value, Mapping) else {"": type(value).__qualname__, **inner}
+
+
+def _scalar(value: Any) -> Plain:
     match value:
         case enum.Enum():
             return f"{type(value).__qualname__}.{value.name}"
@@ -232,34 +305,44 @@ def plain(value: Any, above: tuple[int, ...] = ()) -> Plain:
             return repr(value) if math.isnan(value) else value
         case bytes() | bytearray() | memoryview():
             return bytes(value).hex()
-        case type():
-            return value.__qualname__
         case _:
-            pass
-    if id(value) in above:
-        return "itself"
-    above = (*above, id(value))
+            return str(value.__qualname__)
+
+
+def _is_function(value: Any) -> bool:
+    return callable(value) and hasattr(value, "__qualname__")
+
+
+def _inner(value: Any, above: tuple[int, ...] = ()) -> dict[str, Any]:
+    """The values directly inside a value, by the text that a path has for them."""
     match value:
         case Replicated():
-            held = {name: held for name, held in vars(value).items() if not isinstance(held, Call)}
-            return {
-                "": type(value).__qualname__,
-                **{f".{name}": plain(each, above) for name, each in held.items()},
-            }
+            return {f".{name}": each for name, each in vars(value).items() if not isinstance(each, Call)}
         case Mapping():
-            return {f"[{_text(plain(key, above))}]": plain(held, above) for key, held in value.items()}
+            return {f"[{_text(plain(key, above))}]": each for key, each in value.items()}
         case Set():
-            return dict.fromkeys(sorted(f"{{{_text(plain(member, above))}}}" for member in value), True)
+            return {}
         case Sequence():
-            return [plain(member, above) for member in value]
+            return {f"[{index}]": each for index, each in enumerate(value)}
         case _:
-            pass
-    if callable(value) and hasattr(value, "__qualname__"):
-        return str(value.__qualname__)
-    return {
-        "": type(value).__qualname__,
-        **{f".{name}": plain(held, above) for name, held in _fields(value).items()},
-    }
+            return {f".{name}": each for name, each in _fields(value).items()}
+
+
+def _classes(root: Any) -> Plain:
+    """What `plain` leaves out, by path: the classes of collections, and which mutable values are one object."""
+    found: dict[str, Any] = {}
+    firsts: dict[int, tuple[str, object]] = {}
+    waiting: list[tuple[str, Any, tuple[int, ...]]] = [("", root, ())]
+    while waiting:
+        path, value, above = waiting.pop()
+        if isinstance(value, _SCALARS) or _is_function(value) or id(value) in above:
+            continue
+        first = path if isinstance(value, Hashable) else firsts.setdefault(id(value), (path, value))[0]
+        found[path] = f"a {type(value).__name__}" if first == path else f"the same object as {first}"
+        if first == path:
+            inner = sorted(_inner(value).items(), reverse=True)
+            waiting += [(path + step, each, (*above, id(value))) for step, each in inner]
+    return found
 
 
 def _fields(value: Any) -> dict[str, Any]:

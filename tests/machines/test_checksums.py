@@ -1,0 +1,97 @@
+"""Checksums of states and results are equal on correct replicas, and differ otherwise."""
+
+from typing import Any
+
+import pytest
+
+from tests.machines.test_restoring import CONTAINERS, RECORDS, Folder, holder, restart
+from totora.machines import Buckets, Objects, pieces, state
+from totora.machines.checksums import differing, fingerprint
+from totora.wire.results import encode_with_digests
+
+
+def checksums(**attributes):
+    return Objects([holder(**attributes)]).checksums()
+
+
+def ordered(*members, kind=set):
+    """A set in this order, as another hash seed would give it. The members collide in its table."""
+    made = kind(members)
+    assert tuple(made) == members
+    return made
+
+
+EQUAL = [
+    (float, 1, 1.0),
+    (float, float("nan"), -float("nan")),
+    (list[Any], [{"a": 1}], [{"a": 1.0}]),
+    (set[int], ordered(0, 64), ordered(64, 0)),
+    (list[Any], [ordered(0, 64)], [ordered(64, 0)]),
+    (dict[int, str], {1: "a", 2: "b"}, {2: "b", 1: "a"}),
+    (dict[frozenset[int], int], {ordered(0, 64, kind=frozenset): 1}, {ordered(64, 0, kind=frozenset): 1}),
+]
+DIFFERENT = [
+    (float, 1, 1.5),
+    (str, "ab", "ba"),
+    (set[int], {1, 4}, {2, 3}),
+    (list[int], [1, 2], [2, 1]),
+    (list[list[int]], [[1], []], [[], [1]]),
+    (list[list[int]], [], [[]]),
+    (dict[str, int], {"a": 1, "b": 2}, {"a": 2, "b": 1}),
+    (dict[str, set[int]], {"a": {1}, "b": set()}, {"a": set(), "b": {1}}),
+    (dict[str, Any], {"a": None}, {"a": []}),
+]
+
+
+@pytest.mark.parametrize("container", CONTAINERS)
+def test_only_different_states_differ(container):
+    put, _ = CONTAINERS[container]
+    for hint, *values in EQUAL:
+        assert not differing(*(checksums(a=put(hint, each)) for each in values)), values
+    for hint, *values in DIFFERENT:
+        assert differing(*(checksums(a=put(hint, each)) for each in values)), values
+
+
+@pytest.mark.parametrize("record", RECORDS)
+def test_added_fields_are_not_compared(record):
+    old, new = RECORDS[record]([("paid", int)]), RECORDS[record]([("paid", float), ("note", str)])
+    before = checksums(rows=(list[old], [old(paid=5)]))
+    assert not differing(before, checksums(rows=(list[new], [new(paid=5, note="x")]), more=(int, 1)))
+    assert len(differing(before, checksums(rows=(list[new], [new(paid=6, note="x")])))) == 1
+    assert fingerprint(old) == fingerprint(RECORDS[record]([("paid", int)])) != fingerprint(new)
+    assert fingerprint(Any, [old]) != fingerprint(Any, [new])
+
+
+def test_empty_buckets_are_compared():
+    one, other = (checksums(a=(Buckets[int], Buckets(items))) for items in ([], [("a", 1)]))
+    assert differing(one, other) == ["Shop.a"]
+
+
+def test_pieces_and_restarts_change_nothing(monkeypatch):
+    numbers = list(range(300))
+    shop = holder(a=(list[float], numbers), b=(set[int], set(numbers)), c=(dict, dict(enumerate(numbers))))
+    whole = Objects([shop]).checksums()
+    monkeypatch.setattr(state, "LARGE_BYTES", 0)
+    monkeypatch.setattr(pieces, "WINDOW_BYTES", 50)
+    assert Objects([restart(shop)[0]]).checksums() == whole
+
+
+def test_a_recursive_type_has_few_checksums():
+    folder = None
+    for _ in range(50):
+        folder = Folder(folder, [])
+    assert len(checksums(root=(Folder | None, folder))) <= 5
+
+
+def digest(result):
+    alone = encode_with_digests([result], is_canonical=True)[1]
+    assert encode_with_digests([result, object()], is_canonical=True)[1][:1] == alone
+    return alone
+
+
+@pytest.mark.parametrize("container", sorted(CONTAINERS.keys() - {"buckets"}))
+def test_digests_of_results(container):
+    put, _ = CONTAINERS[container]
+    for hint, one, other in [*EQUAL, (float, 203, 203.0)]:
+        assert digest(put(hint, one)[1]) == digest(put(hint, other)[1]), one
+    assert len({digest(put(int, number)[1]) for number in range(10)}) == 10

@@ -1,0 +1,273 @@
+"""A restored state is the same as the original, or the snapshot names what it loses."""
+
+import enum
+import itertools
+import random
+from collections import Counter, OrderedDict, defaultdict
+from dataclasses import dataclass, field, make_dataclass
+from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
+from decimal import Decimal
+from functools import cached_property
+from typing import Any, NamedTuple, TypedDict
+from uuid import UUID
+
+import msgspec
+import pytest
+
+from tests.levels import by_level
+from totora import Replicated, SnapshotFailed, command
+from totora.machines import Buckets, Objects, scan
+from totora.machines.state import PART
+
+
+def holder(name="Shop", **attributes):
+    """An object with these attributes, each given as (annotation, value). A restart knows only the former."""
+
+    def touch(self) -> None: ...
+
+    body = {"__annotations__": {key: hint for key, (hint, _) in attributes.items()}, "touch": command(touch)}
+    replica = type(name, (Replicated,), body | {"__module__": __name__})()
+    for key, (_, value) in attributes.items():
+        setattr(replica, key, value)
+    return replica
+
+
+def restart(*replicas):
+    """The restored objects, followed by the losses."""
+    capture = Objects(replicas).capture()
+    parts = list(capture.parts())
+    for part in parts:
+        capture.verify(part)
+    copies = [type(each)() for each in replicas]
+    Objects(copies).restore(iter(parts))
+    return *copies, capture.losses
+
+
+RECORDS = {
+    "dataclass": lambda fields: make_dataclass("Row", fields),
+    "frozen dataclass": lambda fields: make_dataclass("Row", fields, frozen=True, slots=True),
+    "struct": lambda fields: msgspec.defstruct("Row", fields, rename="upper"),
+    "array struct": lambda fields: msgspec.defstruct("Row", fields, array_like=True, frozen=True, tag=True),
+    "named tuple": lambda fields: NamedTuple("Row", fields),
+    "typed dict": lambda fields: TypedDict("Row", dict(fields)),
+}
+
+
+def in_record(make):
+    def wrap(hint, value):
+        row = make([("id", int), ("it", hint)])
+        return list[row], [row(id=1, it=value)]
+
+    return wrap, lambda rows: rows[0]["it"] if isinstance(rows[0], dict) else rows[0].it
+
+
+CONTAINERS = {
+    "attribute": (lambda hint, value: (hint | None, value), lambda value: value),
+    "list": (lambda hint, value: (list[hint | None], [None, value]), lambda value: value[1]),
+    "dict": (lambda hint, value: (dict[int, list[hint]], {5: [], 3: [value]}), lambda value: value[3][0]),
+    "tuple": (lambda hint, value: (tuple[tuple[int, hint], ...], ((1, value),)), lambda value: value[0][1]),
+    "buckets": (lambda hint, value: (Buckets[hint], Buckets([("a", value)])), lambda value: value["a"]),
+    **{name: in_record(make) for name, make in RECORDS.items()},
+}
+"""How to put a value into each kind of container, and how to get it again."""
+
+
+@dataclass
+class Booking:
+    status: str = "held"
+
+    @cached_property
+    def loud(self):
+        return self.status.upper()
+
+
+@pytest.mark.parametrize("first", CONTAINERS)
+def test_a_shared_object_stays_one(first):
+    put, get = CONTAINERS[first]
+    kinds = itertools.cycle([(Booking, Booking), (list[int], list), (set[str], set), (dict[str, int], dict)])
+    for (other_put, other_get), (hint, make) in zip(CONTAINERS.values(), kinds, strict=False):
+        shared = make()
+        one = holder("One", a=put(hint, shared), b=put(hint, make()))
+        other = holder("Other", c=other_put(hint, shared))
+        del shared  # Only the state refers to it.
+        one, other, losses = restart(one, other)
+        assert get(one.a) is other_get(other.c)
+        assert get(one.a) is not get(one.b)
+        assert not losses
+
+
+def graph(value, numbers):
+    """The value with the classes of its parts, and a number for the identity of each mutable one."""
+    if not isinstance(value, list | tuple | dict):
+        return repr(value)
+    number = None if isinstance(value, tuple) else numbers.setdefault(id(value), len(numbers))
+    inner = value.items() if isinstance(value, dict) else enumerate(value)
+    return type(value), number, [(key, graph(each, numbers)) for key, each in inner]
+
+
+def random_values(chance):
+    values = [1, 1.0, "a", None, Decimal(1)]
+    for _ in range(12):
+        items = chance.choices(values, k=chance.randrange(4))
+        keyed = dict(enumerate(items))
+        values.append(chance.choice([items, tuple(items), keyed, defaultdict(list, keyed)]))
+    return values[-5:]
+
+
+def test_random_graphs_are_restored(monkeypatch):
+    monkeypatch.setattr(scan, "CHUNK_VALUES_MAX", 3)
+    shop = holder(values=(list[Any], []))
+    for seed in range(by_level(quick=100, ci=1_000)):
+        shop.values = random_values(random.Random(seed))
+        copy, losses = restart(shop)
+        assert (graph(copy.values, {}), losses) == (graph(shop.values, {}), []), seed
+
+
+class Color(enum.StrEnum):
+    RED = "red"
+
+
+@dataclass
+class Checked:
+    count: int
+
+    def __post_init__(self):
+        self.twice = 2 * self.count
+
+
+def changed(value, **attributes):
+    vars(value).update(attributes)
+    return value
+
+
+EXACT = [
+    (float, 1),
+    (float, 2**60 + 1),
+    (Decimal, 0),
+    (Color, "red"),
+    (list[int], (1, 2)),
+    (tuple[int, ...], [1, 2]),
+    (set[int], frozenset([1])),
+    (bytes, bytearray(b"a")),
+    (dict[str, list[float]], defaultdict(list, a=[1])),
+    (dict[str, int], Counter("aab")),
+    (dict[str, int], OrderedDict(b=1, a=2)),
+    (datetime, datetime(2030, 1, 1, tzinfo=timezone(timedelta(hours=2)))),
+    (Checked, Checked(2)),
+    (Booking, changed(Booking(), loud="HELD")),
+    (list[Any], [(1, (2,)), {3}, {(1, 2): 3}, Decimal("1.50"), UUID(int=5), date(2030, 1, 1), timedelta(1)]),
+    (list[Any], [datetime(2030, 1, 1, tzinfo=UTC), datetime.fromisoformat("2030-01-01")]),
+]
+
+
+@pytest.mark.parametrize("container", CONTAINERS)
+def test_values_keep_their_classes(container):
+    put, get = CONTAINERS[container]
+    copy, losses = restart(holder(**{f"a{at}": put(*case) for at, case in enumerate(EXACT)}))
+    assert [repr(get(getattr(copy, f"a{at}"))) for at in range(len(EXACT))] == [repr(it) for _, it in EXACT]
+    assert not losses
+
+
+@dataclass
+class Paid(Booking):
+    cents: int = 0
+
+
+@dataclass
+class Ticket:
+    rides: int
+    left: int = field(init=False)
+
+    def __post_init__(self):
+        self.left = self.rides
+
+
+@dataclass(eq=False)
+class Guest:
+    name: str
+
+
+class Named(TypedDict):
+    name: str
+
+
+class Summer(tzinfo):
+    def utcoffset(self, when):
+        return timedelta(hours=2)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "loss"),
+    [
+        (Booking, Paid(), "class Paid"),
+        (Any, Booking(), "class Booking"),
+        (str, Color.RED, "class Color"),
+        (set[int], [2, 1], "class list"),
+        (Any, {(1, 2)}, "class tuple"),
+        (dict[float, int], {1: 1}, ".keys() has a value of class int"),
+        (dict[str, int], defaultdict(lambda: 5), "class defaultdict"),
+        (datetime, datetime(2030, 1, 1, tzinfo=Summer()), "time zone"),
+        (Named, {"name": "Ann", "age": 5}, "'age'"),
+        (Booking, changed(Booking(), note="late"), "'note'"),
+        (Ticket, changed(Ticket(10), left=9), "'left'"),
+        (tuple[Guest, set[Guest]], (ann := Guest("Ann"), {ann}), "[0] and Shop.rows[...][1][...] are one"),
+    ],
+)
+def test_a_loss_is_named(hint, value, loss):
+    _, (found,) = restart(holder(rows=(list[hint], [value])))
+    assert found.startswith("Shop.rows[...]")
+    assert loss in found
+
+
+@dataclass
+class Folder:
+    parent: "Folder | None"
+    children: "list[Folder]"
+
+
+def test_a_cycle_is_named():
+    root = Folder(None, [])
+    root.children.append(Folder(root, []))
+    with pytest.raises(
+        SnapshotFailed, match=r"Shop\.root and Shop\.root\.children\[\.\.\.\]\.parent are one"
+    ):
+        restart(holder(root=(Folder | None, root)))
+
+
+def test_buckets_changed_in_place_during_a_snapshot():
+    shop = holder(rows=(Buckets[list[int]], Buckets([("a", [1])])))
+    parts = Objects([shop]).capture().parts()
+    shop.rows["a"].append(2)
+    Objects([copy := type(shop)()]).restore(parts)
+    assert dict(copy.rows) == {"a": [1]}
+
+
+@pytest.mark.parametrize("left", [{}, {"b": 2, "c": 3}])
+def test_deleted_initial_items_stay_deleted(left):
+    class Seeded(Replicated):
+        rows: Buckets[int] = Buckets([("a", 1)])
+
+        @command
+        def touch(self) -> None: ...
+
+    assert dict(restart(changed(Seeded(), rows=Buckets(left.items())))[0].rows) == left
+
+
+def test_sharing_survives_a_removed_attribute():
+    class Shop(Replicated, removed={"a": 2}):
+        b: list[int]
+        c: list[int]
+
+        @command
+        def touch(self) -> None: ...
+
+    shared = list[int], [1]
+    Objects([new := Shop()]).restore(Objects([holder(a=shared, b=shared, c=shared)]).snapshot())
+    assert new.b is new.c
+
+
+def test_corrections_have_the_form_that_earlier_releases_skip():
+    """They accept an unknown attribute of a known object if its value is empty."""
+    *_, last = Objects([holder(total=(float, 1))]).snapshot()
+    name, stored, value = PART.decode(last)
+    assert (name, stored[0], bytes(value)) == ("Shop", "#", msgspec.msgpack.encode(None))
