@@ -131,7 +131,7 @@ BUGS: Final = (
             (
                 WriteAheadLog._write,
                 "if write.hard_state is not None:",
-                "list(map(self._put_batch, write.batches))\n    if write.hard_state is not None:",
+                "[self._put_batch(each, write.commit_index) for each in write.batches]\n    if write.hard_state is not None:",
             ),
             (WriteAheadLog._write, "for batch in write.batches:", "for batch in ():"),
         ],

@@ -75,7 +75,8 @@ class Persist(msgspec.Struct):
 
     base: remove all entries, and continue the log after this entry. None: keep the log.
     truncate_after: remove every entry after this index. None: remove nothing.
-    commit_index: the known commit index. After a restart it is a lower bound. Safety does not depend on it.
+    commit_index: the commit index of the log after this write. A restarted node applies the entries up to the stored
+        value, so it must not be stored before them.
     summary: the summary of the log after this write, for the storage to keep. None: the storage computes it from the batches.
     """
 

@@ -5,7 +5,7 @@
     4       4     checksum      zlib.crc32 of segment number, offset, the rest of the header, and the protected payload
     8       4     length        size of the payload
     12      4     synced        everything in this segment before this offset was on stable storage when the record was written
-    16      8     commit_index  a lower bound of the commit index at that time
+    16      8     commit_index  a lower bound of the commit index; at most the last index of the log after this record
     24      1     type          `RecordType`
     25      7     reserved      0
     32            payload

@@ -214,9 +214,7 @@ def recover(
         _require_own(disk, store_id, name)
     newest, tail = _scan_newest(disk, extents[-1])
     scans = {len(extents) - 1: newest}
-    known = [record.commit_index for record, _ in newest]
-    known += [extent.commit_index for extent in extents]
-    commit_index = max(known, default=0)
+    commit_index = _commit_index(extents, newest)
     begin = _start_of_fold(disk, extents, max(commit_index, reach), configuration, kept)
     for at in range(len(extents) - 1):
         if at >= begin.at or not extents[at].sealed:
@@ -227,6 +225,23 @@ def recover(
     if kept is not None:
         _compare(disk, found, kept, commit_index)
     return found
+
+
+def _commit_index(extents: list[Extent], newest: Scan) -> LogIndex:
+    """Return the highest commit index in the footers and in the records of the newest segment.
+
+    Each counts only for the entries that the log had at its position. Earlier releases also stored indexes of entries that
+    they had not written yet, and after a crash other entries may have these indexes.
+    """
+    known = [min(extent.commit_index, extent.last_index) for extent in extents]
+    last_index = extents[-1].first_index - 1
+    for record, batch in newest:
+        if batch is not None:
+            last_index = batch.last_index
+        elif record.type == RecordType.TRUNCATION:
+            last_index = record.truncate_after()
+        known.append(min(record.commit_index, last_index))
+    return max(known)
 
 
 def _compare(disk: Disk, found: Found, kept: Kept, commit_index: LogIndex) -> None:
@@ -248,6 +263,10 @@ def _compare(disk: Disk, found: Found, kept: Kept, commit_index: LogIndex) -> No
             "another copy, put the right one back",
         )
     found.base = Base(index, term, summary)
+    # The snapshot says nothing about the entries of this log, which gets a footer or a mark before it is replaced.
+    found.commit_index = commit_index
+    if found.unsealed is not None:
+        found.unsealed = b""
 
 
 def _chain(disk: Disk, store_id: bytes, numbers: set[int]) -> list[Extent]:
