@@ -141,6 +141,9 @@ class Run:
         self.log.close()
         _, records, _ = self.read(segments_of(self.disk)[-1])
         assert not records or records[-1][0].type == RecordType.MARK, "mark after a clean stop"
+        assert (records[-1][0].commit_index if records else 0) == self.commit_index, (
+            "commit index after a clean stop"
+        )
 
     def start_and_write(self):
         self.start()

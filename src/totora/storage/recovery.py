@@ -129,7 +129,8 @@ class Tail:
 class Found:
     """The content of a log. `extents` are in ascending order, and the log continues in the last one.
 
-    marked: whether the newest segment ends with the mark of a clean shutdown, or has no records.
+    marked_index: the commit index in the mark at the end of the newest segment. 0 if the segment has no records; None if it
+        ends with another record.
     unsealed: the summary at the end of the last segment but one, if a crash prevented its footer; empty: the summary is not
         known.
     unused: names of segments that are not part of the log.
@@ -143,7 +144,7 @@ class Found:
     summary: LogSummary
     batches: list[Batch]
     tail: Tail
-    marked: bool
+    marked_index: LogIndex | None
     unsealed: bytes | None
     unused: list[str]
     snapshot: Snapshot | None = None
@@ -526,10 +527,16 @@ def _fold(
     for extent in extents:
         if extent.sealed:
             extent.sparse = None
-    newest = scans[len(extents) - 1]
-    marked = not newest or newest[-1][0].type == RecordType.MARK
+    marked_index = _marked_index(scans[len(extents) - 1])
     batches = _newest(batches, threshold(TAIL_BYTES_MAX))
-    return Found(extents, hard_state, commit_index, folded, batches, Tail(), marked, unsealed, [])
+    return Found(extents, hard_state, commit_index, folded, batches, Tail(), marked_index, unsealed, [])
+
+
+def _marked_index(newest: Scan) -> LogIndex | None:
+    if not newest:
+        return 0
+    last, _ = newest[-1]
+    return last.commit_index if last.type == RecordType.MARK else None
 
 
 def _truncate(extent: Extent, summary: LogSummary, batches: list[Batch], index: LogIndex) -> list[Batch]:
