@@ -5,6 +5,7 @@ Random writes, snapshots, crashes and failed syncs, with small size limits. The 
 
 from __future__ import annotations
 
+import errno
 import random
 from contextlib import suppress
 
@@ -67,6 +68,9 @@ class Run:
         self.check_commit_index(found.commit_index, self.batches)
         check_log(self.log, found, Model(self.batches, found.hard_state))
         assert list(self.log.verify()) == [], "no damage"
+        for extent in self.log._segments.extents[:-1]:
+            file = self.disk.names[extent.name]
+            assert file.durable[extent.end :] == file.data[extent.end :], "footers are durable"
         self.commit_index = max([0, *(each.last_index for each in self.batches if each in self.committed)])
         self.term += 1
 
@@ -145,8 +149,14 @@ class Run:
             "commit index after a clean stop"
         )
 
+    def fail_some_syncs(self, operation, name):
+        if operation == "sync" and self.random.random() < 0.2:
+            raise OSError(errno.EIO, "Input/output error")
+
     def start_and_write(self):
         self.start()
+        if self.random.random() < 0.3:
+            self.disk.fault = self.fail_some_syncs
         with suppress(StorageError):
             for _ in range(self.random.choice([0, 1, 6])):
                 self.random.choice([self.write] * 10 + [self.compact, self.install_snapshot])()

@@ -140,11 +140,15 @@ def test_opening_reads_headers_and_footers_and_the_newest_segment(segment_bytes:
         for name in sealed:
             reads = [size for what, file, size in disk.operations if (what, file) == ("pread", name)]
             assert reads[:2] == [FIRST_RECORD, TRAILER_BYTES]
+            if name == sealed[-1]:
+                del reads[-2:]  # This footer is read to be written again.
             if reads[3:]:
                 summed_up += 1
                 assert reads[3:] == reads[1:3], "its footer once more"
             assert reads[2] <= len(files[name]) - TRAILER_BYTES - places(files[name])[-1].offset
-            assert not any(what == "pwrite" and file == name for what, file, _ in disk.operations)
+            assert any(what == "pwrite" and file == name for what, file, _ in disk.operations) == (
+                name == sealed[-1]
+            )
         assert summed_up == 1, "the summary of one footer is enough"
         assert sum(size for what, file, size in disk.operations if (what, file) == ("pread", newest)) <= (
             FIRST_RECORD + TRAILER_BYTES + len(files[newest])
