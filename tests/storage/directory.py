@@ -18,7 +18,7 @@ from totora.errors import StorageError
 from totora.sim.disk import Inode, MemoryDisk, MemoryFile
 from totora.storage.identity import DataDirectory, open_directory
 from totora.storage.record import RECORD_HEADER_BYTES, RecordType
-from totora.storage.segment import FIRST_RECORD, SegmentHeader, is_shortage, read_header
+from totora.storage.segment import FIRST_RECORD, FOOTER_PAIR_BYTES, SegmentHeader, is_shortage, read_header
 from totora.storage.wal import WriteAheadLog
 from totora.wire.entries import EntryCodec
 from totora.wire.entry_types import EntryTypes
@@ -170,8 +170,8 @@ class Writer:
         """Fill the newest segment completely with one batch."""
         last = self.model.last_index + 1, max(1, self.model.last_term)
         overhead = RECORD_HEADER_BYTES + HEADER_BYTES + len(join_payloads([b"%d.%d." % last]))
-        self.write(self.log._limit - self.log._offset - overhead)
-        assert self.log._offset == self.log._limit
+        self.write(self.log._room_bytes - overhead - 2 * FOOTER_PAIR_BYTES)
+        assert 0 <= self.log._room_bytes <= 2 * FOOTER_PAIR_BYTES
 
 
 def tell(opened: Opened) -> Writer:

@@ -392,7 +392,7 @@ def test_a_log_begins_anew_behind_a_snapshot(last: int) -> None:
     assert node.recovered.hard_state == HardState(4, None)
     assert (node.recovered.base_index, node.recovered.base_term) == (last, 5)
     assert node.recovered.commit_index == last
-    told.write(900, 900, 900, 900, 900, 900, 900, 900, 900, 900, term=5)
+    told.write(*[800] * 10, term=5)
     started(told.disk).check(told.history)
     assert len(segments_of(told.disk)) == 3
 

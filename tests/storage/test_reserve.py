@@ -17,6 +17,7 @@ from tests.storage.directory import (
     header_of,
     open_node,
     places,
+    prepare,
     segments_of,
     tell,
 )
@@ -273,3 +274,24 @@ def test_an_earlier_record_of_the_same_file_never_comes_back_behind_a_torn_tail(
     disk.crash(random.Random(1), "lost")
     opened = open_node(disk)
     assert opened.contents().batches == [*kept.batches, first]
+
+
+@pytest.mark.parametrize("size", [0, 100, 333])
+@pytest.mark.parametrize("new_terms", [False, True])
+def test_reserve_is_used_on_a_full_disk(size, new_terms):
+    """The footer must not need more space, however many sessions and terms it would list."""
+    disk = WatchedDisk()
+    opened = open_node(disk)
+    writer = Writer(opened.log)
+    prepare(opened.log, all_of_it=True)
+    disk.capacity_bytes = disk.used_bytes
+    while "reserve" in disk.names:
+        index = writer.model.last_index + 1
+        writer.write(
+            size, session=index, sequence=1, term=index << 40 if new_terms else 1, commit_index=index
+        )
+    opened.close()
+    disk.capacity_bytes = None
+    opened = open_node(disk)
+    assert opened.contents() == writer.model
+    assert list(opened.log.verify()) == []

@@ -23,9 +23,10 @@ from tests.storage.directory import (
 from tests.storage.model import STORE_ID, Model
 from totora.aio.system.disk import RealDisk
 from totora.core.effects import HardState
-from totora.storage.record import RecordType
+from totora.storage.record import RECORD_HEADER_BYTES, RecordType
 from totora.storage.segment import (
     FIRST_RECORD,
+    FOOTER_BYTES,
     TRAILER_BYTES,
     SegmentHeader,
     name_of,
@@ -330,7 +331,8 @@ def test_there_is_always_room_for_the_mark() -> None:
     opened.close()
     records = places(files_of(disk)[name_of(1)])
     assert records[-1].type == RecordType.MARK
-    assert records[-1].end == SEGMENT_BYTES - TRAILER_BYTES
+    assert segments_of(disk) == [name_of(1)]
+    assert records[-1].end + RECORD_HEADER_BYTES + FOOTER_BYTES + TRAILER_BYTES <= SEGMENT_BYTES
     for size in (10, 20):
         opened = open_node(disk)
         assert opened.contents() == writer.model

@@ -69,12 +69,21 @@ def test_a_segment_that_ends_early_is_refused(name: str, back: int) -> None:
 
 def test_a_segment_that_ends_within_a_footer_that_grew_it_costs_no_data() -> None:
     """The footer was larger than the remaining space, so it extended the file. Only a part of the footer is missing."""
-    (name,) = (name for name in SEGMENTS[:-2] if len(FILES[name]) > header_of(name, FILES[name]).size_bytes)
-    for missing in (1, TRAILER_BYTES, len(FILES[name]) - header_of(name, FILES[name]).size_bytes):
-        disk = disk_of(FILES)
-        disk.truncate(name, len(FILES[name]) - missing)
+    disk = disk_of({})
+    opened = open_node(disk)
+    writer = Writer(opened.log)
+    for index in range(1, 100):
+        writer.write(20, session=index, sequence=1, commit_index=index)
+    opened.close()
+    files = files_of(disk)
+    name = min(files)
+    grown_bytes = len(files[name]) - header_of(name, files[name]).size_bytes
+    assert grown_bytes > TRAILER_BYTES
+    for missing in (1, TRAILER_BYTES, grown_bytes):
+        disk = disk_of(files)
+        disk.truncate(name, len(files[name]) - missing)
         opened = open_node(disk)
-        assert opened.contents() == MODEL
+        assert opened.contents() == writer.model
         assert [error.path for error in opened.log.verify()] == [f"/disk/{name}"]
 
 

@@ -32,6 +32,8 @@ from .record import Record, RecordType, read_record
 
 __all__ = [
     "FIRST_RECORD",
+    "FOOTER_BYTES",
+    "FOOTER_PAIR_BYTES",
     "REPLACE_NODE",
     "RESTORE_FILE",
     "SPARSE_BYTES",
@@ -180,7 +182,7 @@ class Footer(msgspec.Struct, array_like=True):
     """The content of a sealed segment in short, so that the segment need not be read to open the log.
 
     sparse: (first index, offset) of one batch about every 64 KiB, and of each batch that follows a truncation.
-    summary: `LogSummary.encode` of the whole log up to `last_index`; empty: it was not known.
+    summary: `LogSummary.encode` of the whole log up to `last_index`; empty: it was not known, or the disk was full.
     """
 
     first_index: LogIndex
@@ -191,6 +193,12 @@ class Footer(msgspec.Struct, array_like=True):
     largest_batch_bytes: int
     summary: bytes
 
+
+FOOTER_BYTES: Final = 1 + 4 * 9 + 2 * 5 + 2
+"""The largest size of a footer without a summary and without the items of its lists. A number takes up to 9 bytes."""
+
+FOOTER_PAIR_BYTES: Final = 1 + 2 * 9
+"""The largest size of an item of `runs` or `sparse`."""
 
 _FOOTER_ENCODER: Final = msgspec.msgpack.Encoder()
 _FOOTER_DECODER: Final = msgspec.msgpack.Decoder(Footer)
