@@ -173,7 +173,7 @@ class ReadIndexes:
     def deadline(self) -> int:
         """When to call `expire` or `outgoing` next; FAR_NS: time alone requires nothing."""
         when = self._earliest_ns
-        if self._paused_until_ns and self.waiting:
+        if self._paused_until_ns:  # Also if nothing waits: a new read does not bring it back into `due_ns`.
             when = min(when, self._paused_until_ns)
         if self._retransmit_ns and self._asked:
             asked_ns = min(request.asked_ns for request in self._asked.values())
@@ -220,6 +220,6 @@ class ReadIndexes:
 
     def _finish(self, read: _Read, outcome: LogIndex | RaftError) -> None:
         self._pending -= 1
-        if outcome.__class__ is not int:
+        if not isinstance(outcome, int):
             self.failures[type(outcome).__name__] += 1
         read.resolve(outcome)
