@@ -12,9 +12,10 @@ import pytest
 
 from tests.aio.test_backup import NOW_NS, copied
 from tests.processes.waiting import QUICK, run, running
-from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId
+from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, command
 from totora.aio.system.disk import RealDisk
 from totora.cli.demo_cluster import free_addresses
+from totora.core import versions
 from totora.machines.objects import Handle
 from totora.objects import Dict, Locks, Queue
 from totora.storage.backup import open_backup
@@ -161,5 +162,44 @@ def test_a_watcher_that_meets_the_restored_cluster_is_told_so(tmp_path: Path) ->
                     ConfigurationError, match="the former one was restored from a copy, or replaced"
                 ):
                     await waiting
+
+    run(scenario())
+
+
+class Document(Replicated):
+    """With rules 0, a change of the version in force overwrites this attribute."""
+
+    _version: int
+
+    @command
+    def edit(self) -> int:
+        self._version += 1
+        return self._version
+
+
+@pytest.mark.parametrize("with_snapshot", [False, True])
+@pytest.mark.parametrize("rules", [0, 1, versions.RULES])
+def test_copies_have_the_original_state(rules, with_snapshot, tmp_path, monkeypatch):
+    """The restored and the recovered node continue where the original stopped."""
+    nodes = free_addresses(1)
+
+    async def next_result(name):
+        document = Document()
+        async with Node(1, nodes, objects=[document], data_dir=tmp_path / name, settings=QUICK):
+            return await document.edit()
+
+    async def scenario():
+        with monkeypatch.context() as patch:
+            patch.setattr(versions, "RULES", rules)
+            document = Document()
+            async with Node(1, nodes, objects=[document], data_dir=tmp_path / "old", settings=QUICK) as node:
+                await document.edit()
+                if with_snapshot:
+                    await node.snapshot()
+                expected = await document.edit() + 1
+                await copied(nodes, tmp_path)
+        restored(tmp_path, "new", nodes[1], NOW_NS)
+        rescue(RealDisk(str(tmp_path / "old")), random.Random(1), QUICK.segment_bytes, NOW_NS)
+        assert [await next_result("new"), await next_result("old")] == [expected] * 2, "restored state"
 
     run(scenario())

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import ast
+from pathlib import Path
+
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+import totora
 from totora.core.batch import HEADER_BYTES, Batch, Kind, join_payloads, split_payloads
 from totora.errors import ProtocolError
 
@@ -179,3 +183,21 @@ def test_a_batch_too_short_for_its_lengths_has_no_payloads() -> None:
     made = Batch.build(Kind.ENTRIES, 1, 1, 3, b"\1\0\0\0")
     with pytest.raises(ProtocolError, match="cannot hold 3 entries"):
         made.payloads_between(2, 2)
+
+
+def test_source_always_sets_version_and_rules():
+    """With the defaults, entries would be executed as in the first release."""
+    texts = [path.read_text() for path in Path(totora.__file__).parent.rglob("*.py")]
+    nodes = [node for text in texts if "Batch.build(" in text for node in ast.walk(ast.parse(text))]
+    calls = [node for node in nodes if isinstance(node, ast.Call) and ast.unparse(node.func) == "Batch.build"]
+    assert calls
+    for call in calls:
+        assert {"machine_version", "rules"} <= {each.arg for each in call.keywords}, ast.unparse(call)
+
+
+def test_other_payloads_keep_the_header():
+    fields = {"session": 5, "sequence": 6, "leader_time_ns": 7, "machine_version": 8, "rules": 9}
+    batch = Batch.build(Kind.ENTRIES, 3, 4, 1, join_payloads([b"a"]), **fields)
+    assert batch.with_payloads([b"b", b""]) == Batch.build(
+        Kind.ENTRIES, 3, 4, 2, join_payloads([b"b", b""]), **fields
+    )

@@ -22,14 +22,14 @@ def test_a_log_continues_far_beyond_its_end() -> None:
 @pytest.mark.parametrize("missing", [2, 3, (1 << 32) - 1, 1 << 32, (1 << 32) + 1])
 def test_batches_fill_the_gap(missing: int) -> None:
     """Each batch covers at least two indexes, so that it differs from an ordinary entry."""
-    batches = skip(3, 10, 10 + missing, 0)
+    batches = skip(3, 10, 10 + missing, 0, 0)
     assert [batch.first_index for batch in batches] == [10, *(batch.last_index + 1 for batch in batches[:-1])]
     assert batches[-1].last_index == 10 + missing - 1
     assert all(batch.count > 1 and skips_to(batch) == 10 + missing for batch in batches)
 
 
 def test_a_skipped_position_is_of_another_history() -> None:
-    batches = skip(3, 10, 1_000, 0)
+    batches = skip(3, 10, 1_000, 0, 0)
     with pytest.raises(Compacted, match="from 1,000") as raised:
         require_reached(batches, 500)
     assert raised.value.first_index == 1_000

@@ -158,6 +158,21 @@ class Batch:
         checksum = _CHECKSUM.pack(zlib.crc32(body, zlib.crc32(header)))
         return cls(b"".join((checksum, header, body)), fields)
 
+    def with_payloads(self, payloads: Sequence[bytes]) -> Batch:
+        """Return a batch with other entries, and otherwise the same header. This is for copies of a log."""
+        return Batch.build(
+            self.kind,
+            self.term,
+            self.first_index,
+            len(payloads),
+            join_payloads(payloads),
+            session=self.session,
+            sequence=self.sequence,
+            leader_time_ns=self.leader_time_ns,
+            machine_version=self.machine_version,
+            rules=self.rules,
+        )
+
     @classmethod
     def parse(cls, data: bytes) -> Batch:
         """Decode and verify a batch. Raises ProtocolError if `data` is not exactly one valid batch."""

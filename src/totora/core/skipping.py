@@ -16,7 +16,7 @@ from typing import Final
 from ..errors import Compacted
 from ..types import LogIndex, Term
 from .batch import HEADER_BYTES, Batch, Kind
-from .version_numbers import joined, library_version
+from .version_numbers import joined, library_of, library_version
 
 __all__ = [
     "FAR",
@@ -56,15 +56,17 @@ def resume_index(last_index: LogIndex, now_ns: int) -> LogIndex:
     return index if index > last_index + 2 else last_index + FAR
 
 
-def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int) -> list[Batch]:
+def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int, rules: int) -> list[Batch]:
     """Return batches that fill the log from `first_index` up to `end`, which is not included.
 
     machine_version: the version in force. 0: there is no state machine.
+    rules: the rules in force.
 
     A state machine that does not know skipped indexes would get another state than the others. So the batches need a version at
     which older nodes stop.
     """
     version = joined(machine_version, library_version(SKIPPING_RULES)) if machine_version else 0
+    rules = max(rules, library_of(version))  # As in `versions.next_rules`.
     batches: list[Batch] = []
     while first_index < end:
         count = min(_COUNT_MAX, end - first_index)
@@ -72,7 +74,13 @@ def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int)
             count -= 1  # A batch with one entry would be an ordinary no-op.
         batches.append(
             Batch.build(
-                Kind.NOOP, term, first_index, count, end.to_bytes(8, "little"), machine_version=version
+                Kind.NOOP,
+                term,
+                first_index,
+                count,
+                end.to_bytes(8, "little"),
+                machine_version=version,
+                rules=rules,
             )
         )
         first_index += count

@@ -122,7 +122,7 @@ def _write(
     term = max(recovered.hard_state.current_term, last_term) + 1
     summary = recovered.summary
     alone = _alone(summary.configuration, identity.node_id, cluster_id)
-    begun = beginning(alone, term, recovered.last_index, summary.machine_version, now_ns)
+    begun = beginning(alone, term, recovered.last_index, summary, now_ns)
     hard_state = HardState(term, identity.node_id)
     log.write([Persist(1, None, hard_state, begun, recovered.commit_index)])
 

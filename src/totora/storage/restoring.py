@@ -19,6 +19,7 @@ from ..core.batch import Batch, Kind, join_payloads
 from ..core.configuration import REMOVED_MAX, Configuration, Member
 from ..core.effects import Base, HardState, Persist
 from ..core.skipping import resume_index, skip
+from ..core.summary import LogSummary
 from ..errors import ConfigurationError
 from ..ports import Disk
 from ..types import Address, LogIndex, NodeId, Random, Term
@@ -108,9 +109,7 @@ def _fill(backup: Backup, wanted: Plan, disk: Disk, random: Random, segment_byte
     try:
         log.recover()
         _write_log(log, backup, base, alone)
-        begun = beginning(
-            alone, details.term + 1, details.index, wanted.account.summary.machine_version, now_ns
-        )
+        begun = beginning(alone, details.term + 1, details.index, wanted.account.summary, now_ns)
         # The entries are durable on the only voter, so they are committed.
         hard_state = HardState(details.term + 1, wanted.node_id)
         log.write([Persist(1, None, hard_state, begun, begun[-1].last_index)])
@@ -138,34 +137,25 @@ def _alone(configuration: Configuration, alone: Member, cluster_id: bytes) -> Co
         cluster_id=cluster_id,
         version=configuration.version + 1,
         removed=tuple(gone[-REMOVED_MAX:]),
+        lease_ns=configuration.lease_ns,
     )
 
 
 def beginning(
-    alone: Configuration, term: Term, last_index: LogIndex, machine_version: int, now_ns: int
+    alone: Configuration, term: Term, last_index: LogIndex, summary: LogSummary, now_ns: int
 ) -> tuple[Batch, ...]:
     """The batches after the last entry of the copy: the configuration of the new cluster, then the skipped indexes.
 
+    summary: the summary of the copy. Its version and its rules stay in force, so that the state does not change.
+
     If a crash leaves only some of them, the configuration is the first, so the log belongs to the new cluster.
     """
-    first = _entry(alone, term, last_index + 1, machine_version=machine_version)
-    end = resume_index(first.last_index, now_ns)
-    return first, *skip(term, first.last_index + 1, end, machine_version)
-
-
-def _entry(
-    alone: Configuration, term: Term, index: LogIndex, *, leader_time_ns: int = 0, machine_version: int = 0
-) -> Batch:
-    body = join_payloads([alone.encode()])
-    return Batch.build(
-        Kind.CONFIGURATION,
-        term,
-        index,
-        1,
-        body,
-        leader_time_ns=leader_time_ns,
-        machine_version=machine_version,
+    version, rules, body = summary.machine_version, summary.rules, join_payloads([alone.encode()])
+    first = Batch.build(
+        Kind.CONFIGURATION, term, last_index + 1, 1, body, machine_version=version, rules=rules
     )
+    end = resume_index(first.last_index, now_ns)
+    return first, *skip(term, first.last_index + 1, end, version, rules)
 
 
 def _keep_snapshot(backup: Backup, disk: Disk, alone: Configuration) -> Base | None:
@@ -195,13 +185,7 @@ def _write_log(log: WriteAheadLog, backup: Backup, base: Base | None, alone: Con
     size_bytes = 0
     for batch in backup.batches():
         if batch.kind == Kind.CONFIGURATION:
-            batch = _entry(
-                alone,
-                batch.term,
-                batch.first_index,
-                leader_time_ns=batch.leader_time_ns,
-                machine_version=batch.machine_version,
-            )
+            batch = batch.with_payloads([alone.encode()])
         group.append(batch)
         size_bytes += len(batch.data)
         if size_bytes >= GROUP_BYTES:
