@@ -107,7 +107,7 @@ def test_clone_stops_and_original_continues(tmp_path, announces):
 
 
 def delete(pattern):
-    return lambda path: [each.unlink() for each in path.glob(pattern)]
+    return lambda path: [each.unlink(missing_ok=True) for each in path.glob(pattern)]
 
 
 def replace_with_copy(path):

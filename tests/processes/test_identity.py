@@ -149,7 +149,7 @@ def test_a_wiped_node_that_returns_is_refused_and_not_counted(tmp_path: Path) ->
         shutil.rmtree(tmp_path / "node-3")
         async with running(nodes, tmp_path, ids=[1, 3]) as started:
             why = await eventually("it is refused", lambda: peer(started[3], 1).refused)
-            assert "store" in why
+            assert "another data directory" in why
             with pytest.raises((Unavailable, OutcomeUnknown)) as raised:
                 await started[1].propose("no quorum", timeout_s=1.0)
             assert isinstance(raised.value, RaftError)

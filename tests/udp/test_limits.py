@@ -106,7 +106,7 @@ def test_a_log_with_a_larger_batch_cannot_be_opened(tmp_path: Path) -> None:
         with pytest.raises(ConfigurationError) as raised:
             await node("udp").start()
         assert str(raised.value) == (
-            "the log holds a batch of 45,057 bytes, udp carries 45,056: start this node with transport 'tcp'"
+            "the log holds a batch of 45,057 bytes, udp carries 45,056: start this node with transport 'tcp', and the others too"
         )
         async with node("tcp") as fourth:
             assert len([entry async for entry in fourth.entries()]) == 2
