@@ -598,3 +598,41 @@ def test_7_members_that_a_snapshot_removes_are_parted_with() -> None:
     c.files[wanted] = summary
     effects = c.step(3, ev.SnapshotFetched(wanted, summary))
     assert chosen(effects, fx.Reconfigured)
+
+
+# -- lost files
+
+
+def test_lost_snapshot_is_not_offered():
+    c = left_behind()
+    state = c.nodes[1].state
+    older, newest = state.snapshots
+    follower = state.role.progress[3]
+    c.advance(200)
+    assert follower.snapshot == newest
+
+    def checkpoints_after(event):
+        return [each.index for each in c.step(1, event) if isinstance(each, fx.Checkpoint)]
+
+    assert checkpoints_after(ev.SnapshotLost(newest)) == [state.commit_index]
+    assert checkpoints_after(ev.SnapshotLost(newest)) == []
+    c.advance(200)
+    assert follower.snapshot == older
+    assert checkpoints_after(ev.SnapshotLost(older)) == [state.commit_index]
+    before = len(c.found(1, fx.Checkpoint))
+    c.advance((PATIENCE_TIMEOUTS + 1) * c.settings.election_max_s * 1_000)
+    assert follower.snapshot is None
+    assert len(c.found(1, fx.Checkpoint)) == before + 1
+    c.step(1, ev.Snapshotted(newest))
+    c.advance(200)
+    assert follower.snapshot == newest
+
+
+def test_older_lost_snapshot_needs_no_replacement():
+    c = cluster()
+    for _ in range(2):
+        fill(c)
+        c.take_snapshot(2)
+    older, newest = c.nodes[2].state.snapshots
+    assert c.step(2, ev.SnapshotLost(older)) == []
+    assert list(c.nodes[2].state.snapshots) == [newest]

@@ -2,6 +2,7 @@
 
     the log passes a mark, or a caller requests a snapshot -> Checkpoint -> Snapshotted -> Compact
     a follower needs compacted entries -> InstallSnapshot -> Fetch -> SnapshotFetched -> Install
+    a file is damaged -> SnapshotLost -> Checkpoint, and another file is offered
 
 Each server takes its own snapshots, at marks that depend only on the log. So the files of different servers are mostly identical,
 and a download can continue from another server. A server keeps its two newest snapshots, and the log after the older one.
@@ -28,6 +29,7 @@ from .messages import AppendAccepted, AppendRejected, InstallSnapshot
 from .progress import Progress
 from .roles import Leader
 from .state import State
+from .summary import Snapshot
 from .transitions import follow_leader, require_leader
 from .versions import require_known
 
@@ -36,6 +38,7 @@ __all__ = [
     "offer_snapshot",
     "on_install_snapshot",
     "snapshot_fetched",
+    "snapshot_lost",
     "snapshot_requested",
     "snapshotted",
 ]
@@ -55,20 +58,38 @@ def snapshotted(state: State, event: Snapshotted) -> None:
     _compact(state)
 
 
+def snapshot_lost(state: State, snapshot: Snapshot) -> None:
+    """Stop offering a snapshot. If it was the newest one, take another."""
+    if isinstance(state.role, Leader):
+        for progress in state.role.progress.values():
+            if progress.snapshot == snapshot:
+                progress.await_snapshot()
+    if snapshot in state.snapshots:
+        if snapshot == state.snapshots[-1]:
+            _checkpoint(state)
+        state.snapshots.remove(snapshot)
+
+
 def snapshot_requested(state: State, key: RequestKey) -> None:
     """Take a snapshot of all committed entries, independent of the marks.
 
     If the newest snapshot contains them, return that one.
     """
-    index, term = state.commit_index, state.log.term_at(state.commit_index)
+    index = state.commit_index
     newest = state.snapshots[-1] if state.snapshots else None
     if newest is not None and newest.last_included_index >= index:
         state.emit(SnapshotStands(key, newest))
     elif index == 0:
         state.emit(SnapshotRefused(key, "nothing is committed yet, as far as this node knows"))
     else:
-        assert term is not None, "what is committed and not compacted is in the log"
-        state.emit(Checkpoint(index, term, state.log.summary.upto(index)))
+        _checkpoint(state)
+
+
+def _checkpoint(state: State) -> None:
+    """Take a snapshot of all committed entries."""
+    index, term = state.commit_index, state.log.term_at(state.commit_index)
+    assert term is not None, "what is committed and not compacted is in the log"
+    state.emit(Checkpoint(index, term, state.log.summary.upto(index)))
 
 
 def _compact(state: State) -> None:
@@ -104,11 +125,21 @@ def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
         or snapshot.last_included_index < state.log.base_index
         or state.now - progress.progress_ns >= _patience_ns(state)
     ):
-        assert state.snapshots, "what is compacted stands in a snapshot"
+        if not state.snapshots or state.snapshots[-1].last_included_index < state.log.base_index:
+            _await_snapshot(state, progress)
+            return
         snapshot = state.snapshots[-1]
         progress.offer(snapshot)
         progress.progress_ns = state.now
     state.send(peer, InstallSnapshot(state.current_term, state.id, snapshot))
+
+
+def _await_snapshot(state: State, progress: Progress) -> None:
+    """Let a follower wait, because all usable files are lost. Their replacement may have failed, so it is requested again."""
+    progress.await_snapshot()
+    if state.now - progress.progress_ns >= _patience_ns(state):
+        progress.progress_ns = state.now
+        _checkpoint(state)
 
 
 def chunk_asked(state: State, event: ChunkAsked) -> None:

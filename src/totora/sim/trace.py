@@ -180,6 +180,7 @@ EVENTS: Final = frozenset(
         "entries_read",
         "snapshot_requested",
         "snapshotted",
+        "snapshot_lost",
         "snapshot_fetched",
         "chunk_asked",
         "link_up",

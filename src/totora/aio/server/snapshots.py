@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 from ...core import effects as fx
 from ...core.messages import RequestChunk
 from ...core.summary import LogSummary, Snapshot
-from ...errors import Overloaded, ProtocolError, RaftError, SnapshotFailed
+from ...errors import Overloaded, ProtocolError, RaftError, SnapshotFailed, StorageError
 from ...ports import Clock, Worker
 from ...session.engine import Engine
 from ...storage.snapshots import Incoming, SnapshotFiles, SnapshotWriter
@@ -87,6 +87,7 @@ class Snapshots:
         self._taking: _Taking | None = None
         self._incoming: Incoming | None = None
         self._pieces = 0
+        self._checking: set[Snapshot] = set()
 
     # -- taking one
 
@@ -192,16 +193,40 @@ class Snapshots:
     # -- for peers
 
     def read_chunk(self, peer: NodeId, call: RequestChunk) -> None:
-        def read() -> bytes | None:
-            try:
-                return self._files.read(call.snapshot, call.offset, call.size_bytes)
-            except RaftError:
-                return None
+        def done(data: bytes | None, _: BaseException | None) -> None:
+            self._guard(self._engine.snapshots.chunk_read, peer, call, data)
 
-        def done(data: bytes | None, error: BaseException | None) -> None:
-            self._guard(self._engine.snapshots.chunk_read, peer, call, None if error is not None else data)
+        self._read(call.snapshot, call.offset, call.size_bytes, done)
 
-        self._keeper.submit(read, done)
+    def _read(
+        self,
+        snapshot: Snapshot,
+        offset: int,
+        size_bytes: int,
+        done: Callable[[bytes | None, BaseException | None], None],
+    ) -> None:
+        """Read a chunk. After the last one or an error, verify the file: its receiver can detect damage, but not repair it."""
+
+        def has_read(data: bytes | None, error: BaseException | None) -> None:
+            done(data, error)
+            if data is None or len(data) < size_bytes or offset + size_bytes >= snapshot.size_bytes:
+                self._guard(self._check, snapshot)
+
+        self._keeper.submit(lambda: self._files.read(snapshot, offset, size_bytes), has_read)
+
+    def _check(self, snapshot: Snapshot) -> None:
+        damages: list[StorageError] = []
+
+        def done(summary: LogSummary | None, error: BaseException | None) -> None:
+            self._checking.remove(snapshot)
+            for damage in damages:
+                self._log("warning", "snapshot_damaged", cause=str(damage))
+            if summary is None and error is None:
+                self._guard(self._engine.snapshot_lost, snapshot)
+
+        if snapshot not in self._checking:
+            self._checking.add(snapshot)
+            self._keeper.submit(lambda: self._files.check(snapshot, damages.append), done)
 
     # -- for client processes
 
@@ -218,7 +243,7 @@ class Snapshots:
             resolve(SnapshotFailed(str(error)) if data is None else data)
 
         self._pieces += 1
-        self._keeper.submit(lambda: self._files.read(snapshot, offset, size_bytes), done)
+        self._read(snapshot, offset, size_bytes, done)
 
     def choose(self, chosen: Callable[[Snapshot | None], None]) -> None:
         """The snapshot that a backup of this node begins with. `chosen` is called later. None: the log is complete.

@@ -1,0 +1,41 @@
+"""A leader replaces damaged snapshots, even if nothing can be committed until a follower has one."""
+
+from __future__ import annotations
+
+import pytest
+
+from totora import Settings
+from totora.sim.world import World
+
+DAMAGES = {
+    "flipped": lambda disk, name: disk.flip(name, 100),
+    "cut": lambda disk, name: disk.truncate(name, 100),
+    "deleted": lambda disk, name: disk.remove(name),
+}
+
+
+@pytest.mark.parametrize("files", [1, 2])
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_damaged_snapshot_is_replaced(damage, files):
+    async def scenario(world):
+        await world.start_all()
+        leader = await world.elected()
+        lagging, other = (host for host in world.hosts.values() if host is not leader)
+        await lagging.stop()
+        for _ in range(30):
+            entry = await leader.running.propose("x" * 500)
+        await world.sleep(1)
+        for name in [name for name in leader.disk.list() if name.endswith(".snapshot")][-files:]:
+            DAMAGES[damage](leader.disk, name)
+        await lagging.start()
+        await other.stop()
+        await world.sleep(45)
+        assert lagging.running.status().commit_index >= entry.index, "the follower catches up"
+        assert {fields["node"] for _, _, event, fields in world.log if event == "snapshot_damaged"} == {
+            leader.id
+        }
+        await leader.stop()
+        await leader.start()
+        await leader.running.propose("after a restart", timeout_s=30)
+
+    World(1, settings=Settings(segment_bytes=4_096, snapshot_bytes=4_000)).run(scenario)
