@@ -50,8 +50,6 @@ async def serving(
             await stack.enter_async_context(node)
             address = await stack.enter_async_context(kv.listen("127.0.0.1:0", tls=tls))
             members.append(Member(node, kv, address))
-        for member in members:
-            await member.kv.machine.login("")
         yield members
 
 

@@ -16,11 +16,16 @@ from tests.processes.waiting import run
 from totora import Address, Node, Settings
 from totora.cli.demo_cluster import free_addresses
 from totora.etcd import Etcd
-from totora.etcd.server.logins import LOGINS_MAX
+from totora.etcd.server import passwords
 
 DENIED = 403, 7, "etcdserver: permission denied"
 NO_USER = 400, 3, "etcdserver: user name is empty"
 NO_TOKEN = 401, 16, "etcdserver: invalid auth token"
+
+
+@pytest.fixture(autouse=True)
+def quick_hashes(monkeypatch):
+    monkeypatch.setattr(passwords, "HASH_N", 2)
 
 
 async def asked(address: Address, path: str, body: dict[str, Any], token: str = "") -> Any:
@@ -126,18 +131,6 @@ def test_passwords_are_not_stored(tmp_path: Path) -> None:
     assert b"secret" not in stored
 
 
-@pytest.mark.parametrize("method", ["Status", "MemberList"])
-def test_monitoring_needs_no_user(method: str) -> None:
-    async def scenario() -> None:
-        async with serving() as [member]:
-            await enable(member)
-            path = {"Status": "maintenance/status", "MemberList": "cluster/member/list"}[method]
-            assert "header" in await asked(member.address, path, {})
-            assert (await ask(member.address, "/health", method="GET"))[0] == 200
-
-    run(scenario())
-
-
 def test_a_certificate_names_the_user(tmp_path: Path) -> None:
     async def scenario() -> None:
         authority = Authority(tmp_path / "ca")
@@ -168,17 +161,13 @@ def test_a_certificate_names_the_user(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_flood_of_logins_is_refused() -> None:
-    async def scenario() -> None:
+def test_simultaneous_logins_wait():
+    async def scenario():
         async with serving() as [member]:
             await enable(member)
-            wrong = {"name": "ann", "password": "wrong"}
-            answers = await asyncio.gather(
-                *(asked(member.address, "auth/authenticate", wrong) for _ in range(LOGINS_MAX + 20))
-            )
-            refused = [answer for answer in answers if answer[:2] == (429, 8)]
-            assert 0 < len(refused) <= 20
-            assert await login(member, "ann", "1234")
+            tokens = await asyncio.gather(*(login(member, "ann", "1234") for _ in range(100)))
+            for token in set(tokens):
+                assert "header" in await asked(member.address, "kv/put", {"key": "YQ=="}, token)
 
     run(scenario())
 
@@ -190,6 +179,6 @@ def test_joining_member_answers_only_probes():
         async with node, kv.listen("127.0.0.1:0") as address:
             assert (await ask(address, "/version", method="GET"))[0] == 200
             assert (await asked(address, "maintenance/status", {}))[0] == 503
-            assert (await watch(Member(node, kv, address), "none", b"a"))["canceled"]
+            assert (await asked(address, "watch", {"create_request": {}}))["error"]["code"] == 14
 
     run(scenario())

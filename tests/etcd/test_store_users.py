@@ -238,9 +238,10 @@ def test_a_login_ends_with_its_password(store: Store) -> None:
 
 
 def test_a_lease_protects_the_keys_of_others(store: Store) -> None:
-    """A user who may not change all keys of a lease can neither end it nor add keys to it."""
+    """A user who may not change all keys of a lease can neither end it, renew it, nor add keys to it."""
     as_ann: list[tuple[str, Any]] = [
         ("revoke", kv.LeaseRevokeRequest(1)),
+        ("keep_alive", kv.LeaseKeepAliveRequest(1)),
         ("put", kv.PutRequest(b"b", lease=1)),
         ("txn", kv.TxnRequest(failure=[kv.RequestOp(request_put=kv.PutRequest(b"b", lease=1))])),
     ]
@@ -251,7 +252,7 @@ def test_a_lease_protects_the_keys_of_others(store: Store) -> None:
     with_keys = kv.LeaseTimeToLiveRequest(1, keys=True)
     assert read(store, "time_to_live", with_keys, "ann").code == Code.PERMISSION_DENIED
     assert read(store, "time_to_live", kv.LeaseTimeToLiveRequest(1), "ann").code == 0
-    assert change(store, "keep_alive", kv.LeaseKeepAliveRequest(1), "ann") == (0, "")
+    assert read(store, "leases", kv.LeaseLeasesRequest(), "ann").code == Code.PERMISSION_DENIED
     assert change(store, "put", kv.PutRequest(b"z")) == (0, "")
     for method, request in reversed(as_ann):
         assert change(store, method, request, "ann") == (0, "")

@@ -9,6 +9,8 @@ from functools import partial
 from secrets import randbits
 from typing import Final, TypeVar
 
+from ..config import SECONDS_MAX
+from ..errors import ConfigurationError
 from ..http.listening import checked_listener
 from ..machines.replicated import Replicated
 from ..objects.holding import until_answered
@@ -92,6 +94,7 @@ class Etcd:
         insecure_plaintext: bool = False,
         advertise: str | None = None,
         name: str | None = None,
+        token_ttl_s: float | None = None,
     ) -> AbstractAsyncContextManager[Address]:
         """Serve etcd's API on this node: `async with kv.listen("127.0.0.1:2379"):`. Every member serves every request.
 
@@ -100,13 +103,18 @@ class Etcd:
         insecure_plaintext: allow unencrypted traffic to other hosts.
         advertise: the URL under which clients reach this member, if it differs from `address`.
         name: the name of this member in the list of members.
+        token_ttl_s: the lifetime of the tokens that users get at a login, the same on all members; None: unlimited.
 
         Raises ConfigurationError if the extra `etcd` is not installed.
         """
+        if token_ttl_s is not None and not 0 < token_ttl_s <= SECONDS_MAX:
+            raise ConfigurationError(
+                f"the lifetime of tokens must be above 0 and at most {SECONDS_MAX:,.0f} s, not {token_ttl_s}"
+            )
         place = checked_listener(address, tls, "etcd", insecure_plaintext=insecure_plaintext)
         from .server.listener import serve
 
-        return serve(self.machine, place, tls, advertise, name, self._quota_bytes)
+        return serve(self.machine, place, tls, advertise, name, self._quota_bytes, token_ttl_s)
 
     # -- keys
 

@@ -39,8 +39,7 @@ from ..wire.message import Message
 from ..wire.protobuf import decode, encode
 from ..wire.status import Code, EtcdError
 from .keys import Keys, Method
-from .logins import Logins
-from .sender import Outcome, User
+from .sender import User
 
 __all__ = ["VERSION", "Cluster"]
 
@@ -58,20 +57,18 @@ R = TypeVar("R", bound=Message)
 class Cluster:
     """Answers requests about the members, the state of this one, and maintenance."""
 
-    def __init__(
-        self, node: Node[Any, Any, Any, Any], store: Store, keys: Keys, logins: Logins, quota_bytes: int
-    ) -> None:
+    def __init__(self, node: Node[Any, Any, Any, Any], store: Store, keys: Keys, quota_bytes: int) -> None:
         self._node, self._store, self._quota_bytes = node, store, quota_bytes
-        self._keys, self._logins = keys, logins
+        self._keys = keys
         self._adding: set[asyncio.Task[Membership]] = set()
         """Members whose addition continues after the response."""
         self.methods: Final[dict[str, Method]] = {
             "MemberList": self._call(MemberListRequest, self._list),
-            "MemberAdd": self._for_root(MemberAddRequest, self._add),
-            "MemberRemove": self._for_root(MemberRemoveRequest, self._remove),
-            "MemberUpdate": self._for_root(MemberUpdateRequest, self._update),
-            "MemberPromote": self._for_root(MemberPromoteRequest, self._promote),
-            "MoveLeader": self._for_root(MoveLeaderRequest, self._move_leader),
+            "MemberAdd": self._call(MemberAddRequest, self._add),
+            "MemberRemove": self._call(MemberRemoveRequest, self._remove),
+            "MemberUpdate": self._call(MemberUpdateRequest, self._update),
+            "MemberPromote": self._call(MemberPromoteRequest, self._promote),
+            "MoveLeader": self._call(MoveLeaderRequest, self._move_leader),
             "Status": lambda _, user: self._answer(self._status()),
             "Alarm": lambda request, user: self._answer(self._alarm(decode(AlarmRequest, request))),
             # Nothing needs to be done: a snapshot contains only what is in use.
@@ -86,15 +83,6 @@ class Cluster:
             return Answer(0, encode(await method(decode(kind, request))))
 
         return call
-
-    def _for_root(self, kind: type[R], method: Callable[[R], Awaitable[Message]]) -> Method:
-        call = self._call(kind, method)
-
-        def checked(request: bytes, user: User) -> Outcome:
-            self._logins.require_root(user)
-            return call(request, user)
-
-        return checked
 
     def _answer(self, response: Message) -> Answer:
         return Answer(self._store.revision, encode(response))
@@ -215,7 +203,6 @@ class Cluster:
 
     async def _hash(self, request: bytes, user: User) -> Answer:
         """The checksum of the keys of this member. Other requests are answered between its steps."""
-        self._logins.require_root(user)
         feed = self._store.feed
         revision = max(decode(HashKVRequest, request).revision, 0) or feed.revision
         response = HashKVResponse(compact_revision=feed.compacted, hash_revision=revision)

@@ -110,8 +110,12 @@ def _watch(services: Services, exchange: Exchange, request: WatchRequest) -> Non
     def send(response: bytes) -> None:
         exchange.write(_line(decode(WatchResponse, response)))
 
+    def end(error: EtcdError) -> None:
+        exchange.write(_ENCODE({"error": {"code": int(error.code), "message": error.text}}) + b"\n")
+        exchange.end()
+
     exchange.begin(200, _HEADERS)
-    stream = services.open_watches(send, exchange)
+    stream = services.open_watches(send, exchange, end)
     exchange.on_drained, exchange.on_closed = stream.drained, stream.close
     stream.receive(request)
 

@@ -182,32 +182,21 @@ class _Watching(_Stream):
 
     def __init__(self, services: Services, exchange: Exchange) -> None:
         super().__init__(exchange)
-        self._services = services
-        self._stream = services.open_watches(self._send, exchange)
+        self._stream = services.open_watches(self._send, exchange, self._end)
         _Messages(exchange, self._receive)
         exchange.on_drained = self._stream.drained
-        exchange.on_closed = self._close
+        exchange.on_closed = self._stream.close
         exchange.on_end = self._on_end
-        if exchange.request.headers.get("hasleader") == "true":
-            services.leadership.add(self._without_leader)
 
     def _receive(self, message: bytes) -> None:
         try:
             request = decode(WatchRequest, message)
         except InvalidMessage as error:
-            self._close()
+            self._stream.close()
             self._end(refusal_of(error))
         else:
             self._stream.receive(request)
 
     def _on_end(self) -> None:
-        self._close()
-        self._end()
-
-    def _without_leader(self) -> None:
-        self._close()
-        self._end(EtcdError(Code.UNAVAILABLE, "etcdserver: no leader"))
-
-    def _close(self) -> None:
-        self._services.leadership.remove(self._without_leader)
         self._stream.close()
+        self._end()

@@ -38,6 +38,7 @@ async def serve(
     advertise: str | None,
     name: str | None,
     quota_bytes: int,
+    token_ttl_s: float | None,
 ) -> AsyncGenerator[Address]:
     """Serve etcd's API until the end of the block. See `Etcd.listen` for the arguments.
 
@@ -46,7 +47,7 @@ async def serve(
     node = store.caller
     if not isinstance(node, Node):
         raise ConfigurationError("a client cannot serve etcd's API: call listen() in a process with a node")
-    services = Services(node, store, node.clock, quota_bytes)
+    services = Services(node, store, node.clock, quota_bytes, token_ttl_s)
     server = HttpServer(partial(_handle, services))
     try:
         host, port = await server.listen(*address, tls=tls)

@@ -1,34 +1,61 @@
-"""The methods of etcd's API: their messages, and their addresses for gRPC and JSON."""
+"""The methods of etcd's API: the right that each requires, their messages, and their addresses for gRPC and JSON."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from ..wire import auth, cluster, kv
 from ..wire.message import Message
+from ..wire.protobuf import decode
 
-__all__ = ["BY_GRPC_PATH", "BY_JSON_PATH", "METHODS", "Method"]
+__all__ = ["BY_GRPC_PATH", "BY_JSON_PATH", "BY_NAME", "METHODS", "Method", "Right", "right_of"]
+
+
+class Right(Enum):
+    """Who may call a method while users are enabled. The rights are those of etcd 3.6.14."""
+
+    PROBE = auto()
+    """Anybody, even before the member has loaded its state. The method must reveal nothing of the store."""
+    ANYBODY = auto()
+    """Anybody, even with an invalid token."""
+    USER = auto()
+    """Every user."""
+    PERMISSION = auto()
+    """A user whose roles permit what the request refers to. The store decides that (`store.guard`)."""
+    ROOT = auto()
+    """A user with the role root. If the store executes the request, it checks this again."""
+    CURRENT_ROOT = auto()
+    """A user with the role root after a linearizable read: for effects outside the store, which nothing checks again."""
 
 
 class Method(NamedTuple):
     """A method of the API.
 
-    service, name: as in the protocol, for example KV and Range.
+    package, service, name: as in the protocol, for example etcdserverpb, KV and Range.
     paths: the addresses of the JSON gateway.
     """
 
     service: str
     name: str
+    right: Right
     request: type[Message]
     response: type[Message]
     paths: tuple[str, ...]
+    package: str
 
 
-def _service(name: str, methods: Iterable[tuple[str, type[Message], type[Message], str]]) -> list[Method]:
+def _service(
+    name: str,
+    methods: Iterable[tuple[str, Right, type[Message], type[Message], str]],
+    package: str = "etcdserverpb",
+) -> list[Method]:
     return [
-        Method(name, method, request, response, tuple(f"/v3/{path}" for path in paths.split()))
-        for method, request, response, paths in methods
+        Method(
+            name, method, right, request, response, tuple(f"/v3/{path}" for path in paths.split()), package
+        )
+        for method, right, request, response, paths in methods
     ]
 
 
@@ -36,48 +63,88 @@ METHODS: Final = (
     *_service(
         "KV",
         (
-            ("Range", kv.RangeRequest, kv.RangeResponse, "kv/range"),
-            ("Put", kv.PutRequest, kv.PutResponse, "kv/put"),
-            ("DeleteRange", kv.DeleteRangeRequest, kv.DeleteRangeResponse, "kv/deleterange"),
-            ("Txn", kv.TxnRequest, kv.TxnResponse, "kv/txn"),
-            ("Compact", kv.CompactionRequest, kv.CompactionResponse, "kv/compaction"),
+            ("Range", Right.PERMISSION, kv.RangeRequest, kv.RangeResponse, "kv/range"),
+            ("Put", Right.PERMISSION, kv.PutRequest, kv.PutResponse, "kv/put"),
+            (
+                "DeleteRange",
+                Right.PERMISSION,
+                kv.DeleteRangeRequest,
+                kv.DeleteRangeResponse,
+                "kv/deleterange",
+            ),
+            ("Txn", Right.PERMISSION, kv.TxnRequest, kv.TxnResponse, "kv/txn"),
+            ("Compact", Right.ROOT, kv.CompactionRequest, kv.CompactionResponse, "kv/compaction"),
         ),
     ),
-    *_service("Watch", (("Watch", kv.WatchRequest, kv.WatchResponse, "watch"),)),
+    *_service("Watch", (("Watch", Right.PERMISSION, kv.WatchRequest, kv.WatchResponse, "watch"),)),
     *_service(
         "Lease",
         (
-            ("LeaseGrant", kv.LeaseGrantRequest, kv.LeaseGrantResponse, "lease/grant"),
-            ("LeaseRevoke", kv.LeaseRevokeRequest, kv.LeaseRevokeResponse, "lease/revoke kv/lease/revoke"),
-            ("LeaseKeepAlive", kv.LeaseKeepAliveRequest, kv.LeaseKeepAliveResponse, "lease/keepalive"),
+            ("LeaseGrant", Right.USER, kv.LeaseGrantRequest, kv.LeaseGrantResponse, "lease/grant"),
+            (
+                "LeaseRevoke",
+                Right.PERMISSION,
+                kv.LeaseRevokeRequest,
+                kv.LeaseRevokeResponse,
+                "lease/revoke kv/lease/revoke",
+            ),
+            (
+                "LeaseKeepAlive",
+                Right.PERMISSION,
+                kv.LeaseKeepAliveRequest,
+                kv.LeaseKeepAliveResponse,
+                "lease/keepalive",
+            ),
             (
                 "LeaseTimeToLive",
+                Right.PERMISSION,
                 kv.LeaseTimeToLiveRequest,
                 kv.LeaseTimeToLiveResponse,
                 "lease/timetolive kv/lease/timetolive",
             ),
-            ("LeaseLeases", kv.LeaseLeasesRequest, kv.LeaseLeasesResponse, "lease/leases kv/lease/leases"),
+            (
+                "LeaseLeases",
+                Right.PERMISSION,
+                kv.LeaseLeasesRequest,
+                kv.LeaseLeasesResponse,
+                "lease/leases kv/lease/leases",
+            ),
         ),
     ),
     *_service(
         "Cluster",
         (
-            ("MemberAdd", cluster.MemberAddRequest, cluster.MemberAddResponse, "cluster/member/add"),
+            (
+                "MemberAdd",
+                Right.CURRENT_ROOT,
+                cluster.MemberAddRequest,
+                cluster.MemberAddResponse,
+                "cluster/member/add",
+            ),
             (
                 "MemberRemove",
+                Right.CURRENT_ROOT,
                 cluster.MemberRemoveRequest,
                 cluster.MemberRemoveResponse,
                 "cluster/member/remove",
             ),
             (
                 "MemberUpdate",
+                Right.CURRENT_ROOT,
                 cluster.MemberUpdateRequest,
                 cluster.MemberUpdateResponse,
                 "cluster/member/update",
             ),
-            ("MemberList", cluster.MemberListRequest, cluster.MemberListResponse, "cluster/member/list"),
+            (
+                "MemberList",
+                Right.USER,
+                cluster.MemberListRequest,
+                cluster.MemberListResponse,
+                "cluster/member/list",
+            ),
             (
                 "MemberPromote",
+                Right.CURRENT_ROOT,
                 cluster.MemberPromoteRequest,
                 cluster.MemberPromoteResponse,
                 "cluster/member/promote",
@@ -87,13 +154,26 @@ METHODS: Final = (
     *_service(
         "Maintenance",
         (
-            ("Alarm", cluster.AlarmRequest, cluster.AlarmResponse, "maintenance/alarm"),
-            ("Status", cluster.StatusRequest, cluster.StatusResponse, "maintenance/status"),
-            ("Defragment", cluster.DefragmentRequest, cluster.DefragmentResponse, "maintenance/defragment"),
-            ("HashKV", cluster.HashKVRequest, cluster.HashKVResponse, "maintenance/hashkv"),
-            ("Snapshot", cluster.SnapshotRequest, cluster.SnapshotResponse, "maintenance/snapshot"),
+            ("Alarm", Right.CURRENT_ROOT, cluster.AlarmRequest, cluster.AlarmResponse, "maintenance/alarm"),
+            ("Status", Right.USER, cluster.StatusRequest, cluster.StatusResponse, "maintenance/status"),
+            (
+                "Defragment",
+                Right.ROOT,
+                cluster.DefragmentRequest,
+                cluster.DefragmentResponse,
+                "maintenance/defragment",
+            ),
+            ("HashKV", Right.ROOT, cluster.HashKVRequest, cluster.HashKVResponse, "maintenance/hashkv"),
+            (
+                "Snapshot",
+                Right.CURRENT_ROOT,
+                cluster.SnapshotRequest,
+                cluster.SnapshotResponse,
+                "maintenance/snapshot",
+            ),
             (
                 "MoveLeader",
+                Right.CURRENT_ROOT,
                 cluster.MoveLeaderRequest,
                 cluster.MoveLeaderResponse,
                 "maintenance/transfer-leadership",
@@ -103,26 +183,58 @@ METHODS: Final = (
     *_service(
         "Auth",
         (
-            ("AuthEnable", auth.NoArguments, auth.Empty, "auth/enable"),
-            ("AuthDisable", auth.NoArguments, auth.Empty, "auth/disable"),
-            ("AuthStatus", auth.NoArguments, auth.AuthStatusResponse, "auth/status"),
-            ("Authenticate", auth.AuthenticateRequest, auth.AuthenticateResponse, "auth/authenticate"),
-            ("UserAdd", auth.UserAddRequest, auth.Empty, "auth/user/add"),
-            ("UserGet", auth.UserRequest, auth.UserGetResponse, "auth/user/get"),
-            ("UserList", auth.NoArguments, auth.UserListResponse, "auth/user/list"),
-            ("UserDelete", auth.UserRequest, auth.Empty, "auth/user/delete"),
-            ("UserChangePassword", auth.UserChangePasswordRequest, auth.Empty, "auth/user/changepw"),
-            ("UserGrantRole", auth.UserGrantRoleRequest, auth.Empty, "auth/user/grant"),
-            ("UserRevokeRole", auth.UserRevokeRoleRequest, auth.Empty, "auth/user/revoke"),
-            ("RoleAdd", auth.RoleAddRequest, auth.Empty, "auth/role/add"),
-            ("RoleGet", auth.RoleRequest, auth.RoleGetResponse, "auth/role/get"),
-            ("RoleList", auth.NoArguments, auth.RoleListResponse, "auth/role/list"),
-            ("RoleDelete", auth.RoleRequest, auth.Empty, "auth/role/delete"),
-            ("RoleGrantPermission", auth.RoleGrantPermissionRequest, auth.Empty, "auth/role/grant"),
-            ("RoleRevokePermission", auth.RoleRevokePermissionRequest, auth.Empty, "auth/role/revoke"),
+            ("AuthEnable", Right.ROOT, auth.NoArguments, auth.Empty, "auth/enable"),
+            ("AuthDisable", Right.ROOT, auth.NoArguments, auth.Empty, "auth/disable"),
+            ("AuthStatus", Right.ROOT, auth.NoArguments, auth.AuthStatusResponse, "auth/status"),
+            (
+                "Authenticate",
+                Right.ANYBODY,
+                auth.AuthenticateRequest,
+                auth.AuthenticateResponse,
+                "auth/authenticate",
+            ),
+            ("UserAdd", Right.ROOT, auth.UserAddRequest, auth.Empty, "auth/user/add"),
+            ("UserGet", Right.PERMISSION, auth.UserRequest, auth.UserGetResponse, "auth/user/get"),
+            ("UserList", Right.ROOT, auth.NoArguments, auth.UserListResponse, "auth/user/list"),
+            ("UserDelete", Right.ROOT, auth.UserRequest, auth.Empty, "auth/user/delete"),
+            (
+                "UserChangePassword",
+                Right.ROOT,
+                auth.UserChangePasswordRequest,
+                auth.Empty,
+                "auth/user/changepw",
+            ),
+            ("UserGrantRole", Right.ROOT, auth.UserGrantRoleRequest, auth.Empty, "auth/user/grant"),
+            ("UserRevokeRole", Right.ROOT, auth.UserRevokeRoleRequest, auth.Empty, "auth/user/revoke"),
+            ("RoleAdd", Right.ROOT, auth.RoleAddRequest, auth.Empty, "auth/role/add"),
+            ("RoleGet", Right.PERMISSION, auth.RoleRequest, auth.RoleGetResponse, "auth/role/get"),
+            ("RoleList", Right.ROOT, auth.NoArguments, auth.RoleListResponse, "auth/role/list"),
+            ("RoleDelete", Right.ROOT, auth.RoleRequest, auth.Empty, "auth/role/delete"),
+            (
+                "RoleGrantPermission",
+                Right.ROOT,
+                auth.RoleGrantPermissionRequest,
+                auth.Empty,
+                "auth/role/grant",
+            ),
+            (
+                "RoleRevokePermission",
+                Right.ROOT,
+                auth.RoleRevokePermissionRequest,
+                auth.Empty,
+                "auth/role/revoke",
+            ),
         ),
     ),
 )
 
-BY_GRPC_PATH: Final = {f"/etcdserverpb.{method.service}/{method.name}": method for method in METHODS}
+BY_GRPC_PATH: Final = {f"/{method.package}.{method.service}/{method.name}": method for method in METHODS}
 BY_JSON_PATH: Final = {path: method for method in METHODS for path in method.paths}
+BY_NAME: Final = {method.name: method for method in METHODS if method.right is not Right.PROBE}
+
+
+def right_of(method: Method, request: bytes) -> Right:
+    """The right that an encoded request requires: that of its method, but every user may list alarms. Raises InvalidMessage."""
+    if method.name == "Alarm" and decode(cluster.AlarmRequest, request).action == cluster.AlarmAction.GET:
+        return Right.USER
+    return method.right

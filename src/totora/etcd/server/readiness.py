@@ -1,39 +1,125 @@
-"""`Startup`: holds requests back until this member has loaded the state, which contains the rights."""
+"""`Readiness`: whether this member may answer from its own state, and when its streams must end."""
 
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final, TypeAlias
 
-from ...errors import NodeStopped, RaftError
+from ...aio.node import Node
+from ...errors import RaftError
+from ...http.exchange import Request
+from ...types import NodeStatus
 from ..store import Store
+from ..wire.status import Code, EtcdError
+from .metadata import metadata
 
-__all__ = ["Startup"]
+__all__ = ["End", "Readiness"]
 
-RETRY_S: Final = 0.1
+End: TypeAlias = Callable[[EtcdError], None]
+"""Ends a stream with an error."""
+
+STATUS_AGE_S: Final = 0.1
+"""How long the status of the node is reused. Computing it would slow down each request."""
+
+CHECK_S: Final = 0.5
+"""The pause between two attempts to catch up, during the start and while there are streams."""
+
+NO_LEADER_S: Final = 3.0
+"""The timeout of each attempt. An election takes less time."""
+
+BEHIND_S: Final = 9.0
+"""All streams end if no attempt has succeeded for this time."""
+
+_REMOVED: Final = "etcdserver: the member has been permanently removed from the cluster"
+_NO_LEADER: Final = "etcdserver: no leader"
+_BEHIND: Final = "etcdserver: the member cannot keep up with the cluster"
+"""Go's client continues a watch at another member after any text except `_NO_LEADER`."""
 
 
-class Startup:
-    """Whether this member has caught up once. Before, its store may be empty, and then seems to need no login."""
+class Readiness:
+    """A member serves from the time it has caught up once until it is removed.
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
-        self.is_over = False
-        self._task = asyncio.create_task(self._retry())
+    Before, its store may be empty, and then seems to need no login. Afterwards, it would never learn of revoked rights.
+    """
 
-    async def catch_up(self) -> None:
-        """Wait until this member has executed all that is committed. Raises RaftError."""
-        await self._store.login("")
-        self.is_over = True
-
-    async def _retry(self) -> None:
-        while not self.is_over:
-            try:
-                await self.catch_up()
-            except NodeStopped:
-                return
-            except RaftError:
-                await asyncio.sleep(RETRY_S)
+    def __init__(self, node: Node[Any, Any, Any, Any], store: Store) -> None:
+        self._node, self._store = node, store
+        self._time = asyncio.get_running_loop().time
+        self._status, self._status_at_s = node.status(), self._time()
+        self._is_loaded = self._has_served = False
+        self._streams: dict[End, bool] = {}
+        """Whether the client of each stream requires a leader."""
+        self.held_bytes = 0
+        """The size of the requests of streams that wait until this member has caught up."""
+        self._task = asyncio.create_task(self._monitor())
 
     def close(self) -> None:
+        """Stop checking."""
         self._task.cancel()
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether this node is a member, and has caught up since it became one."""
+        return self._recent_status().member is not None and self._is_loaded
+
+    @property
+    def has_leader(self) -> bool:
+        """Whether this member knows a leader."""
+        return self._recent_status().leader is not None
+
+    @property
+    def _is_removed(self) -> bool:
+        return self._has_served and self._recent_status().member is None
+
+    def _recent_status(self, age_s: float = STATUS_AGE_S) -> NodeStatus:
+        if self._time() - self._status_at_s >= age_s:
+            self._status, self._status_at_s = self._node.status(), self._time()
+            if self._status.member is None:
+                self._is_loaded = False
+        return self._status
+
+    async def catch_up(self, timeout_s: float | None = None) -> None:
+        """Wait until this member has executed all that is committed. Raises RaftError, or EtcdError if it was removed."""
+        if not self._is_removed:
+            await self._store.login.using(timeout_s=timeout_s)("")
+            if self._recent_status(0).member is not None:
+                self._is_loaded = self._has_served = True
+                return
+        raise EtcdError(Code.UNAVAILABLE, _REMOVED)
+
+    # -- streams
+
+    def add_stream(self, end: End, origin: Request) -> None:
+        """Call `end` once if the client of a stream should use another member."""
+        self._streams[end] = metadata(origin, "hasleader") == "true"
+
+    def remove_stream(self, end: End) -> None:
+        """The stream has ended. May be called twice."""
+        self._streams.pop(end, None)
+
+    async def _monitor(self) -> None:
+        """A linearizable read fails for each reason to lag: no majority, a stalled disk, a slow state machine."""
+        healthy_at_s = self._time()
+        while True:
+            try:
+                if self._streams or not self.is_serving:
+                    await self.catch_up(NO_LEADER_S)
+            except (RaftError, EtcdError):
+                self._end_streams(self._time() - healthy_at_s)
+            else:
+                healthy_at_s = self._time()
+            await asyncio.sleep(CHECK_S)
+
+    def _end_streams(self, behind_s: float) -> None:
+        for end, needs_leader in list(self._streams.items()):
+            if end in self._streams and (reason := self._reason_to_end(behind_s, needs_leader)):
+                del self._streams[end]
+                end(EtcdError(Code.UNAVAILABLE, reason))
+
+    def _reason_to_end(self, behind_s: float, needs_leader: bool) -> str | None:
+        if self._is_removed:
+            return _REMOVED
+        if needs_leader and behind_s >= NO_LEADER_S and not self.has_leader:
+            return _NO_LEADER
+        return _BEHIND if behind_s >= BEHIND_S else None

@@ -45,6 +45,7 @@ COMMANDS: Final[dict[str, Method]] = {
     "user_change_password": (auth.UserChangePasswordRequest, _sets(users.change_password)),
     "user_grant_role": (auth.UserGrantRoleRequest, _sets(users.grant_role)),
     "user_revoke_role": (auth.UserRevokeRoleRequest, _sets(users.revoke_role)),
+    "token_add": (users.TokenAddRequest, _sets(users.add_token)),
     "role_add": (auth.RoleAddRequest, _sets(users.add_role)),
     "role_delete": (auth.RoleRequest, _sets(users.delete_role)),
     "role_grant_permission": (auth.RoleGrantPermissionRequest, _sets(users.grant_permission)),

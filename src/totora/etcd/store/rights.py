@@ -18,17 +18,19 @@ ROOT: Final = "root"
 """The user that must exist, and the role that permits everything."""
 
 
-class User(msgspec.Struct, frozen=True, array_like=True):
+class User(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """A user.
 
     password: a text from which the server can check the password; None: the user has none.
     roles: the names of its roles, in order.
-    since: the revision of the rights at which the password was set.
+    since: the revision of the rights at which the password was set, or users were disabled. Earlier logins are invalid.
+    tokens: the digests of its latest tokens. Release 23565f5 ignores this field in snapshots.
     """
 
     password: str | None
     roles: tuple[str, ...]
     since: int
+    tokens: tuple[bytes, ...] = ()
 
 
 class Permitted(msgspec.Struct, frozen=True, array_like=True):
@@ -67,6 +69,11 @@ class Access:
         """Whether a user may do everything."""
         found = self.rights.users.get(user)
         return found is not None and ROOT in found.roles
+
+    def is_revoked(self, user: str, login: int) -> bool:
+        """Whether a login is no longer valid. The arguments are those of `Store.as_user`."""
+        found = self.rights.users.get(user)
+        return bool(login) and (found is None or login < found.since)
 
     def may(self, user: str, request: Message) -> bool:
         """Whether a user may read and change the keys of a request. Every user may, unless requests need a user.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Annotated, Final
+
 from msgspec.structs import replace
 
 from ..wire.auth import (
@@ -23,11 +25,16 @@ from ..wire.auth import (
     UserRequest,
     UserRevokeRoleRequest,
 )
+from ..wire.message import Message
 from ..wire.protobuf import encode
 from ..wire.status import Code, EtcdError
 from .answers import error
+from .guard import has_access_rules
 from .ordered import bounds
 from .rights import ROOT, Permitted, Rights, User
+
+TOKENS_MAX: Final = 64
+"""Maximum number of tokens of a user. Beyond it the oldest becomes invalid."""
 
 _root_user_missing = error(Code.FAILED_PRECONDITION, "root user does not exist")
 _root_role_missing = error(Code.FAILED_PRECONDITION, "root user does not have root role")
@@ -40,6 +47,7 @@ _role_empty = error(Code.INVALID_ARGUMENT, "role name is empty")
 _role_not_granted = error(Code.FAILED_PRECONDITION, "role is not granted to the user")
 _permission_empty = error(Code.INVALID_ARGUMENT, "permission not given")
 _permission_not_granted = error(Code.FAILED_PRECONDITION, "permission is not granted to the role")
+_not_enabled = error(Code.FAILED_PRECONDITION, "authentication is not enabled")
 _not_possible = error(Code.INVALID_ARGUMENT, "invalid auth management")
 
 
@@ -56,7 +64,13 @@ def enable(rights: Rights, _: NoArguments) -> Rights:
 
 
 def disable(rights: Rights, _: NoArguments) -> Rights:
-    return replace(rights, is_enabled=False, revision=rights.revision + 1) if rights.is_enabled else rights
+    """Require no user, and end all logins."""
+    if not rights.is_enabled:
+        return rights
+    revision, users = rights.revision + 1, rights.users
+    if has_access_rules():
+        users = {name: User(user.password, user.roles, revision) for name, user in users.items()}
+    return replace(rights, is_enabled=False, revision=revision, users=users)
 
 
 def status(rights: Rights, _: NoArguments) -> bytes:
@@ -136,6 +150,27 @@ def _with_user(rights: Rights, name: str, user: User) -> Rights:
 
 def _without(user: User, role: str) -> User:
     return replace(user, roles=tuple(name for name in user.roles if name != role))
+
+
+# -- tokens
+
+
+class TokenAddRequest(Message):
+    """A request of a server that has checked the password of a user. It is not part of etcd's API."""
+
+    name: Annotated[str, 1] = ""
+    digest: Annotated[bytes, 2] = b""
+
+
+def add_token(rights: Rights, request: TokenAddRequest) -> Rights:
+    """Make a token valid. As in etcd, a login does not change the revision of the rights."""
+    if not rights.is_enabled:
+        raise _not_enabled()
+    user = _user(rights, request.name)
+    if request.digest in user.tokens:
+        return rights
+    user = replace(user, tokens=(request.digest, *user.tokens)[:TOKENS_MAX])
+    return replace(rights, users={**rights.users, request.name: user})
 
 
 # -- roles

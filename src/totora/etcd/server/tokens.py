@@ -1,0 +1,101 @@
+"""`Tokens`: issues and checks the tokens of users (docs/design/etcd-access.md).
+
+name.login.expiry.code    the code needs the password; the store has only a digest of the token
+name.login.code           before rules 4: the code needs the stored hash of the password
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import time
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Callable
+from typing import Final
+
+from ..store import Store
+from ..store.guard import ACCESS_RULES, token_invalid
+from ..store.users import TOKENS_MAX, TokenAddRequest
+from ..wire.protobuf import encode
+from ..wire.status import Code, EtcdError
+from .sender import User
+
+__all__ = ["Tokens"]
+
+STEPS: Final = TOKENS_MAX // 2
+"""Expiry times are rounded down to this part of the lifetime. Logins of a user within one step get the same token, so no number
+of logins displaces a valid token from the store.
+"""
+
+
+class Tokens:
+    """Every member accepts the tokens of all members.
+
+    rules: returns the rules that are in force.
+    ttl_s: the lifetime of tokens; None: they last until the password changes or users are disabled.
+    """
+
+    def __init__(self, store: Store, rules: Callable[[], int], ttl_s: float | None) -> None:
+        self._store, self._rules, self._ttl_s = store, rules, ttl_s
+
+    async def issue(self, user: User, stored: str, key: bytes) -> str:
+        """A token for a user whose password was checked. Raises EtcdError if it has changed since, and RaftError.
+
+        stored, key: the argument and the result of `Passwords.check`.
+        """
+        claims = f"{_prefix(user)}.{self._expiry_ms()}"
+        token = f"{claims}.{_code(key, claims)}"
+        request = TokenAddRequest(user.name, _digest(token))
+        answer = await self._store.as_user(*user, "token_add", encode(request))
+        if answer.code == Code.UNIMPLEMENTED:
+            return _legacy_token(user, stored)
+        if answer.code:
+            raise EtcdError(answer.code, answer.body.decode())
+        return token
+
+    def _expiry_ms(self) -> int:
+        """The Unix time at which a new token expires; 0: never."""
+        if self._ttl_s is None:
+            return 0
+        step_ms = max(1, int(self._ttl_s * 1_000 / STEPS))
+        return int((time.time() + self._ttl_s) * 1_000) // step_ms * step_ms
+
+    def user_of(self, token: str) -> User:
+        """The user of a token. Raises EtcdError if it is invalid in the last applied state."""
+        try:
+            name, login, *expiry, _ = token.split(".", 3)
+            user = User(urlsafe_b64decode(name).decode(), int(login))
+        except ValueError:
+            raise token_invalid() from None
+        known = self._store.access.rights.users.get(user.name)
+        if known is None or known.password is None:
+            raise token_invalid()
+        if expiry:
+            is_valid = _digest(token) in known.tokens and not self._has_expired(int(expiry[0]))
+        else:
+            expected = _legacy_token(user, known.password)
+            is_valid = self._rules() < ACCESS_RULES and hmac.compare_digest(token.encode(), expected.encode())
+        if not is_valid:
+            raise token_invalid()
+        return user
+
+    def _has_expired(self, expiry_ms: int) -> bool:
+        """Setting a lifetime also ends the tokens that were issued without one."""
+        return time.time() * 1_000 >= expiry_ms if expiry_ms else self._ttl_s is not None
+
+
+def _legacy_token(user: User, stored: str) -> str:
+    """The only kind of token that release 23565f5 issues and accepts."""
+    return f"{_prefix(user)}.{_code(stored.encode(), f'{user.login}.{user.name}')}"
+
+
+def _prefix(user: User) -> str:
+    return f"{urlsafe_b64encode(user.name.encode()).decode()}.{user.login}"
+
+
+def _code(key: bytes, text: str) -> str:
+    return hmac.digest(key, text.encode(), "sha256").hex()
+
+
+def _digest(token: str) -> bytes:
+    return hashlib.sha256(token.encode()).digest()
