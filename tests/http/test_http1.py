@@ -153,19 +153,16 @@ def test_too_many_pipelined_requests_end_the_connection() -> None:
     assert log.read().names == ["started", "ended", "cancelled"]
 
 
-def test_a_client_that_does_not_read_cannot_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http1, "UNREAD_BYTES_MAX", 1_000_000)
-    connection, log = opened(GET)
-    connection.is_blocked = True
-    (exchange,) = log.exchanges
-    exchange.begin(200)
-    assert exchange.is_full
-    exchange.write(bytes(1_100_000))
-    assert connection.output() == b""
-    assert not connection.is_closed
-    exchange.write(b"more")
-    assert connection.is_closed
-    assert log.read().names[-1] == "cancelled"
+@pytest.mark.parametrize(
+    ("fields", "status"),
+    [
+        (b"Content-Length: 4\r\nTransfer-Encoding: chunked", b"400"),
+        (b"Content-Length: 9000000000\r\nExpect: 100-continue", b"413"),
+    ],
+)
+def test_invalid_length_ends_the_connection(fields, status):
+    connection, log = opened(b"POST / HTTP/1.1\r\n" + HOST + fields + b"\r\n\r\n")
+    assert (connection.output().split()[1], connection.is_closed, log.names) == (status, True, [])
 
 
 def test_a_handler_learns_when_the_client_has_read_enough() -> None:

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.http.frames import AT_ANY_SPEED, PREFACE, REQUEST, Log, errors, frames_in, headers, opened, raw
-from totora.http import http2, responses
+from totora.http import http2
 from totora.http.frames import ErrorCode
 from totora.http.http2 import Http2Connection
 from totora.http.protocol import FULL_BYTES, OUTPUT_BYTES
@@ -373,6 +373,15 @@ def abuse(count: int, frame: Callable[[int], bytes]) -> bytes:
     return b"".join(frame(index) for index in range(count))
 
 
+STREAMS_MAX, RESETS_MAX = 100, 200
+
+
+@pytest.fixture
+def few_streams(monkeypatch):
+    monkeypatch.setattr(http2, "STREAMS_MAX", STREAMS_MAX)
+    monkeypatch.setattr(http2, "RESETS_MAX", RESETS_MAX)
+
+
 LIMITS: Final = {
     "pings": (CALM, abuse(http2.IDLE_FRAMES_MAX + 1, lambda _: raw(6, 0, 0, bytes(8)))),
     "settings": (CALM, abuse(http2.IDLE_FRAMES_MAX + 1, lambda _: raw(4, 0, 0))),
@@ -381,13 +390,11 @@ LIMITS: Final = {
     "empty data": (CALM, headers(1) + abuse(http2.IDLE_FRAMES_MAX + 1, lambda _: raw(0, 0, 1))),
     "resets": (
         CALM,
-        abuse(
-            http2.RESETS_MAX + 1, lambda index: headers(2 * index + 1) + raw(3, 0, 2 * index + 1, bytes(4))
-        ),
+        abuse(RESETS_MAX + 1, lambda index: headers(2 * index + 1) + raw(3, 0, 2 * index + 1, bytes(4))),
     ),
     "refused streams": (
         CALM,
-        abuse(http2.STREAMS_MAX + http2.RESETS_MAX + 1, lambda index: headers(2 * index + 1)),
+        abuse(STREAMS_MAX + RESETS_MAX + 1, lambda index: headers(2 * index + 1)),
     ),
     "continuations": (CALM, raw(1, 0, 1) + abuse(http2.CONTINUATIONS_MAX, lambda _: raw(9, 0, 1))),
     "large block": (CALM, raw(1, 0, 1, bytes(16_384)) + abuse(4, lambda _: raw(9, 0, 1, bytes(16_384)))),
@@ -398,6 +405,7 @@ LIMITS: Final = {
 
 
 @pytest.mark.parametrize("name", LIMITS)
+@pytest.mark.usefixtures("few_streams")
 def test_a_connection_that_exceeds_a_limit_ends(name: str) -> None:
     code, data = LIMITS[name]
     connection = opened()
@@ -409,14 +417,15 @@ def test_a_connection_that_exceeds_a_limit_ends(name: str) -> None:
     assert connection.output() == b""
 
 
+@pytest.mark.usefixtures("few_streams")
 def test_further_streams_are_refused_but_known_ones_continue() -> None:
     connection = opened()
-    connection.receive(abuse(http2.STREAMS_MAX + 1, lambda index: headers(2 * index + 1, ends=True)), 0.0)
+    connection.receive(abuse(STREAMS_MAX + 1, lambda index: headers(2 * index + 1, ends=True)), 0.0)
     log = Log(connection).read()
-    assert errors(connection.output()) == [(2 * http2.STREAMS_MAX + 1, ErrorCode.REFUSED_STREAM)]
+    assert errors(connection.output()) == [(2 * STREAMS_MAX + 1, ErrorCode.REFUSED_STREAM)]
     log.exchanges[0].reply(200, (), b"")
     connection.receive(headers(9_001, ends=True), 0.0)
-    assert len(log.read().exchanges) == http2.STREAMS_MAX + 1
+    assert len(log.read().exchanges) == STREAMS_MAX + 1
 
 
 def test_limits_count_again_after_a_period_and_after_useful_work() -> None:
@@ -431,20 +440,23 @@ def test_limits_count_again_after_a_period_and_after_useful_work() -> None:
     assert not connection.is_closed
 
 
-def test_a_client_that_does_not_read_cannot_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(responses, "UNREAD_BYTES_MAX", 1_000_000)
+@pytest.mark.usefixtures("few_streams")
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_answered_streams_may_be_cancelled(has_ended):
     connection = opened()
-    connection.receive(headers(1) + headers(3), 0.0)
-    log = Log(connection).read()
-    for exchange in log.exchanges:
+    ids = range(1, 2 * http2.IDLE_FRAMES_MAX + 20, 2)
+    for id in ids:
+        connection.receive(headers(id), 0.0)
+        (exchange,) = Log(connection).read().exchanges
         exchange.begin(200)
-        exchange.write(bytes(900_000))
-    connection.output()
+        exchange.write(b"renewed")
+        if has_ended:
+            exchange.end()
+        else:
+            connection.receive(raw(3, 0, id, bytes(4)), 0.0)
+            connection.events()
+    connection.receive(b"".join(raw(3, 0, id, bytes(4)) for id in ids), 0.0)
     assert not connection.is_closed
-    log.exchanges[0].write(b"more")
-    assert errors(connection.output()) == [(0, CALM)]
-    assert connection.is_closed
-    assert log.read().names[-2:] == ["cancelled"] * 2
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import logging
 import socket
 import ssl
 import threading
@@ -298,6 +297,7 @@ def test_a_client_that_stops_is_disconnected(
 ) -> None:
     monkeypatch.setattr(connection, "IDLE_S", 0.1)
     monkeypatch.setattr(server, "CHECK_EVERY_S", 0.05)
+    monkeypatch.setattr(server, "STALL_CHECK_S", 0.05)
 
     async def scenario() -> None:
         async with (
@@ -354,6 +354,22 @@ def test_a_process_without_descriptors_accepts_connections_later(caplog: pytest.
     ]
 
 
+def test_new_connection_replaces_an_idle_one(monkeypatch):
+    monkeypatch.setattr(server, "has_spare", lambda: False)
+    monkeypatch.setattr(server, "CONNECTIONS_MIN", 2)
+    monkeypatch.setattr(server, "REPLACE_AFTER_S", 0.0)
+
+    async def scenario():
+        async with serving(echo) as address, connected(address) as old, connected(address) as idle:
+            assert (await Client1(*idle).request("GET", "/")).status == 200
+            async with connected(address) as new:
+                for streams in (new, old):
+                    assert (await Client1(*streams).request("GET", "/")).status == 200
+            assert await idle[0].read() == b""
+
+    run_on(False, scenario())
+
+
 # -- TLS
 
 
@@ -396,8 +412,6 @@ def test_the_name_in_a_required_certificate_is_the_peer(uvloop: bool, tmp_path: 
 def test_clients_with_and_without_tls_at_the_wrong_port(
     uvloop: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    caplog.set_level(logging.DEBUG, "totora.http")
-
     async def scenario() -> None:
         authority = Authority(tmp_path / "ca")
         server_context, _ = authority.of_node(1)
@@ -411,7 +425,7 @@ def test_clients_with_and_without_tls_at_the_wrong_port(
             await eventually("it is logged", lambda: len(caplog.records) == 2)
 
     run_on(uvloop, scenario())
-    assert {record.levelname for record in caplog.records if record.name != "asyncio"} == {"DEBUG"}
+    assert {record.event for record in caplog.records if record.name != "asyncio"} == {"http_closed"}
 
 
 @LOOPS

@@ -50,6 +50,9 @@ class Echo:
     def set_blocked(self, is_blocked: bool) -> None:
         pass
 
+    def failed(self, cause: str) -> None:
+        pass
+
     def lost(self) -> None:
         pass
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from typing import Final, Protocol, assert_never
 
+from ..aio.system.log_messages import log_event
+from .buffers import Account, Buffers
 from .exchange import Handler
 from .frames import PREFACE
 from .http1 import Http1Connection
 from .http2 import Http2Connection
 from .protocol import Cancelled, DataReceived, Drained, Ended, Event, HttpConnection, Started
-from .streams import Stream, log
+from .streams import Stream
 
 __all__ = ["Connection", "Owner"]
 
@@ -28,7 +31,10 @@ class Owner(Protocol):
     """What a connection needs of its server."""
 
     handler: Handler
+    buffers: Buffers
     is_closing: bool
+
+    def warn(self, event: str, cause: str) -> None: ...
 
     def opened(self, connection: Connection) -> None: ...
 
@@ -47,10 +53,16 @@ class Connection:
         self._is_flushing = self._is_ending = self._is_lost = self._is_late = False
         self._since_s = loop.time()
         """When the connection began to wait for its first data, or for its end."""
+        self.active_s = self._since_s
+        """When the client last sent or read something."""
+        self._account: Account
+        self._is_paused = False
+        self._blocked_bytes = 0
 
     # -- calls of the stream
 
     def opened(self) -> None:
+        self._account = Account(self._owner.buffers, self.evict)
         self._owner.opened(self)
 
     def received(self, data: bytes) -> None:
@@ -63,21 +75,34 @@ class Connection:
         elif http.is_closed:
             return
         self._is_flushing = True
-        http.receive(data, self._loop.time())
+        self.active_s = self._loop.time()
+        http.receive(data, self.active_s)
         self._handle(http.events())
         self._flush()
 
     def set_blocked(self, is_blocked: bool) -> None:
         if self._http is not None:
             self._http.is_blocked = is_blocked
+            self.active_s = self._loop.time()
+            before, self._blocked_bytes = (
+                self._blocked_bytes,
+                self._stream.buffered_bytes if is_blocked else 0,
+            )
+            self._account.add_responses(self._blocked_bytes - before)
+            self._pause_if_needed(self._http)
             self._wake()
+
+    def failed(self, cause: str) -> None:
+        self._owner.warn("http_closed", cause)
 
     def lost(self) -> None:
         self._is_lost = True
+        self._account.close()
         self._owner.lost(self)
         if self._http is not None:
             self._http.lose()
             self._handle(self._http.events())
+            self._http.discard()
 
     # -- requests
 
@@ -85,12 +110,12 @@ class Connection:
         """Choose the protocol by the first data. None: more is needed, or it is something else."""
         self._first += data
         if self._first[0] == _TLS:
-            log.debug("closed a connection with TLS to a port without TLS")
+            self.failed("it uses TLS, and this port does not")
             self._stream.close()
         elif not PREFACE.startswith(self._first[:3]):
-            self._http = Http1Connection(self._wake, self._stream.peer)
+            self._http = Http1Connection(self._wake, self._stream.peer, self._account)
         elif len(self._first) >= 3:
-            self._http = Http2Connection(self._wake, self._stream.peer)
+            self._http = Http2Connection(self._wake, self._stream.peer, self._account)
         return self._http
 
     def _handle(self, events: list[Event]) -> None:
@@ -108,13 +133,14 @@ class Connection:
                             self._http.invite(exchange)
                     case Cancelled():
                         exchange.on_closed()
+                        exchange.release()
                     case Drained():
                         exchange.on_drained()
                     case _:
                         assert_never(event)
-            except Exception:
-                request = exchange.request
-                log.exception("an unexpected error ended the request %s %r", request.method, request.path)
+            except Exception as error:
+                fields = {"method": exchange.request.method, "path": exchange.request.path}
+                log_event(logging.ERROR, "http_failed", fields, error=error)
                 assert self._http is not None, "it has a request"
                 self._http.fail(exchange)
 
@@ -140,12 +166,22 @@ class Connection:
         events = http.events()
         if events:
             self._handle(events)
+        self._pause_if_needed(http)
         if http.is_blocked:
             return  # `resume_writing` continues.
         if http.has_more:
             self._wake()  # Other connections have their turn first.
         elif http.is_closed:
             self._end()
+
+    def _pause_if_needed(self, http: HttpConnection) -> None:
+        # A blocked client could otherwise send requests without reading the responses.
+        is_paused = http.is_blocked or http.is_paused
+        if is_paused != self._is_paused and not self._is_lost:
+            self._is_paused = is_paused
+            self._stream.set_paused(is_paused)
+            if http.waiting_since_s is not None:
+                http.waiting_since_s = self._loop.time()
 
     def _flush_late(self) -> None:
         self._is_late = False
@@ -172,12 +208,25 @@ class Connection:
             self._http.shut_down()
             self._wake()
 
+    @property
+    def is_serving(self) -> bool:
+        """Whether the client waits for the server, and not the other way round."""
+        return self._http is not None and self._http.is_serving and not self._account.response_bytes
+
+    def evict(self, cause: str) -> None:
+        """Close the connection at once, because other clients need its resources."""
+        self.failed(cause)
+        self.abort()
+
     def abort(self) -> None:
         """Close the connection at once."""
+        self._is_lost = True
         self._stream.abort()
 
     def check(self, now_s: float) -> None:
         """Close the connection if the client has been too slow."""
+        if self._http is not None and self._http.is_paused:
+            return
         since_s = self._since_s if self._http is None or self._is_ending else self._http.waiting_since_s
         if since_s is not None and now_s - since_s > IDLE_S:
             self._stream.abort()

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Final
 
-__all__ = ["Exchange", "Handler", "Headers", "Request"]
+__all__ = ["Body", "Exchange", "Handler", "Headers", "Request"]
 
 Headers = Iterable[tuple[str, str]]
+Body = bytes | bytearray
+
+HEADER_BYTES: Final = 150
+"""The memory for a header, without its text."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +24,7 @@ class Request:
     query: the text after the question mark.
     headers: by name, in lower case. The values of a repeated header are joined with a comma.
     peer: the common name in the client's certificate, if the server requires one; otherwise empty.
+    size_bytes: the memory that it needs.
     """
 
     method: str
@@ -26,6 +32,11 @@ class Request:
     query: str
     headers: Mapping[str, str]
     peer: str = ""
+    size_bytes: int = field(init=False, repr=False)
+
+    def __post_init__(self) -> None:
+        texts = (self.method, self.path, self.query, *self.headers, *self.headers.values())
+        object.__setattr__(self, "size_bytes", sum(map(len, texts)) + HEADER_BYTES * len(self.headers))
 
 
 def _ignore(*_: object) -> None:
@@ -39,7 +50,7 @@ class Exchange(ABC):
 
     on_data: called with each part of the body.
     on_end: called when the request is complete.
-    on_drained: called when the client has read enough after `is_full` was true.
+    on_drained: called when there is room again after `is_full` was true, or `has_room` was false.
     on_closed: called once if the client has gone, or has cancelled the request, before the response was complete.
     """
 
@@ -59,7 +70,7 @@ class Exchange(ABC):
         """Send the status and the headers of the response."""
 
     @abstractmethod
-    def write(self, data: bytes) -> None:
+    def write(self, data: Body) -> None:
         """Send a part of the response. Does nothing if the client has gone."""
 
     @abstractmethod
@@ -67,8 +78,16 @@ class Exchange(ABC):
         """End the response. HTTP/1.1 sends no trailers."""
 
     @abstractmethod
-    def reply(self, status: int, headers: Headers, data: bytes, trailers: Headers = ()) -> None:
+    def reply(self, status: int, headers: Headers, data: Body, trailers: Headers = ()) -> None:
         """Send a whole response. It has the effect of `begin`, `write` and `end`, and is faster."""
+
+    @abstractmethod
+    def keep(self, size_bytes: int) -> None:
+        """Say how much of the received body the handler still has. Otherwise all counts until the response begins."""
+
+    @abstractmethod
+    def has_room(self, size_bytes: int) -> bool:
+        """Whether this client and the server have room for a part of this size. If not, wait for `on_drained`."""
 
     @property
     @abstractmethod

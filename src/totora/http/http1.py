@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import Final, cast
 
 import h11
 
-from .exchange import Exchange, Headers, Request
+from .backlog import Backlog
+from .buffers import Account
+from .counted import CountedExchange
+from .exchange import Body, Exchange, Headers, Request
 from .protocol import (
     FULL_BYTES,
     HEADERS_BYTES_MAX,
     OUTPUT_BYTES,
-    UNREAD_BYTES_MAX,
     Cancelled,
     DataReceived,
     Drained,
@@ -28,27 +29,29 @@ __all__ = ["Http1Connection"]
 PIPELINED_BYTES_MAX: Final = 64 << 10
 """How much a client may send after a request before the response to that is complete."""
 
+BODY_BYTES_MAX: Final = 64 << 20
+"""A request that announces a larger body is refused at once."""
+
 _CLOSE: Final = ("connection", "close")
 
 
-class _Exchange(Exchange):
+class _Exchange(CountedExchange):
     """A request and its response.
 
     has_body: whether the response has one. Those to HEAD requests do not.
     """
 
     def __init__(self, connection: Http1Connection, request: Request) -> None:
-        super().__init__(request)
+        super().__init__(request, connection.account)
         self.connection = connection
         self.has_body = request.method != "HEAD"
-        self.is_begun = self.is_closed = False
 
     def begin(self, status: int, headers: Headers = ()) -> None:
         if not self.is_closed:
             assert not self.is_begun, "a response begins once"
             self.connection.send_head(self, status, tuple(headers))
 
-    def write(self, data: bytes) -> None:
+    def write(self, data: Body) -> None:
         if not self.is_closed and data:
             assert self.is_begun, "data follows the headers"
             self.connection.send_data(self, data)
@@ -58,7 +61,7 @@ class _Exchange(Exchange):
             assert self.is_begun, "a response ends after its beginning"
             self.connection.send_end(self)
 
-    def reply(self, status: int, headers: Headers, data: bytes, trailers: Headers = ()) -> None:
+    def reply(self, status: int, headers: Headers, data: Body, trailers: Headers = ()) -> None:
         if not self.is_closed:
             assert not self.is_begun, "a response begins once"
             fields = tuple(headers)
@@ -72,18 +75,24 @@ class _Exchange(Exchange):
     def is_full(self) -> bool:
         return self.connection.is_full
 
+    def resume(self) -> None:
+        self.is_paused = False
+        self.connection.wake()
+
+    def report_drained(self) -> None:
+        self.connection.report_drained()
+
 
 class Http1Connection(HttpConnection):
     """The server's side of a connection with HTTP/1.1 or 1.0."""
 
-    def __init__(self, wake: Callable[[], None], peer: str = "") -> None:
+    def __init__(self, wake: Callable[[], None], peer: str = "", account: Account | None = None) -> None:
         """peer: see `Request`."""
-        super().__init__(wake)
+        super().__init__(wake, account)
         self._peer = peer
         self._h11 = h11.Connection(h11.SERVER, max_incomplete_event_size=HEADERS_BYTES_MAX)
         self._exchange: _Exchange | None = None
-        self._out: deque[memoryview] = deque()
-        self._out_bytes = 0
+        self._out = Backlog(self.account)
         self._now_s = 0.0
         self._pipelined_bytes = 0
         self._is_ending = self._is_lost = self._was_full = False
@@ -121,13 +130,17 @@ class Http1Connection(HttpConnection):
         """Process one event. False: there is none."""
         event = self._h11.next_event()
         if isinstance(event, h11.Request):
-            self._exchange = _Exchange(self, _request(event, self._peer))
+            request = _request(event, self._peer)
+            _check_length(request)
+            self._exchange = _Exchange(self, request)
             self._events.append(Started(self._exchange))
         elif self._exchange is None:
             return False
         elif isinstance(event, h11.Data):
+            self._exchange.keep(self._exchange.body_bytes + len(event.data))
             self._events.append(DataReceived(self._exchange, bytes(event.data)))
         elif isinstance(event, h11.EndOfMessage):
+            self._exchange.is_received = True
             self._events.append(Ended(self._exchange))
         else:
             return False
@@ -147,15 +160,19 @@ class Http1Connection(HttpConnection):
         self._is_lost = True
         exchange, self._exchange = self._exchange, None
         if exchange is not None:
-            exchange.is_closed = True
+            exchange.close()
             self._events.append(Cancelled(exchange))
+
+    def discard(self) -> None:
+        self._out.clear()
 
     def fail(self, exchange: Exchange) -> None:
         known = cast(_Exchange, exchange)
         if known.is_closed:
             return
         if known.is_begun or self._h11.our_state is h11.ERROR:
-            known.is_closed, self._exchange = True, None
+            known.close()
+            self._exchange = None
             self._is_lost = True
             self.wake()
         else:
@@ -167,6 +184,15 @@ class Http1Connection(HttpConnection):
     @property
     def is_closed(self) -> bool:
         return self._is_lost or (self._is_ending and self._exchange is None)
+
+    @property
+    def is_paused(self) -> bool:
+        return self._exchange is not None and self._exchange.is_paused and not self._exchange.is_received
+
+    @property
+    def is_serving(self) -> bool:
+        exchange = self._exchange
+        return exchange is not None and (exchange.is_received or exchange.is_begun or exchange.is_paused)
 
     # -- sending
 
@@ -187,19 +213,18 @@ class Http1Connection(HttpConnection):
             headers += (_CLOSE,)
         response = _response(status, headers)
         exchange.is_begun = True
+        exchange.keep(0)
         exchange.has_body = exchange.has_body and status not in (204, 304)
         self._send(response)
 
-    def send_data(self, exchange: _Exchange, data: bytes) -> None:
-        if self._out_bytes > UNREAD_BYTES_MAX:
-            self.lose()
-            self.wake()
-        elif exchange.has_body:
-            self._send(h11.Data(data=data))
+    def send_data(self, exchange: _Exchange, data: Body) -> None:
+        if exchange.has_body:
+            self._send(h11.Data(data=cast(bytes, data)))
 
     def send_end(self, exchange: _Exchange) -> None:
         self._send(h11.EndOfMessage())
-        exchange.is_closed, self._exchange = True, None
+        exchange.close()
+        self._exchange = None
         exchange.release()
         if self._h11.our_state is h11.DONE and self._h11.their_state is h11.DONE:
             self._h11.start_next_cycle()
@@ -209,16 +234,21 @@ class Http1Connection(HttpConnection):
             self._is_lost = True
 
     def _send(self, event: h11.Event) -> None:
-        data = self._h11.send(event)
-        if data:
-            self._out.append(memoryview(data))
-            self._out_bytes += len(data)
+        for data in self._h11.send_with_data_passthrough(event) or ():
+            if data:
+                self._out.add(data)
+        self.wake()
+
+    def report_drained(self) -> None:
+        """Tell the handler that it can write more."""
+        if self._exchange is not None:
+            self._events.append(Drained(self._exchange))
             self.wake()
 
     @property
     def is_full(self) -> bool:
         """Whether much data waits for the client."""
-        if self.is_blocked or self._out_bytes > FULL_BYTES:
+        if self.is_blocked or self._out.size_bytes > FULL_BYTES:
             self._was_full = True
             return True
         return False
@@ -228,17 +258,12 @@ class Http1Connection(HttpConnection):
             return b""
         size, parts = 0, []
         while self._out and size < OUTPUT_BYTES:
-            part = self._out.popleft()
-            if len(part) > OUTPUT_BYTES:
-                self._out.appendleft(part[OUTPUT_BYTES:])
-                part = part[:OUTPUT_BYTES]
+            part = self._out.take(OUTPUT_BYTES - size)
             parts.append(part)
             size += len(part)
-        self._out_bytes -= size
-        if self._was_full and self._out_bytes <= FULL_BYTES // 2:
+        if self._was_full and self._out.size_bytes <= FULL_BYTES // 2:
             self._was_full = False
-            if self._exchange is not None:
-                self._events.append(Drained(self._exchange))
+            self.report_drained()
         return b"".join(parts)
 
     @property
@@ -255,6 +280,15 @@ def _request(event: h11.Request, peer: str) -> Request:
     if "://" in path and path[0] != "/":  # as to a proxy (RFC 9112, section 3.2.2)
         path = "/" + path.partition("://")[2].partition("/")[2]
     return Request(event.method.decode("latin-1"), path, query, headers, peer)
+
+
+def _check_length(request: Request) -> None:
+    """Raises RemoteProtocolError if the length of the body is ambiguous (RFC 9112, section 6.1) or too large."""
+    length = request.headers.get("content-length")
+    if length is not None and "transfer-encoding" in request.headers:
+        raise h11.RemoteProtocolError("the request has two lengths")
+    if length is not None and int(length) > BODY_BYTES_MAX:
+        raise h11.RemoteProtocolError("the request is too large", error_status_hint=413)
 
 
 def _response(status: int, headers: Headers) -> h11.Response:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from struct import Struct
 from typing import Final, cast
 
+from .buffers import Account
 from .exchange import Exchange
 from .frames import (
     ACK,
@@ -31,29 +32,28 @@ from .frames import (
 )
 from .header_blocks import HeaderReader, HeadersTooLarge, InvalidBlock
 from .protocol import HEADERS_BYTES_MAX, Cancelled, DataReceived, Drained, Ended, HttpConnection, Started
-from .responses import WINDOW_MAX, Responses, Stream
+from .responses import WINDOW_BYTES, WINDOW_MAX, Responses, Stream
 
 __all__ = ["Http2Connection"]
 
-STREAMS_MAX: Final = 1_024
-"""Requests that a client may have open at the same time. Further ones are refused, and the client can send them again."""
+STREAMS_MAX: Final = 100_000
+"""Requests that a client may have open at the same time. Further ones are refused, and the client can send them again.
+Some clients open a stream for each watch. The memory for streams is limited by `Buffers`.
+"""
 
 CONTINUATIONS_MAX: Final = 16
 """Maximum number of frames that continue one header block."""
 
 PERIOD_S: Final = 10.0
-RESETS_MAX: Final = 2 * STREAMS_MAX
-"""Maximum number of requests within a period that a client may cancel, or that are refused. They cause work, but do not count as
-open.
+RESETS_MAX: Final = 20_000
+"""Maximum number of requests within a period that are refused, or that a client cancels before their answer. They cause
+work, but do not count as open.
 """
 
 IDLE_FRAMES_MAX: Final = 1_000
 """Maximum number of frames within a period that are part of no request, such as pings, settings and empty data. The count begins
 again when data of a request or response is transferred, because some clients send a ping for each response.
 """
-
-WINDOW_BYTES: Final = 1 << 20
-"""How much a client may send before it must wait for the server. Handlers get all data at once, so it never waits for them."""
 
 _FRAME_BYTES: Final = FRAME.size
 _SETTING: Final = Struct(">HI")
@@ -64,9 +64,7 @@ _HELLO: Final = frame(
     SETTINGS,
     0,
     0,
-    _SETTING.pack(_STREAMS, STREAMS_MAX)
-    + _SETTING.pack(_WINDOW, WINDOW_BYTES)
-    + _SETTING.pack(_HEADERS_SIZE, HEADERS_BYTES_MAX),
+    _SETTING.pack(_STREAMS, STREAMS_MAX) + _SETTING.pack(_HEADERS_SIZE, HEADERS_BYTES_MAX),
 ) + frame(WINDOW_UPDATE, 0, 0, (WINDOW_BYTES - 65_535).to_bytes(4, "big"))
 
 
@@ -81,11 +79,11 @@ class _Failed(Exception):
 class Http2Connection(HttpConnection):
     """The server's side of a connection with HTTP/2."""
 
-    def __init__(self, wake: Callable[[], None], peer: str = "") -> None:
+    def __init__(self, wake: Callable[[], None], peer: str = "", account: Account | None = None) -> None:
         """peer: see `Request`."""
-        super().__init__(wake)
+        super().__init__(wake, account)
         self._reader = HeaderReader(peer)
-        self._responses = Responses(wake)
+        self._responses = Responses(wake, self.account)
         self._responses.out.append(_HELLO)
         self._streams = self._responses.streams
         self._last_id = 0
@@ -129,7 +127,7 @@ class Http2Connection(HttpConnection):
                 return 0
             self._has_preface = True
             at = 24
-        while end - at >= _FRAME_BYTES:
+        while end - at >= _FRAME_BYTES and not self.account.is_closed:
             high, low, kind, flags, id = FRAME.unpack_from(data, at)
             size = high << 8 | low
             if size > FRAME_BYTES_MAX:
@@ -196,7 +194,6 @@ class Http2Connection(HttpConnection):
             self._reset(id, ErrorCode.PROTOCOL_ERROR)
             return
         stream = self._streams[id] = Stream(self._responses, id, request)
-        stream.room = WINDOW_BYTES
         if length:
             stream.missing = int(length)
         self._events.append(Started(stream))
@@ -242,14 +239,14 @@ class Http2Connection(HttpConnection):
                 return
         if data:
             self._idle_frames = 0
+            stream.keep(stream.body_bytes + len(data))
             self._events.append(DataReceived(stream, data))
         elif not flags & END_STREAM:
             self._count_idle_frame()
         if flags & END_STREAM:
             self._on_end(stream)
-        elif stream.room < WINDOW_BYTES >> 1:
-            self._send(WINDOW_UPDATE, 0, id, (WINDOW_BYTES - stream.room).to_bytes(4, "big"))
-            stream.room = WINDOW_BYTES
+        else:
+            stream.update_window()
 
     def _on_end(self, stream: Stream) -> None:
         if stream.missing > 0:
@@ -293,6 +290,7 @@ class Http2Connection(HttpConnection):
                 if value > WINDOW_MAX:
                     raise _Failed(ErrorCode.FLOW_CONTROL_ERROR, "the initial window is too large")
                 change, responses.initial_window = value - responses.initial_window, value
+                self._idle_frames += len(self._streams) // 100  # The work grows with the streams.
                 for stream in self._streams.values():
                     self._widen(stream, change)
             elif name == _FRAME_SIZE:
@@ -305,7 +303,8 @@ class Http2Connection(HttpConnection):
 
     def _on_window(self, id: int, data: bytes) -> None:
         _check(True, len(data) == 4, "WINDOW_UPDATE")
-        self._count_idle_frame()
+        if id not in self._streams:  # Thousands of streams can need a larger window at the same time.
+            self._count_idle_frame()
         change = int.from_bytes(data, "big") & WINDOW_MAX
         if not change:
             raise _Failed(ErrorCode.PROTOCOL_ERROR, "a WINDOW_UPDATE frame changes nothing")
@@ -326,10 +325,9 @@ class Http2Connection(HttpConnection):
     def _on_reset(self, id: int, data: bytes) -> None:
         _check(0 < id <= self._last_id or self._is_ending, len(data) == 4, "RST_STREAM")
         stream = self._streams.get(id)
-        if stream is None:
-            self._count_idle_frame()
-        else:
-            self._count_reset()
+        if stream is not None:
+            if not stream.is_answered:
+                self._count_reset()
             self._responses.close(stream)
             self._events.append(Cancelled(stream))
 
@@ -379,6 +377,9 @@ class Http2Connection(HttpConnection):
             self._responses.close(stream)
             self._events.append(Cancelled(stream))
 
+    def discard(self) -> None:
+        self._responses.out.clear()
+
     def shut_down(self) -> None:
         if not self._is_ending:
             self._is_ending = True
@@ -387,6 +388,10 @@ class Http2Connection(HttpConnection):
     @property
     def is_closed(self) -> bool:
         return self._is_lost or (self._is_ending and not self._streams)
+
+    @property
+    def is_serving(self) -> bool:
+        return any(each.is_received or each.is_begun or each.is_paused for each in self._streams.values())
 
     def fail(self, exchange: Exchange) -> None:
         stream = cast(Stream, exchange)
@@ -411,8 +416,6 @@ class Http2Connection(HttpConnection):
 
     def output(self) -> bytes:
         responses = self._responses
-        if responses.is_overfull and not self._is_lost:
-            self._fail(ErrorCode.ENHANCE_YOUR_CALM, "too much data of responses waits")
         data = responses.output(is_blocked=self.is_blocked)
         if responses.drained:
             self._events += map(Drained, responses.drained)

@@ -11,13 +11,13 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from .buffers import Account, Buffers
 from .exchange import Exchange
 
 __all__ = [
     "FULL_BYTES",
     "HEADERS_BYTES_MAX",
     "OUTPUT_BYTES",
-    "UNREAD_BYTES_MAX",
     "Cancelled",
     "DataReceived",
     "Drained",
@@ -35,9 +35,6 @@ FULL_BYTES: Final = 256 << 10
 
 OUTPUT_BYTES: Final = 256 << 10
 """About how much data of responses is sent at once, so that large responses do not delay small ones."""
-
-UNREAD_BYTES_MAX: Final = 128 << 20
-"""A connection is closed if a handler sends more while so much data waits for the client. One response may be larger."""
 
 
 class Started(msgspec.Struct):
@@ -84,8 +81,9 @@ class HttpConnection(ABC):
 
     has_late_output = False
 
-    def __init__(self, wake: Callable[[], None]) -> None:
-        """wake: called when an exchange has produced output."""
+    def __init__(self, wake: Callable[[], None], account: Account | None) -> None:
+        """wake: called when an exchange has produced output. account: None: it shares no buffers with others."""
+        self.account = account or Account(Buffers(), lambda reason: None)
         self.wake = wake
         self._events: list[Event] = []
         self.is_blocked = False
@@ -107,6 +105,16 @@ class HttpConnection(ABC):
     @abstractmethod
     def output(self) -> bytes:
         """The next data to send. It can produce events, too."""
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether no more data should be received for now."""
+        return False
+
+    @property
+    @abstractmethod
+    def is_serving(self) -> bool:
+        """Whether the client waits for the server: a request is complete, or its response has begun."""
 
     def late_output(self) -> bytes:
         """Data that need not be sent at once. `output` contains it if there is other data."""
@@ -133,3 +141,7 @@ class HttpConnection(ABC):
     @abstractmethod
     def lose(self) -> None:
         """The client has gone. Cancel all exchanges."""
+
+    @abstractmethod
+    def discard(self) -> None:
+        """After `lose`: free the output now, because a connection is only freed by the garbage collector."""

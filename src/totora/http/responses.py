@@ -2,48 +2,65 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from .exchange import Exchange, Headers, Request
-from .frames import DATA, END_STREAM, FRAME_BYTES_MAX, RST_STREAM, ErrorCode, frame, header_frames
+from .backlog import Backlog
+from .buffers import Account
+from .counted import CountedExchange
+from .exchange import Body, Headers, Request
+from .frames import (
+    DATA,
+    END_STREAM,
+    FRAME_BYTES_MAX,
+    RST_STREAM,
+    WINDOW_UPDATE,
+    ErrorCode,
+    frame,
+    header_frames,
+)
 from .header_blocks import NO_TABLE, Fields
-from .protocol import FULL_BYTES, OUTPUT_BYTES, UNREAD_BYTES_MAX
+from .protocol import FULL_BYTES, OUTPUT_BYTES
 
-__all__ = ["WINDOW_MAX", "Responses", "Stream"]
+__all__ = ["WINDOW_BYTES", "WINDOW_MAX", "Responses", "Stream"]
 
 WINDOW_MAX: Final = (1 << 31) - 1
+
+FIRST_WINDOW_BYTES: Final = 65_535
+"""How much of a request a client may send without permission: the default of the protocol."""
+
+WINDOW_BYTES: Final = 1 << 20
+"""The window of a connection, and of a large request for which the server has memory. Only streams wait for memory.
+If a connection did, all its requests could remain incomplete.
+"""
 
 _NO_BYTES: Final = bytes(3)
 _DATA: Final = (bytes((DATA, 0)), bytes((DATA, END_STREAM)))
 
 
-class Stream(Exchange):
+class Stream(CountedExchange):
     """A request and its response.
 
     number: the ID of the stream, as frames contain it.
     window: how much data the client accepts.
     """
 
-    room = 0
+    room = FIRST_WINDOW_BYTES
     """How much the client may send."""
     missing = -1
     """How much of the body has not arrived, if the request says how long it is."""
-    is_received = False
-    """Whether the request is complete."""
-    is_begun = is_ended = False
-    """Whether the handler has begun and completed the response."""
-    is_closed = False
-    """Whether everything is sent, or the client has gone."""
-    waiting: deque[memoryview] | None = None
+    is_ended = False
+    """Whether the handler has completed the response."""
+    is_answered = False
+    """Whether the client was sent data."""
+    waiting: Backlog | None = None
     """Data that the client is not ready for. `last` follows, which ends the response."""
-    waiting_bytes = 0
     last = b""
-    is_queued = was_full = False
+    was_full = False
 
     def __init__(self, responses: Responses, id: int, request: Request) -> None:
-        super().__init__(request)
+        super().__init__(request, responses.account)
         self.responses = responses
         self.id = id
         self.number = id.to_bytes(4, "big")
@@ -54,9 +71,10 @@ class Stream(Exchange):
             assert not self.is_begun, "a response begins once"
             self.responses.send_fields(self, status, tuple(headers))
             self.is_begun = True
+            self.keep(0)
             self.responses.wake()
 
-    def write(self, data: bytes) -> None:
+    def write(self, data: Body) -> None:
         if not self.is_closed and data:
             assert self.is_begun, "data follows the headers"
             assert not self.is_ended, "nothing follows the end"
@@ -72,7 +90,7 @@ class Stream(Exchange):
             self.is_ended = True
             self.responses.wake()
 
-    def reply(self, status: int, headers: Headers, data: bytes, trailers: Headers = ()) -> None:
+    def reply(self, status: int, headers: Headers, data: Body, trailers: Headers = ()) -> None:
         if self.is_closed:
             return
         assert not self.is_begun, "a response begins once"
@@ -87,14 +105,33 @@ class Stream(Exchange):
         if trailers:
             responses.send_end(self, trailers)
         self.is_ended = True
+        self.keep(0)
         responses.wake()
 
     @property
     def is_full(self) -> bool:
-        if self.waiting_bytes < FULL_BYTES:
+        if self.waiting is None or self.waiting.size_bytes < FULL_BYTES:
             return False
         self.was_full = True
         return True
+
+    def report_drained(self) -> None:
+        self.responses.drained.append(self)
+        self.responses.wake()
+
+    def resume(self) -> None:
+        self.is_paused = False
+        self.update_window()
+
+    def update_window(self) -> None:
+        """Let the client send more if it has used half of its window, unless it must wait."""
+        window = WINDOW_BYTES if self.is_large else FIRST_WINDOW_BYTES
+        if self.room < window >> 1 and not (self.is_paused or self.is_received):
+            self.responses.out.append(
+                frame(WINDOW_UPDATE, 0, self.id, (window - self.room).to_bytes(4, "big"))
+            )
+            self.room = window
+            self.responses.wake()
 
 
 class Responses:
@@ -105,21 +142,19 @@ class Responses:
     window: how much data the client accepts on all streams together.
     drained: streams whose `on_drained` must be called.
     has_sent: whether data was sent since the connection has set this to false.
-    is_overfull: more than UNREAD_BYTES_MAX waits for the client.
     """
 
-    def __init__(self, wake: Callable[[], None]) -> None:
-        self.wake = wake
-        self.out: list[bytes | memoryview] = []
+    def __init__(self, wake: Callable[[], None], account: Account) -> None:
+        self.wake, self.account = wake, account
+        self.out: list[Body | memoryview] = []
         self.streams: dict[int, Stream] = {}
-        self.window = self.initial_window = 65_535
+        self.window = self.initial_window = FIRST_WINDOW_BYTES
         self.frame_bytes_max = FRAME_BYTES_MAX
         self.drained: list[Stream] = []
-        self.has_sent = self.is_overfull = False
+        self.has_sent = False
         self._room = OUTPUT_BYTES
         self._start = NO_TABLE
-        self._queue: deque[Stream] = deque()
-        self._waiting_bytes = 0
+        self._queue: OrderedDict[Stream, None] = OrderedDict()
 
     def send_fields(self, stream: Stream, status: int, fields: Fields, flags: int = 0) -> None:
         """Send headers. status: 0 for trailers."""
@@ -130,7 +165,7 @@ class Responses:
         if flags:
             self._finish(stream)
 
-    def send_data(self, stream: Stream, data: bytes, flags: int = 0) -> None:
+    def send_data(self, stream: Stream, data: Body, flags: int = 0) -> None:
         """Send data, or let it wait."""
         size = len(data)
         if (
@@ -143,23 +178,19 @@ class Responses:
             self._send(stream, data, size, flags)
             if flags:
                 self._finish(stream)
-        elif self._waiting_bytes > UNREAD_BYTES_MAX:
-            self.is_overfull = True
         else:
             if stream.waiting is None:
-                stream.waiting = deque()
-            stream.waiting.append(memoryview(data))
-            stream.waiting_bytes += size
-            self._waiting_bytes += size
+                stream.waiting = Backlog(self.account)
+            stream.waiting.add(data)
             if flags:
                 stream.last = frame(DATA, flags, stream.id, b"")
             self._enqueue(stream)
 
-    def _send(self, stream: Stream, data: bytes | memoryview, size: int, flags: int) -> None:
+    def _send(self, stream: Stream, data: Body | memoryview, size: int, flags: int) -> None:
         stream.window -= size
         self.window -= size
         self._room -= size
-        self.has_sent = True
+        self.has_sent = stream.is_answered = True
         self.out += size.to_bytes(3, "big"), _DATA[flags], stream.number, data
 
     def send_end(self, stream: Stream, trailers: Fields) -> None:
@@ -188,9 +219,10 @@ class Responses:
     def close(self, stream: Stream) -> None:
         """Send nothing more of a response."""
         del self.streams[stream.id]
-        stream.is_closed = True
-        self._waiting_bytes -= stream.waiting_bytes
-        stream.waiting, stream.waiting_bytes = None, 0
+        stream.close()
+        if stream.waiting:
+            stream.waiting.clear()
+            self._queue.pop(stream, None)
 
     # -- flow control
 
@@ -200,9 +232,8 @@ class Responses:
         self._enqueue(stream)
 
     def _enqueue(self, stream: Stream) -> None:
-        if stream.waiting and stream.window > 0 and not stream.is_queued:
-            stream.is_queued = True
-            self._queue.append(stream)
+        if stream.waiting and stream.window > 0:
+            self._queue[stream] = None
 
     @property
     def has_more(self) -> bool:
@@ -222,26 +253,18 @@ class Responses:
         """Send waiting data, one frame of each stream after the other."""
         room = OUTPUT_BYTES
         while self._queue and self.window > 0 and room > 0:
-            stream = self._queue.popleft()
-            stream.is_queued = False
+            stream, _ = self._queue.popitem(last=False)
             if not stream.waiting or stream.window <= 0:
                 continue
-            part = stream.waiting[0]
-            size = min(len(part), self.frame_bytes_max, stream.window, self.window)
-            self._send(stream, part[:size], size, 0)
-            room -= size
-            stream.waiting_bytes -= size
-            self._waiting_bytes -= size
-            if size < len(part):
-                stream.waiting[0] = part[size:]
-            else:
-                stream.waiting.popleft()
+            part = stream.waiting.take(min(self.frame_bytes_max, stream.window, self.window, OUTPUT_BYTES))
+            self._send(stream, part, len(part), 0)
+            room -= len(part)
             if stream.waiting:
                 self._enqueue(stream)
             elif stream.last:
                 self.out.append(stream.last)
                 self._finish(stream)
                 continue
-            if stream.was_full and stream.waiting_bytes <= FULL_BYTES // 2:
+            if stream.was_full and stream.waiting.size_bytes <= FULL_BYTES // 2:
                 stream.was_full = False
                 self.drained.append(stream)

@@ -4,29 +4,40 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import logging
 import socket
 import ssl
 import time
-from collections.abc import Sequence
 from contextlib import suppress
+from itertools import islice
+from operator import attrgetter
 from typing import Final
 
+from ..aio.system.descriptors import has_spare, refill
 from ..aio.system.forking import keep_from_children
+from ..aio.system.log_messages import log_event
 from ..aio.system.rate_limit import RateLimiter
-from ..aio.system.resolving import Place, look_up
+from ..aio.system.resolving import look_up
+from ..aio.system.sockets import all_bound
 from ..aio.system.tls import current_context
 from ..types import Address, format_address
+from .buffers import STALL_CHECK_S, Buffers
 from .connection import Connection
 from .exchange import Handler
-from .streams import Stream, TlsStream, log
+from .streams import Stream, TlsStream
 
 __all__ = ["HttpServer"]
 
 CONNECTIONS_MAX: Final = 16_384
 """Open connections. Further ones are closed at once."""
 
-RECEIVE_BYTES: Final = 256 << 10
-BACKLOG: Final = 1_024
+CONNECTIONS_MIN: Final = 8
+"""So many connections may use the spare file descriptors. So the clients of one port cannot block another port."""
+
+REPLACE_AFTER_S: Final = 1.0
+"""Without spare file descriptors, a new connection replaces one whose client has done nothing for so long."""
+
+RECEIVE_BYTES: Final = 64 << 10
 CHECK_EVERY_S: Final = 5.0
 """How often the server looks for clients that are too slow. That takes about 1 ms for 1,000 connections."""
 
@@ -35,22 +46,26 @@ ACCEPT_AGAIN_S: Final = 0.1
 
 WARN_EVERY_NS: Final = 60_000_000_000
 
+_NO_DESCRIPTORS: Final = "few file descriptors are left: allow more open files (ulimit -n)"
+
 
 class HttpServer:
     """Passes the requests of all clients of one port to a handler.
 
-    handler, is_closing: see `connection.Owner`.
+    handler, buffers, is_closing: see `connection.Owner`.
     """
 
-    def __init__(self, handler: Handler) -> None:
+    def __init__(self, handler: Handler, buffers: Buffers | None = None) -> None:
+        self.buffers = buffers or Buffers()
         self.handler = handler
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         self._loop: asyncio.AbstractEventLoop
         self._tls: ssl.SSLContext | None = None
         self._sockets: list[socket.socket] = []
         self._opening: set[asyncio.Task[None]] = set()
-        self._connections: set[Connection] = set()
+        self._connections: dict[Connection, None] = {}
         self._timer: asyncio.TimerHandle | None = None
+        self._checked_s = 0.0
         self._all_lost = asyncio.Event()
         self._warned = RateLimiter(WARN_EVERY_NS)
         self.is_closing = False
@@ -67,7 +82,7 @@ class HttpServer:
         self._loop = asyncio.get_running_loop()
         self._tls = tls
         try:
-            self._sockets = _all_bound(
+            self._sockets = all_bound(
                 await look_up((host, port), socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
             )
         except OSError as error:
@@ -77,7 +92,7 @@ class HttpServer:
             raise OSError(error.errno, text) from None
         for sock in self._sockets:
             self._watch(sock)
-        self._timer = self._loop.call_later(CHECK_EVERY_S, self._check)
+        self._timer = self._loop.call_later(STALL_CHECK_S, self._check)
         return self.address
 
     @property
@@ -124,16 +139,20 @@ class HttpServer:
 
     def _accept(self, sock: socket.socket) -> None:
         """Accept one connection. The event loop calls again for the next one, after its other work."""
+        count = len(self._connections) + len(self._opening)
+        is_short = not refill() or (count >= CONNECTIONS_MIN and not has_spare())
+        if is_short and self._free_descriptor(sock):
+            return
         try:
             accepted, _ = sock.accept()
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             return  # The client has gone again.
         except OSError as error:  # For example, the process has too many open files. The system would report it again at once.
-            self._warn("accepts no HTTP connections for now: %s", error)
+            self.warn("http_paused", str(error))
             self._pause(sock)
             return
-        if len(self._connections) + len(self._opening) >= CONNECTIONS_MAX:
-            self._warn("refused an HTTP connection: %s are open", f"{CONNECTIONS_MAX:,}")
+        if is_short or count >= CONNECTIONS_MAX:
+            self.warn("http_refused", _NO_DESCRIPTORS if is_short else f"{CONNECTIONS_MAX:,} are open")
             accepted.close()
             return
         accepted.setblocking(False)
@@ -142,10 +161,25 @@ class HttpServer:
         self._opening.add(task)
         task.add_done_callback(self._opening.discard)
 
-    def _warn(self, text: str, detail: object) -> None:
-        """Log a warning, at most one for each kind and minute."""
-        if self._warned.allows(text, time.monotonic_ns()):
-            log.warning(text, detail)
+    def _free_descriptor(self, sock: socket.socket) -> bool:
+        """Close an idle connection, or wait until one has been idle long enough. False: all are in use.
+
+        The older half of the connections stays, so that a flood of new ones does not disturb established clients.
+        """
+        newer = islice(self._connections, len(self._connections) // 2, None)
+        idle = min((each for each in newer if not each.is_serving), key=attrgetter("active_s"), default=None)
+        if idle is None:
+            return False
+        if self._loop.time() - idle.active_s < REPLACE_AFTER_S:
+            self._pause(sock)
+        else:
+            idle.evict(f"it is idle, and {_NO_DESCRIPTORS}")
+        return True
+
+    def warn(self, event: str, cause: str) -> None:
+        """Log a warning, at most one for each cause and minute."""
+        if self._warned.allows((event, cause), time.monotonic_ns()):
+            log_event(logging.WARNING, event, {"cause": cause})
 
     async def _open(self, accepted: socket.socket) -> None:
         with suppress(OSError):  # The client has gone again.
@@ -165,46 +199,19 @@ class HttpServer:
 
     def opened(self, connection: Connection) -> None:
         """A client is connected."""
-        self._connections.add(connection)
+        self._connections[connection] = None
 
     def lost(self, connection: Connection) -> None:
         """A connection is closed."""
-        self._connections.discard(connection)
+        self._connections.pop(connection, None)
         if self.is_closing and not self._connections:
             self._all_lost.set()
 
     def _check(self) -> None:
-        self._timer = self._loop.call_later(CHECK_EVERY_S, self._check)
+        self._timer = self._loop.call_later(STALL_CHECK_S, self._check)
+        self.buffers.check()
         now_s = self._loop.time()
-        for connection in list(self._connections):
-            connection.check(now_s)
-
-
-def _all_bound(places: Sequence[Place]) -> list[socket.socket]:
-    """Listening sockets for all of these addresses that this host has: a name may have one of each family. Raises OSError."""
-    sockets: list[socket.socket] = []
-    missing: OSError | None = None
-    for family, kind, protocol, _, name in dict.fromkeys(places):
-        sock = socket.socket(family, kind, protocol)
-        try:
-            sock.setblocking(False)
-            keep_from_children(sock.fileno())
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            if family == socket.AF_INET6:
-                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            # Port 0 chooses a port. The others use the same one.
-            port = name[1] or (sockets[0].getsockname()[1] if sockets else 0)
-            sock.bind((name[0], port, *name[2:]))
-            sock.listen(BACKLOG)
-        except OSError as error:
-            sock.close()
-            if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
-                for other in sockets:
-                    other.close()
-                raise
-            missing = error
-        else:
-            sockets.append(sock)
-    if not sockets:
-        raise missing or OSError("no address is known for it")
-    return sockets
+        if now_s - self._checked_s >= CHECK_EVERY_S:
+            self._checked_s = now_s
+            for connection in list(self._connections):
+                connection.check(now_s)

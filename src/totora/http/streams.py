@@ -6,15 +6,14 @@ The TLS of asyncio keeps a buffer of 256 KiB for each connection. This one needs
 from __future__ import annotations
 
 import asyncio
-import logging
-import socket
 import ssl
 from contextlib import suppress
 from typing import Final, Protocol, cast
 
-__all__ = ["Receiver", "Stream", "TlsStream", "log"]
+from ..aio.system.sockets import tune
+from ..aio.system.tls import common_name
 
-log: Final = logging.getLogger("totora.http")
+__all__ = ["Receiver", "Stream", "TlsStream"]
 
 RECORD_BYTES: Final = 16_384
 """Maximum amount of data in a TLS record."""
@@ -32,6 +31,10 @@ class Receiver(Protocol):
 
     def set_blocked(self, is_blocked: bool) -> None:
         """Whether the client reads more slowly than data is written."""
+        ...
+
+    def failed(self, cause: str) -> None:
+        """The stream is closed because of an error of the client."""
         ...
 
     def lost(self) -> None: ...
@@ -55,7 +58,7 @@ class Stream(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        _tune(transport.get_extra_info("socket"))
+        tune(transport.get_extra_info("socket"), idle_s=30, interval_s=10)
         self.receiver.opened()
 
     def get_buffer(self, sizehint: int) -> memoryview:
@@ -65,18 +68,27 @@ class Stream(asyncio.BufferedProtocol):
         self.receiver.received(bytes(self._buffer[:nbytes]))
 
     def pause_writing(self) -> None:
-        # Without this, a client could send requests without reading the responses, and fill the memory.
-        self._transport.pause_reading()
         self.receiver.set_blocked(True)
 
     def resume_writing(self) -> None:
-        self._transport.resume_reading()
         self.receiver.set_blocked(False)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.receiver.lost()
 
     # -- calls of the connection
+
+    @property
+    def buffered_bytes(self) -> int:
+        """How much was written, and waits for room in the socket."""
+        return self._transport.get_write_buffer_size()
+
+    def set_paused(self, is_paused: bool) -> None:
+        """Stop or continue receiving."""
+        if is_paused:
+            self._transport.pause_reading()
+        else:
+            self._transport.resume_reading()
 
     def write(self, data: bytes) -> None:
         self._transport.write(data)
@@ -115,7 +127,7 @@ class TlsStream(Stream):
                 self._incoming.write(self._buffer[at : min(at + PART_BYTES, nbytes)])
                 self._decrypt(parts)
         except ssl.SSLError as error:
-            log.debug("closed a connection because of an error of TLS: %s", error)
+            self.receiver.failed(f"TLS failed with {error.reason}")
             self._is_ended = True
         # The buffer belongs to another stream as soon as the handler waits, so everything is decrypted before.
         if self._outgoing.pending:
@@ -166,15 +178,4 @@ class TlsStream(Stream):
 
 
 def _name_of_client(tls: ssl.SSLObject) -> str:
-    certificate = tls.getpeercert() if tls.context.verify_mode == ssl.CERT_REQUIRED else None
-    subject = cast("tuple[tuple[tuple[str, str], ...], ...]", (certificate or {}).get("subject", ()))
-    return next((value for part in subject for name, value in part if name == "commonName"), "")
-
-
-def _tune(sock: socket.socket) -> None:
-    """Send small responses at once, and find out if the client's host has gone."""
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3)):
-        if hasattr(socket, option):
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+    return common_name(tls.getpeercert()) if tls.context.verify_mode == ssl.CERT_REQUIRED else ""

@@ -14,11 +14,24 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
-__all__ = ["FOR_FILES", "KEPT", "hold", "make_room", "opened", "raise_limit", "refill", "release"]
+__all__ = [
+    "FOR_FILES",
+    "KEPT",
+    "has_spare",
+    "hold",
+    "make_room",
+    "opened",
+    "raise_limit",
+    "refill",
+    "release",
+]
 
 KEPT: Final = 32
 FOR_FILES: Final = 8
 """The number of descriptors that connections leave to the files of the log and snapshots."""
+
+SPARE: Final = 32
+"""The number of descriptors that HTTP clients leave to the rest of the process, beside the reserved ones."""
 
 LIMITS: Final = (65_536, 10_240)
 """The limits for open files to request. macOS refuses more than the second one, although it reports no limit."""
@@ -58,6 +71,17 @@ def refill() -> bool:
         except OSError:
             return False
     return True
+
+
+def has_spare() -> bool:
+    """Whether more than about SPARE descriptors are free. The system always assigns the lowest free number."""
+    try:
+        lowest = _open_null()
+    except OSError:
+        return False
+    os.close(lowest)
+    limit = os.sysconf("SC_OPEN_MAX")
+    return limit < 0 or lowest + SPARE < limit
 
 
 def opened(open_it: Callable[[], T], *, leave: int = 0) -> T:
