@@ -21,7 +21,8 @@ def test_a_cluster_goes_on_from_its_last_node(tmp_path: Path) -> None:
     told = totora("recover", "--data", data)
     assert told.code == 0
     assert told.lines[0] == (
-        f"node {leader} becomes the only member of a new cluster; nodes {others[0]}, {others[1]} cannot rejoin it"
+        f"node {leader} becomes the only member of a new cluster; nodes {others[0]}, {others[1]} "
+        "can join it only with an empty directory"
     )
     assert told.err == "nothing was changed: give --write to do it\n"
     (dry,) = totora("recover", "--data", data, "--json").objects

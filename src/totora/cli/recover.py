@@ -81,7 +81,11 @@ def _lines(survivor: Survivor) -> list[str]:
     others = ", ".join(map(str, survivor.others))
     lines = [
         f"node {node} becomes the only member of a new cluster"
-        + (f"; node{'s' if len(survivor.others) > 1 else ''} {others} cannot rejoin it" if others else ""),
+        + (
+            f"; node{'s' if len(survivor.others) > 1 else ''} {others} can join it only with an empty directory"
+            if others
+            else ""
+        ),
         f"its log ends at {last:,} of term {survivor.last_term}, known to be committed up to {known:,}",
     ]
     if last > known:

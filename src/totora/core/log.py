@@ -38,6 +38,7 @@ class Recovered:
     tail: the newest batches, ascending. The last one ends at `last_index`. The store decides how many there are.
     largest_batch_bytes: the size of the largest batch, so that a transport with a size limit can refuse the log.
     snapshot: the newest valid snapshot. It contains at least all entries up to `base_index`. None: there is no snapshot.
+    was_added: the node was started with this store to be added to a cluster, and has not been removed since.
     """
 
     hard_state: HardState
@@ -50,6 +51,7 @@ class Recovered:
     tail: list[Batch]
     largest_batch_bytes: int
     snapshot: Snapshot | None = None
+    was_added: bool = False
 
 
 class RaftLog:

@@ -24,10 +24,10 @@ BEHIND: Final = 10_000
 def explain(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str | None:
     """Why requests cannot be answered, as far as this node knows; None: no reason is known."""
     configuration = raft.configuration
+    if not configuration.voters or (raft.state.is_joining and configuration.member(raft.id) is None):
+        return f"node {raft.id} waits to be added to a cluster"
     if configuration.member(raft.id) is None and raft.id in configuration.removed:
         return f"node {raft.id} was removed from the cluster: stop it, or add it again"
-    if not configuration.voters:
-        return f"node {raft.id} waits to be added to a cluster"
     voters = configuration.voters | configuration.voters_old
     reachable = {voter for voter in voters if voter == raft.id or voter in linked}
     missing = ", ".join(str(voter) for voter in sorted(voters - reachable))

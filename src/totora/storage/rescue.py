@@ -97,7 +97,8 @@ def _snapshot(disk: Disk) -> Kept | None:
 
 def _survivor(disk: Disk, identity: Identity, recovered: Recovered) -> Survivor:
     configuration = recovered.summary.configuration
-    if configuration.member(identity.node_id) is None:
+    member = configuration.member(identity.node_id)
+    if member is None or member.store_id not in (None, bytes.fromhex(identity.store_id)):
         raise ConfigurationError(
             f"{disk.path} is of node {identity.node_id}, which is no member as far as it knows: take the directory of one"
         )
@@ -121,7 +122,8 @@ def _write(
     last_term = recovered.runs[-1][1] if recovered.runs else recovered.base_term
     term = max(recovered.hard_state.current_term, last_term) + 1
     summary = recovered.summary
-    alone = _alone(summary.configuration, identity.node_id, cluster_id)
+    configuration = summary.configuration.with_stores({identity.node_id: bytes.fromhex(identity.store_id)})
+    alone = _alone(configuration, identity.node_id, cluster_id)
     begun = beginning(alone, term, recovered.last_index, summary, now_ns)
     hard_state = HardState(term, identity.node_id)
     log.write([Persist(1, None, hard_state, begun, recovered.commit_index)])
