@@ -8,6 +8,7 @@ from totora.aio.links.tcp import Links
 from totora.core import election, membership, quorum, transfer
 from totora.core.configuration import Configuration
 from totora.core.raft import Raft
+from totora.core.state import State
 from totora.core.summary import LogSummary
 from totora.wire import handshake
 
@@ -176,5 +177,13 @@ BUGS: Final = (
         ],
         unlikely="A message of the former node must arrive between two steps of the change.",
         by="test_what_another_data_directory_acknowledged_counts_for_nobody",
+    ),
+    Bug(
+        "earlier_member_taken_for_itself",
+        "A configuration names an added node only if it contains its data directory.",
+        "totora 23565f5",
+        [(State._is_member, "if member is None:\n        return False", "return member is not None")],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_lost_node_rejoins",
     ),
 )

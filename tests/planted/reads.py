@@ -148,4 +148,12 @@ BUGS: Final = (
             )
         ],
     ),
+    Bug(
+        "pause_of_reads_forgotten",
+        "A read that is made during a pause is sent at its end.",
+        "totora 23565f5",
+        [(ReadIndexes.deadline, "if self._paused_until_ns:", "if self._paused_until_ns and self.waiting:")],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_cached_deadline_is_never_late",
+    ),
 )

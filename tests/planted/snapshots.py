@@ -10,6 +10,7 @@ from totora.core.log import RaftLog
 from totora.core.state import State
 from totora.core.summary import LogSummary, SessionTable
 from totora.machines.buckets import Buckets
+from totora.session.engine import Engine
 from totora.session.snapshots import Fetching
 from totora.storage.snapshots import _Unfinished
 from totora.storage.wal import WriteAheadLog
@@ -176,5 +177,21 @@ BUGS: Final = (
         [(SessionTable._forget, "self.horizon = max(self.horizon, first_index + count - 1)", "pass")],
         unlikely="This takes an hour of log time, or thousands of sessions.",
         by="test_sessions_that_are_idle_for_an_hour_of_the_log_are_forgotten",
+    ),
+    Bug(
+        "damaged_snapshot_offered_again",
+        "A leader replaces a damaged snapshot.",
+        "totora 23565f5",
+        [(Engine.snapshot_lost, "self._step(ev.SnapshotLost(snapshot))", "pass")],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_damaged_snapshot_is_replaced",
+    ),
+    Bug(
+        "batch_continued_during_a_snapshot",
+        "No command is executed while a snapshot is installed.",
+        "totora 23565f5",
+        [(Applier._slice, "if self._suspended:", "if False:")],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_snapshot_arrives_within_a_batch",
     ),
 )

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from totora.core import skipping
 from totora.core.batch import Batch
-from totora.storage import identity, record, recovery, snapshots
+from totora.storage import identity, record, recovery, restoring, snapshots
 from totora.storage.wal import WriteAheadLog
 from totora.wire import handshake
 
@@ -250,5 +251,101 @@ BUGS: Final = (
                 "and False",
             ),
         ],
+    ),
+    Bug(
+        "commit_index_stored_too_early",
+        "A stored commit index covers only entries that are stored with it or before it.",
+        "totora 23565f5",
+        [
+            (
+                WriteAheadLog._write,
+                "if write.truncate_after is not None:",
+                "self._commit(write.commit_index, write.commit_index)\n    if write.truncate_after is not None:",
+            ),
+            (
+                WriteAheadLog._truncate_after,
+                "self._summarize().truncate_after(index)",
+                (
+                    "early, self._commit_index = self._commit_index, 0\n"
+                    "    self._summarize().truncate_after(index)\n"
+                    "    self._commit_index = early"
+                ),
+            ),
+            (recovery._commit_index, "min(record.commit_index, last_index)", "record.commit_index"),
+        ],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_derived_values_equal_recomputation",
+    ),
+    Bug(
+        "early_commit_index_believed",
+        "A commit index that an earlier release stored before its entries does not cover them.",
+        "totora 23565f5",
+        [(recovery._commit_index, "min(record.commit_index, last_index)", "record.commit_index")],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_early_commit_index_of_old_release_is_limited",
+    ),
+    Bug(
+        "summary_settled_before_truncation",
+        "A summary contains no truncated batches, also if their replacements are committed at once.",
+        "totora b426ee9",
+        [
+            (
+                WriteAheadLog._write,
+                "self._truncate_after(write.truncate_after)",
+                "self._summarize().settle(write.commit_index)\n        self._truncate_after(write.truncate_after)",
+            )
+        ],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_derived_values_equal_recomputation",
+    ),
+    Bug(
+        "no_mark_after_a_new_segment",
+        "A clean stop writes a mark, also if the last record began a segment.",
+        "totora 22dfe3e",
+        [
+            (
+                WriteAheadLog._put,
+                "if kind == RecordType.MARK else",
+                "if kind == RecordType.MARK or self._offset == FIRST_RECORD else",
+            )
+        ],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_derived_values_equal_recomputation",
+    ),
+    Bug(
+        "commit_index_lost_at_a_clean_stop",
+        "A clean stop stores the commit index, also if nothing was written since the start.",
+        "totora 23565f5",
+        [(WriteAheadLog._mark_stop, "self._marked_index < self._commit_index", "False")],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_derived_values_equal_recomputation",
+    ),
+    Bug(
+        "footer_only_synced_again",
+        "After a failed sync the footer is written again.",
+        "totora 23565f5",
+        [(WriteAheadLog._go_on, "self._write_footer(full, file, sealed[0])", "file.sync()")],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_derived_values_equal_recomputation",
+    ),
+    Bug(
+        "footer_needs_free_space",
+        "On a full disk the log continues in its prepared segment.",
+        "totora 23565f5",
+        [(WriteAheadLog._grow, "return False", "raise")],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_reserve_is_used_on_a_full_disk",
+    ),
+    Bug(
+        "restored_with_rules_0",
+        "A restored or recovered cluster executes its log by the rules of the original.",
+        "totora 23565f5",
+        [
+            (Batch.with_payloads, "rules=self.rules", "rules=0"),
+            (restoring.beginning, "rules=rules", "rules=0"),
+            (skipping.skip, "rules=rules", "rules=0"),
+        ],
+        unlikely="It needs a rare sequence of faults.",
+        by="test_copies_have_the_original_state",
     ),
 )
