@@ -66,12 +66,17 @@ async def ask(address: Address, path: str, body: object = None, method: str = "P
 GRPC = ("content-type", "application/grpc")
 
 
+def _path(method: str) -> str:
+    """The package can be left out if it is etcdserverpb."""
+    return f"/{method}" if "." in method else f"/etcdserverpb.{method}"
+
+
 async def call(address: Address, method: str, request: Message | bytes, kind: type[M]) -> M | tuple[int, str]:
     """Make a gRPC call, for example of `KV/Put`. Returns the response, or the code and the text of the error."""
     async with connected(address) as streams:
         data = request if isinstance(request, bytes) else encode(request)
         body = b"\0" + len(data).to_bytes(4, "big") + data
-        response = await Client2(*streams).request("POST", f"/etcdserverpb.{method}", GRPC, body=body)
+        response = await Client2(*streams).request("POST", _path(method), GRPC, body=body)
         status = response.headers | response.trailers
         if status["grpc-status"] != "0":
             return int(status["grpc-status"]), status["grpc-message"]
@@ -89,6 +94,11 @@ class Stream:
     def send(self, request: Message) -> None:
         data = encode(request)
         self._client.h2.send_data(self._id, b"\0" + len(data).to_bytes(4, "big") + data)
+        self._client.flush()
+
+    def send_last(self, request: Message) -> None:
+        self.send(request)
+        self._client.h2.end_stream(self._id)
         self._client.flush()
 
     def announce(self, size_bytes: int) -> None:
@@ -122,4 +132,4 @@ class Stream:
 async def subscribed(address: Address, method: str) -> AsyncGenerator[Stream]:
     """A gRPC call with many requests, for example of `Watch/Watch`."""
     async with connected(address) as streams:
-        yield Stream(Client2(*streams), f"/etcdserverpb.{method}")
+        yield Stream(Client2(*streams), _path(method))

@@ -117,3 +117,19 @@ def test_client_certificates_are_optional(authority, has_authority):
             assert await is_answered(address, authority.without_certificate()) != has_authority
 
     run(scenario())
+
+
+def test_shared_authority_is_reported(authority, tmp_path, caplog):
+    def warnings():
+        return sum(record.__dict__.get("event") == "shared_authority" for record in caplog.records)
+
+    async def scenario():
+        files = authority.files("127.0.0.1")
+        async with Node(1, free_addresses(1), objects=[kv := Etcd()], tls=authority.of_node(1)):
+            await enable_users(kv)
+            for trusted in None, Authority(tmp_path / "other").file, authority.file:
+                async with kv.listen("127.0.0.1:0", tls=tls_server_context(*files, trusted)):
+                    await kv.machine.login("")
+                    assert warnings() == (trusted == authority.file)
+
+    run(scenario())

@@ -162,6 +162,14 @@ def test_larger_requests_are_refused() -> None:
         ("/v3/kv/put", {"key": "YQ==", "lease": "x"}, 400),
         ("/v3/kv/put", {"key": "YQ==", "lease": 1e30}, 400),
         ("/v3/kv/put", {"key": "YQ==", "unknown": 1}, 200),
+        ("/v3beta/kv/put", {"key": "YQ=="}, 200),
+        ("/v3/maintenance/hash", {}, 200),
+        ("/v3/kv/put", b'{"key": "YQ=="}' * 2, 400),
+        ("/v3/kv/txn", {"success": [{"request_put": {"key": "YQ=="}, "request_txn": {}}]}, 400),
+        ("/v3/kv/txn", {"compare": [{"key": "YQ==", "version": 0, "value": ""}]}, 400),
+        ("/v3/watch", {"create_request": {}, "cancel_request": {}}, 400),
+        ("/v3/watch", b"{} {", 400),
+        pytest.param("/v3/watch", b"{}" * 2_000, 400, id="too many requests"),
         ("/v3/kv/nothing", {}, 404),
         ("/v2/keys", {}, 404),
     ],
@@ -223,6 +231,40 @@ def test_leases_end_with_their_keys() -> None:
             assert (status, answer["result"]["ID"]) == (200, "5")
             await member.kv.revoke(granted.id)
             assert await member.kv.get("a") is None
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("path", "request_", "field"),
+    [
+        (b"watch", b'{"create_request": {"key": "YQ==", "watch_id": %d}}', "watch_id"),
+        (b"lease/keepalive", b'{"ID": %d}', "ID"),
+    ],
+)
+def test_json_streams_take_several_requests(path, request_, field):
+    async def scenario():
+        async with serving() as [member], connected(member.address) as (reader, writer):
+            body = request_ % 1 + request_ % 2 + b"\n" + request_ % 3
+            writer.write(
+                b"POST /v3/%s HTTP/1.1\r\nhost: a\r\ncontent-length: %d\r\n\r\n%s" % (path, len(body), body)
+            )
+            for id in "123":
+                await reader.readuntil(b'{"result":')
+                assert json.loads((await reader.readline())[:-2])[field] == id
+
+    run(scenario())
+
+
+def test_time_to_live_uses_the_current_time():
+    async def scenario():
+        async with serving() as [member]:
+            lease = await member.kv.grant(1_000_000)
+            await eventually("the last write", lambda: member.kv.machine.members)
+            before_ns = member.kv.machine.log_age_ns
+            _, answer = await ask(member.address, "/v3/lease/timetolive", {"ID": str(lease)})
+            assert member.kv.machine.log_age_ns > before_ns
+            assert 0 < int(answer["TTL"]) < 1_000_000
 
     run(scenario())
 

@@ -27,6 +27,7 @@ from .ending import Failed, Interrupted, discard
 from .listeners import Listener, listener_options
 from .options import (
     INDEX,
+    Seconds,
     Security,
     bind_option,
     discovery_options,
@@ -152,6 +153,12 @@ def _etcd_options(command: Callable[..., None]) -> Callable[..., None]:
                 "--etcd-name", metavar="NAME", help="Name in etcd's list of members. Default: node-<id>."
             ),
             click.option(
+                "--etcd-token-ttl",
+                type=Seconds(),
+                metavar="SECONDS",
+                help="Lifetime of the token of a login. Default: until the password changes.",
+            ),
+            click.option(
                 "--etcd-quota-bytes",
                 type=click.IntRange(1, 1 << 62),
                 metavar="N",
@@ -169,6 +176,7 @@ def _served_objects(
     etcd_advertise: str | None,
     etcd_name: str | None,
     etcd_quota_bytes: int | None,
+    etcd_token_ttl: float | None,
 ) -> tuple[list[Handle], list[_Server]]:
     """The objects of `totora serve`, and the server for etcd's API if there is one."""
     from ..etcd.api import QUOTA_BYTES, Etcd  # Only this command needs it.
@@ -177,8 +185,8 @@ def _served_objects(
     # Members with an earlier release do not know the store. Its requests fail until all members are upgraded.
     objects: list[Handle] = [Batteries(), Since(library_version(STORE_RULES), store)]
     if etcd is None:
-        if etcd_advertise or etcd_name:
-            raise click.UsageError("--etcd-advertise and --etcd-name need --etcd HOST:PORT")
+        if etcd_advertise or etcd_name or etcd_token_ttl:
+            raise click.UsageError("--etcd-advertise, --etcd-name and --etcd-token-ttl need --etcd HOST:PORT")
         return objects, []
     server = store.listen(
         etcd.address,
@@ -186,6 +194,7 @@ def _served_objects(
         insecure_plaintext=security.insecure_plaintext,
         advertise=etcd_advertise,
         name=etcd_name,
+        token_ttl_s=etcd_token_ttl,
     )
     return objects, [lambda _: server]
 

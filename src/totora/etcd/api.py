@@ -99,9 +99,10 @@ class Etcd:
         """Serve etcd's API on this node: `async with kv.listen("127.0.0.1:2379"):`. Every member serves every request.
 
         address: `host:port`; port 0 chooses a free port.
-        tls: a context for servers, for example the first one of `totora.tls_contexts`, which requires certificates of clients.
+        tls: a context for servers, for example from `totora.tls_server_context`.
         insecure_plaintext: allow unencrypted traffic to other hosts.
-        advertise: the URL under which clients reach this member, if it differs from `address`.
+        advertise: the URLs under which clients reach this member, separated by commas. Default: `address`, with the host from
+            the list of members if it listens on all interfaces.
         name: the name of this member in the list of members.
         token_ttl_s: the lifetime of the tokens that users get at a login, the same on all members; None: unlimited.
 

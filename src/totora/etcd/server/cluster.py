@@ -1,15 +1,12 @@
-"""The services Cluster and Maintenance: etcd's calls for members and operations, mapped to those of totora."""
+"""The service Maintenance: etcd's calls for operators, mapped to those of totora."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
-from urllib.parse import urlsplit
+from typing import Any, Final
 
 from ...aio.node import Node
-from ...errors import ChangeFailed, InvalidRequest, TransferFailed
-from ...types import Address, Membership, NodeId, format_address
+from ...errors import InvalidRequest, TransferFailed
 from ..store import Answer, Store
 from ..wire.cluster import (
     AlarmAction,
@@ -20,19 +17,8 @@ from ..wire.cluster import (
     DefragmentResponse,
     HashKVRequest,
     HashKVResponse,
-    Member,
-    MemberAddRequest,
-    MemberAddResponse,
-    MemberListRequest,
-    MemberListResponse,
-    MemberPromoteRequest,
-    MemberPromoteResponse,
-    MemberRemoveRequest,
-    MemberRemoveResponse,
-    MemberUpdateRequest,
-    MemberUpdateResponse,
+    HashResponse,
     MoveLeaderRequest,
-    MoveLeaderResponse,
     StatusResponse,
 )
 from ..wire.message import Message
@@ -41,135 +27,40 @@ from ..wire.status import Code, EtcdError
 from .keys import Keys, Method
 from .sender import User
 
-__all__ = ["VERSION", "Cluster"]
+__all__ = ["VERSION", "Maintenance"]
 
 VERSION: Final = "3.6.14"
 """The release of etcd that this server behaves like. Clients decide by it which requests they may send."""
 
 STORAGE_VERSION: Final = "3.6.0"
 
-POLL_S: Final = 0.05
-"""The time between two looks at the members while one is being added."""
 
-R = TypeVar("R", bound=Message)
-
-
-class Cluster:
-    """Answers requests about the members, the state of this one, and maintenance."""
+class Maintenance:
+    """Answers requests about the state of this member, alarms and leadership."""
 
     def __init__(self, node: Node[Any, Any, Any, Any], store: Store, keys: Keys, quota_bytes: int) -> None:
         self._node, self._store, self._quota_bytes = node, store, quota_bytes
         self._keys = keys
-        self._adding: set[asyncio.Task[Membership]] = set()
-        """Members whose addition continues after the response."""
         self.methods: Final[dict[str, Method]] = {
-            "MemberList": self._call(MemberListRequest, self._list),
-            "MemberAdd": self._call(MemberAddRequest, self._add),
-            "MemberRemove": self._call(MemberRemoveRequest, self._remove),
-            "MemberUpdate": self._call(MemberUpdateRequest, self._update),
-            "MemberPromote": self._call(MemberPromoteRequest, self._promote),
-            "MoveLeader": self._call(MoveLeaderRequest, self._move_leader),
+            "MoveLeader": self._move_leader,
             "Status": lambda _, user: self._answer(self._status()),
             "Alarm": lambda request, user: self._answer(self._alarm(decode(AlarmRequest, request))),
             # Nothing needs to be done: a snapshot contains only what is in use.
             "Defragment": lambda _, user: self._answer(DefragmentResponse()),
+            "Hash": self._hash_all,
             "HashKV": self._hash,
             "Snapshot": self._snapshot,
         }
 
-    def _call(self, kind: type[R], method: Callable[[R], Awaitable[Message]]) -> Method:
-        async def call(request: bytes, _: User) -> Answer:
-            # As in etcd, the header of these responses contains no revision.
-            return Answer(0, encode(await method(decode(kind, request))))
-
-        return call
-
     def _answer(self, response: Message) -> Answer:
         return Answer(self._store.revision, encode(response))
 
-    # -- members
-
-    async def _list(self, request: MemberListRequest) -> MemberListResponse:
-        if request.linearizable:
-            return MemberListResponse(members=self._members(await self._node.members.list()))
-        status = self._node.status()
-        known = {peer.id: (peer.address, peer.member == "learner") for peer in status.peers}
-        known[status.id] = (format_address(self._node.address), status.member == "learner")
-        return MemberListResponse(
-            members=[
-                self._member(id, address, is_learner) for id, (address, is_learner) in sorted(known.items())
-            ]
-        )
-
-    def _members(self, membership: Membership) -> list[Member]:
-        return [
-            self._member(member.id, format_address((member.host, member.port)), member.role == "learner")
-            for member in membership.members
-        ]
-
-    def _member(self, id: NodeId, address: str, is_learner: bool) -> Member:
-        told = self._store.members.get(id)
-        return Member(
-            id=id,
-            name="" if told is None else told.name,
-            peer_urls=[f"{'https' if self._node.is_encrypted else 'http'}://{address}"],
-            client_urls=[] if told is None else list(told.client_urls),
-            is_learner=is_learner,
-        )
-
-    async def _add(self, request: MemberAddRequest) -> MemberAddResponse:
-        """Add a member with the next free ID. Its node is started with this ID and `join=True`, before or after this call."""
-        address = _address(request.peer_urls)
-        members = self._node.members
-        id = max(member.id for member in (await members.list()).members) + 1
-        adding = asyncio.ensure_future(members.add(id, address, voter=not request.is_learner))
-        self._adding.add(adding)
-        adding.add_done_callback(self._added)
-        while True:
-            # etcd answers before the new member is started. Here, too, the change continues after the response.
-            membership = await members.list()
-            if any(member.id == id for member in membership.members):
-                listed = self._members(membership)
-                return MemberAddResponse(
-                    member=next(member for member in listed if member.id == id), members=listed
-                )
-            if adding.done():
-                await _changed(adding)
-            await asyncio.sleep(POLL_S)
-
-    def _added(self, adding: asyncio.Task[Membership]) -> None:
-        self._adding.discard(adding)
-        if not adding.cancelled():
-            adding.exception()  # It is known to the caller, or visible in the list of members.
-
-    async def _remove(self, request: MemberRemoveRequest) -> MemberRemoveResponse:
-        await self._require_member(request.id)
-        membership = await _changed(self._node.members.remove(request.id))
-        return MemberRemoveResponse(members=self._members(membership))
-
-    async def _update(self, request: MemberUpdateRequest) -> MemberUpdateResponse:
-        address = _address(request.peer_urls)
-        await self._require_member(request.id)
-        membership = await _changed(self._node.members.add(request.id, address))
-        return MemberUpdateResponse(members=self._members(membership))
-
-    async def _promote(self, request: MemberPromoteRequest) -> MemberPromoteResponse:
-        await self._require_member(request.id)
-        membership = await _changed(self._node.members.promote(request.id))
-        return MemberPromoteResponse(members=self._members(membership))
-
-    async def _move_leader(self, request: MoveLeaderRequest) -> MoveLeaderResponse:
+    async def _move_leader(self, request: bytes, _: User) -> Answer:
         try:
-            await self._node.transfer(request.target_id)
+            await self._node.transfer(decode(MoveLeaderRequest, request).target_id)
         except (TransferFailed, InvalidRequest):
             raise EtcdError(Code.FAILED_PRECONDITION, "etcdserver: bad leader transferee") from None
-        return MoveLeaderResponse()
-
-    async def _require_member(self, id: NodeId) -> None:
-        if all(member.id != id for member in (await self._node.members.list()).members):
-            raise EtcdError(Code.NOT_FOUND, "etcdserver: member not found")
-
-    # -- maintenance
+        return Answer(0, b"")
 
     def _status(self) -> StatusResponse:
         status, store = self._node.status(), self._store
@@ -191,7 +82,7 @@ class Cluster:
         )
 
     def _alarm(self, request: AlarmRequest) -> AlarmResponse:
-        """The alarms. They begin and end with their cause, so nobody can activate one, and deactivating one has no effect."""
+        """The alarms. They begin with their cause, so nobody can activate one."""
         if request.action == AlarmAction.ACTIVATE:
             raise EtcdError(Code.UNIMPLEMENTED, "totora activates alarms itself")
         alarm = AlarmMember(member_id=self._node.status().id, alarm=AlarmType.NOSPACE)
@@ -199,7 +90,10 @@ class Cluster:
             0,
             alarm.member_id,
         )
-        return AlarmResponse(alarms=[alarm] if self._keys.is_full and is_asked else [])
+        response = AlarmResponse(alarms=[alarm] if self._keys.is_full and is_asked else [])
+        if request.action == AlarmAction.DEACTIVATE and is_asked:
+            self._keys.disarm()
+        return response
 
     async def _hash(self, request: bytes, user: User) -> Answer:
         """The checksum of the keys of this member. Other requests are answered between its steps."""
@@ -210,26 +104,12 @@ class Cluster:
             await asyncio.sleep(0)
         return self._answer(response)
 
+    async def _hash_all(self, _: bytes, user: User) -> Answer:
+        """etcd hashes its database file. There is none, so this is the checksum of the current keys."""
+        answer = await self._hash(b"", user)
+        return Answer(answer.revision, encode(HashResponse(hash=decode(HashKVResponse, answer.body).hash)))
+
     def _snapshot(self, _: bytes, user: User) -> Any:
         raise EtcdError(
             Code.UNIMPLEMENTED, "a backup of this cluster is no etcd database: use `totora backup` instead"
         )
-
-
-async def _changed(change: Awaitable[Membership]) -> Membership:
-    """Wait for a change of the members. Raises EtcdError with the reason if it was refused."""
-    try:
-        return await change
-    except (ChangeFailed, InvalidRequest) as error:
-        raise EtcdError(Code.FAILED_PRECONDITION, f"etcdserver: {error}") from error
-
-
-def _address(urls: list[str]) -> Address:
-    """The host and port in the first URL. Raises EtcdError."""
-    try:
-        parts = urlsplit(urls[0])
-        if parts.hostname and parts.port:
-            return parts.hostname, parts.port
-    except (IndexError, ValueError):
-        pass
-    raise EtcdError(Code.INVALID_ARGUMENT, "etcdserver: given member URLs are invalid")

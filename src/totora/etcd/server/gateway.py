@@ -1,23 +1,31 @@
-"""The JSON gateway, and the addresses for versions and health checks."""
+"""The JSON gateway, and the addresses for versions, metrics and health checks."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import AsyncGenerator, Callable
+from functools import partial
+from typing import Final, cast
+from urllib.parse import parse_qs
 
 import msgspec
 
-from ...http.exchange import Exchange
-from ..wire.gateway_json import from_json, plain
+from ...aio.api.futures import new_future, settle
+from ...errors import NodeStopped
+from ...http.exchange import Exchange, Request
+from ...monitoring.exposition import TEXT, to_text
+from ..wire.gateway_json import plain, requests_from_json, to_json
 from ..wire.kv import WatchRequest, WatchResponse
 from ..wire.message import InvalidMessage, Message
 from ..wire.protobuf import decode, encode
 from ..wire.status import HTTP_STATUS, Code, EtcdError
 from .cluster import STORAGE_VERSION, VERSION
 from .methods import BY_JSON_PATH, Method
+from .metrics import process_metrics
+from .probes import Probe
 from .refusals import refusal_of
 from .services import Services
+from .streaming import cancel_on_close, send_all
 
 __all__ = ["handle_json"]
 
@@ -42,10 +50,10 @@ def handle_json(services: Services, exchange: Exchange) -> None:
         _not_found(exchange)
     elif request.path == "/version":
         exchange.reply(200, _HEADERS, _VERSION)
-    elif request.path in ("/health", "/readyz"):
-        _tell_health(services, exchange)
-    elif request.path == "/livez":
-        exchange.reply(200, (("content-type", "text/plain"),), b"ok\n")
+    elif request.path == "/metrics":
+        _send_metrics(services, exchange)
+    elif (probe := services.probes.by_path.get(request.path)) is not None:
+        cancel_on_close(exchange, asyncio.create_task(_send_report(probe, exchange)))
     else:
         _not_found(exchange)
 
@@ -78,24 +86,39 @@ def _collect(exchange: Exchange, done: Callable[[bytes], None]) -> None:
 
 def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -> None:
     try:
-        request = from_json(method.request, body)
+        requests = requests_from_json(
+            method.request, body, is_stream=method.name in ("Watch", "LeaseKeepAlive")
+        )
     except InvalidMessage as error:
         _refuse(exchange, EtcdError(Code.INVALID_ARGUMENT, str(error)))
         return
-    if isinstance(request, WatchRequest):
-        _watch(services, exchange, request)
-        return
 
     def respond(header: bytes, rest: bytes) -> None:
-        found: Any = plain(decode(method.response, header + rest))
-        # The gateway treats this method as a stream, and wraps each of its responses.
-        exchange.reply(
-            200, _HEADERS, _ENCODE({"result": found} if method.name == "LeaseKeepAlive" else found)
-        )
+        exchange.reply(200, _HEADERS, to_json(decode(method.response, header + rest)))
 
-    services.call(
-        method.name, encode(request), exchange.request, respond, lambda error: _refuse(exchange, error)
-    )
+    origin, line = exchange.request, partial(_line, method.response)
+    if method.name == "Watch":
+        _watch(services, exchange, cast("list[WatchRequest]", requests))
+    elif method.name == "LeaseKeepAlive":
+        send_all(exchange, _HEADERS, _renewals(services, requests, origin), line, _refuse, _end)
+    elif method.name == "Observe":
+        send_all(exchange, _HEADERS, services.observe(encode(requests[0]), origin), line, _refuse, _end)
+    else:
+        pending = services.call(method.name, encode(requests[0]), origin, respond, partial(_refuse, exchange))
+        cancel_on_close(exchange, pending)
+
+
+async def _renewals(services: Services, requests: list[Message], origin: Request) -> AsyncGenerator[bytes]:
+    def renew(request: Message) -> asyncio.Future[bytes]:
+        response: asyncio.Future[bytes] = new_future()
+        done = partial(settle, response)
+        services.call(
+            "LeaseKeepAlive", encode(request), origin, lambda header, rest: done(header + rest), done
+        )
+        return response
+
+    for request in requests:
+        yield await renew(request)
 
 
 def _refuse(exchange: Exchange, error: EtcdError) -> None:
@@ -104,35 +127,40 @@ def _refuse(exchange: Exchange, error: EtcdError) -> None:
     exchange.reply(HTTP_STATUS.get(error.code, 500), _HEADERS, _ENCODE(content))
 
 
-def _watch(services: Services, exchange: Exchange, request: WatchRequest) -> None:
-    """Send the responses of one watch, each in a line, until the client goes."""
+def _end(exchange: Exchange, error: EtcdError | None) -> None:
+    """End a stream of responses. An error is its last line."""
+    if error is not None:
+        exchange.write(_ENCODE({"error": {"code": int(error.code), "message": error.text}}) + b"\n")
+    exchange.end()
+
+
+def _watch(services: Services, exchange: Exchange, requests: list[WatchRequest]) -> None:
+    """Send the responses of watches until the client goes."""
 
     def send(response: bytes) -> None:
-        exchange.write(_line(decode(WatchResponse, response)))
-
-    def end(error: EtcdError) -> None:
-        exchange.write(_ENCODE({"error": {"code": int(error.code), "message": error.text}}) + b"\n")
-        exchange.end()
+        exchange.write(_line(WatchResponse, response))
 
     exchange.begin(200, _HEADERS)
-    stream = services.open_watches(send, exchange, end)
+    stream = services.open_watches(send, exchange, partial(_end, exchange))
     exchange.on_drained, exchange.on_closed = stream.drained, stream.close
-    stream.receive(request)
+    for request in requests:
+        stream.receive(request)
 
 
-def _line(response: Message) -> bytes:
-    return _ENCODE({"result": plain(response)}) + b"\n"
+def _line(kind: type[Message], response: bytes) -> bytes:
+    """One response of a stream."""
+    return _ENCODE({"result": plain(decode(kind, response))}) + b"\n"
 
 
-def _tell_health(services: Services, exchange: Exchange) -> None:
-    """A member is healthy if a majority answers it."""
+async def _send_report(probe: Probe, exchange: Exchange) -> None:
+    report = await probe(parse_qs(exchange.request.query, keep_blank_values=True))
+    exchange.reply(200 if report.is_healthy else 503, (("content-type", report.content_type),), report.body)
 
-    def done(checked: asyncio.Task[None]) -> None:
-        error = None if checked.cancelled() else checked.exception()
-        if error is None and not checked.cancelled():
-            exchange.reply(200, _HEADERS, b'{"health":"true","reason":""}')
-        else:
-            reason = "the server has stopped" if error is None else refusal_of(error).text
-            exchange.reply(503, _HEADERS, _ENCODE({"health": "false", "reason": reason}))
 
-    asyncio.ensure_future(services.require_majority()).add_done_callback(done)
+def _send_metrics(services: Services, exchange: Exchange) -> None:
+    try:
+        text = to_text([*services.node.metrics(), *process_metrics()])
+    except NodeStopped as error:
+        _refuse(exchange, refusal_of(error))
+    else:
+        exchange.reply(200, (("content-type", TEXT),), text.encode())

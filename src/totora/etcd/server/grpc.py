@@ -11,9 +11,10 @@ from ..wire.kv import WatchRequest
 from ..wire.message import InvalidMessage
 from ..wire.protobuf import decode
 from ..wire.status import Code, EtcdError
-from .methods import BY_GRPC_PATH
+from .methods import BY_GRPC_PATH, Method
 from .refusals import refusal_of
 from .services import Services
+from .streaming import cancel_on_close, send_all
 
 __all__ = ["CONTENT_TYPE", "handle_grpc"]
 
@@ -31,12 +32,12 @@ def handle_grpc(services: Services, exchange: Exchange) -> None:
     method = BY_GRPC_PATH.get(exchange.request.path)
     if method is None:
         _refuse(exchange, EtcdError(Code.UNIMPLEMENTED, f"unknown method {exchange.request.path}"))
-    elif method.name == "Watch":
+    elif method.service == "Watch":
         _Watching(services, exchange)
     elif method.name == "LeaseKeepAlive":
         _Renewing(services, exchange)
     else:
-        _Unary(services, exchange, method.name)
+        _Unary(services, exchange, method)
 
 
 class _Messages:
@@ -92,6 +93,11 @@ def _refuse(exchange: Exchange, error: EtcdError) -> None:
     exchange.reply(200, (*_HEADERS, *_status(error)), b"")
 
 
+def _end(exchange: Exchange, error: EtcdError | None) -> None:
+    """End a call whose response has begun."""
+    exchange.end(_OK if error is None else _status(error))
+
+
 def _status(error: EtcdError) -> tuple[tuple[str, str], ...]:
     return ("grpc-status", str(int(error.code))), (
         "grpc-message",
@@ -100,9 +106,9 @@ def _status(error: EtcdError) -> tuple[tuple[str, str], ...]:
 
 
 class _Unary:
-    """A call with one request and one response."""
+    """A call with one request. Most have one response."""
 
-    def __init__(self, services: Services, exchange: Exchange, method: str) -> None:
+    def __init__(self, services: Services, exchange: Exchange, method: Method) -> None:
         self._services, self._exchange, self._method = services, exchange, method
         self._request: bytes | None = None
         _Messages(exchange, self._receive)
@@ -112,12 +118,17 @@ class _Unary:
         self._request = message
 
     def _call(self) -> None:
-        if self._request is None:
-            _refuse(self._exchange, EtcdError(Code.INTERNAL, "grpc: the request contains no message"))
+        services, exchange, method, request = self._services, self._exchange, self._method, self._request
+        if request is None:
+            _refuse(exchange, EtcdError(Code.INTERNAL, "grpc: the request contains no message"))
+        elif method.service == "Health":
+            statuses = services.probes.serving_status(request, follow=method.name == "Watch")
+            send_all(exchange, _HEADERS, statuses, _framed, _refuse, _end)
+        elif method.name == "Observe":
+            send_all(exchange, _HEADERS, services.observe(request, exchange.request), _framed, _refuse, _end)
         else:
-            self._services.call(
-                self._method, self._request, self._exchange.request, self._respond, self._refuse
-            )
+            pending = services.call(method.name, request, exchange.request, self._respond, self._refuse)
+            cancel_on_close(exchange, pending)
 
     def _respond(self, header: bytes, rest: bytes) -> None:
         self._exchange.reply(200, _HEADERS, _framed(header, rest), _OK)
@@ -137,7 +148,7 @@ class _Stream:
         self._exchange.write(_framed(response))
 
     def _end(self, error: EtcdError | None = None) -> None:
-        self._exchange.end(_OK if error is None else _status(error))
+        _end(self._exchange, error)
 
 
 class _Renewing(_Stream):

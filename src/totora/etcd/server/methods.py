@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from ..wire import auth, cluster, kv
+from ..wire import auth, cluster, elections, health, kv
 from ..wire.message import Message
 from ..wire.protobuf import decode
 
@@ -46,15 +46,17 @@ class Method(NamedTuple):
     package: str
 
 
+def _json_paths(paths: str) -> tuple[str, ...]:
+    return tuple(f"/{version}/{path}" for version in ("v3", "v3beta") for path in paths.split())
+
+
 def _service(
     name: str,
     methods: Iterable[tuple[str, Right, type[Message], type[Message], str]],
     package: str = "etcdserverpb",
 ) -> list[Method]:
     return [
-        Method(
-            name, method, right, request, response, tuple(f"/v3/{path}" for path in paths.split()), package
-        )
+        Method(name, method, right, request, response, _json_paths(paths), package)
         for method, right, request, response, paths in methods
     ]
 
@@ -154,6 +156,7 @@ METHODS: Final = (
     *_service(
         "Maintenance",
         (
+            ("Hash", Right.ROOT, auth.NoArguments, cluster.HashResponse, "maintenance/hash"),
             ("Alarm", Right.CURRENT_ROOT, cluster.AlarmRequest, cluster.AlarmResponse, "maintenance/alarm"),
             ("Status", Right.USER, cluster.StatusRequest, cluster.StatusResponse, "maintenance/status"),
             (
@@ -225,6 +228,51 @@ METHODS: Final = (
                 "auth/role/revoke",
             ),
         ),
+    ),
+    *_service(
+        "Lock",
+        (
+            ("Lock", Right.PERMISSION, elections.LockRequest, elections.LockResponse, "lock/lock"),
+            ("Unlock", Right.PERMISSION, elections.UnlockRequest, auth.Empty, "lock/unlock"),
+        ),
+        "v3lockpb",
+    ),
+    *_service(
+        "Election",
+        (
+            (
+                "Campaign",
+                Right.PERMISSION,
+                elections.CampaignRequest,
+                elections.CampaignResponse,
+                "election/campaign",
+            ),
+            ("Proclaim", Right.PERMISSION, elections.ProclaimRequest, auth.Empty, "election/proclaim"),
+            (
+                "Leader",
+                Right.PERMISSION,
+                elections.LeaderRequest,
+                elections.LeaderResponse,
+                "election/leader",
+            ),
+            (
+                "Observe",
+                Right.PERMISSION,
+                elections.LeaderRequest,
+                elections.LeaderResponse,
+                "election/observe",
+            ),
+            ("Resign", Right.PERMISSION, elections.ResignRequest, auth.Empty, "election/resign"),
+        ),
+        "v3electionpb",
+    ),
+    *_service(
+        "Health",
+        (
+            ("Check", Right.PROBE, health.HealthCheckRequest, health.HealthCheckResponse, ""),
+            ("Watch", Right.PROBE, health.HealthCheckRequest, health.HealthCheckResponse, ""),
+        ),
+        "grpc.health.v1",
     ),
 )
 

@@ -133,6 +133,11 @@ class DefragmentResponse(Message):
     header: Annotated[ResponseHeader | None, 1] = None
 
 
+class HashResponse(Message):
+    header: Annotated[ResponseHeader | None, 1] = None
+    hash: Annotated[int, 2, UNSIGNED_32] = 0
+
+
 class HashKVRequest(Message):
     revision: Annotated[int, 1] = 0
 

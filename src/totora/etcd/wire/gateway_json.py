@@ -6,20 +6,30 @@ Requests may also contain 64-bit numbers and enumeration values as numbers, and 
 
 from __future__ import annotations
 
+import json
 import re
 from base64 import b64decode, b64encode
 from binascii import Error
+from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec.structs import astuple
 
+from .kv import Compare, RequestOp, WatchRequest
 from .message import Field, InvalidMessage, Kind, M, Message, fields_of
 from .protobuf import DEPTH_MAX
 
-__all__ = ["from_json", "plain", "to_json"]
+__all__ = ["from_json", "plain", "requests_from_json", "to_json"]
 
+STREAM_REQUESTS_MAX: Final = 1_024
+"""Maximum number of requests in one body."""
+
+_ONE_OF: Final = (Compare, RequestOp, WatchRequest)
+"""Requests whose optional fields exclude each other."""
+
+_NOT_SPACE: Final = re.compile(r"[^ \t\r\n]")
 _ENCODE: Final = msgspec.json.Encoder().encode
 _LIMITS: Final = {Kind.INT: (-(1 << 63), 1 << 63), Kind.UINT: (0, 1 << 64), Kind.UINT_32: (0, 1 << 32)}
 
@@ -63,6 +73,43 @@ def from_json(kind: type[M], data: bytes) -> M:
     except RecursionError:
         raise InvalidMessage(f"more than {DEPTH_MAX} messages within each other") from None
     return _message(kind, value, "the request", DEPTH_MAX)
+
+
+def requests_from_json(kind: type[M], body: bytes, *, is_stream: bool) -> list[M]:
+    """Decode the body of a call. is_stream: it may contain several requests. Raises InvalidMessage."""
+    parts = list(_split(body)) if is_stream else []
+    requests = [from_json(kind, part) for part in parts or [body]]
+    for request in requests:
+        _check_one_of(request)
+    return requests
+
+
+def _split(body: bytes) -> Iterator[bytes]:
+    """The JSON values that follow each other in a body. Raises InvalidMessage."""
+    text, end = body.decode("latin-1"), 0  # Offsets are the same as in the body.
+    for _ in range(STREAM_REQUESTS_MAX + 1):
+        if (first := _NOT_SPACE.search(text, end)) is None:
+            return
+        try:
+            end = json.JSONDecoder().raw_decode(text, first.start())[1]
+        except (ValueError, RecursionError) as error:
+            raise InvalidMessage(f"invalid JSON: {error}") from None
+        yield body[first.start() : end]
+    raise InvalidMessage(f"a body contains at most {STREAM_REQUESTS_MAX:,} requests")
+
+
+def _check_one_of(message: Message) -> None:
+    """Raises InvalidMessage for two alternatives of a `oneof`, because one of them would be ignored."""
+    given = [
+        pair for pair in zip(fields_of(type(message)), astuple(message), strict=True) if pair[1] is not None
+    ]
+    chosen = [field.label for field, _ in given if field.is_optional]
+    if len(chosen) > 1 and isinstance(message, _ONE_OF):
+        raise InvalidMessage(f"only one of {', '.join(chosen)} may be set")
+    for field, value in given:
+        if field.kind is Kind.MESSAGE:
+            for inner in value if field.is_list else (value,):
+                _check_one_of(inner)
 
 
 def _message(kind: type[M], value: Any, label: str, depth: int) -> M:

@@ -1,0 +1,196 @@
+"""The service Cluster: etcd's calls for members, mapped to those of totora.
+
+etcd adds a voter at once, and its process may start much later. Here it is added as a learner, which cannot cost the majority.
+The store records that it should vote, and it is promoted when it is there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from ...aio.node import Node
+from ...core.configuration import Wanted
+from ...errors import ChangeFailed, InvalidRequest, RaftError
+from ...types import Address, Membership, MemberStatus, NodeId, format_address
+from ..store import Answer, Store
+from ..store.answers import error
+from ..wire import cluster
+from ..wire.message import M, Message
+from ..wire.protobuf import decode, encode
+from ..wire.status import Code, EtcdError
+from .keys import Method
+from .readiness import Readiness
+from .sender import User
+
+__all__ = ["Members"]
+
+PROMOTE_EVERY_S: Final = 0.5
+"""The pause between two searches for learners that should vote."""
+
+_SHOULD_VOTE: Final = "voter"
+"""The name in the record of an added member until it votes. The record is `Store.members[-id]`, and also reserves the ID.
+Earlier releases keep and ignore such records, so members can be replaced during an upgrade.
+"""
+
+_not_found = error(Code.NOT_FOUND, "member not found")
+_urls_invalid = error(Code.INVALID_ARGUMENT, "given member URLs are invalid")
+_urls_exist = error(Code.FAILED_PRECONDITION, "Peer URLs already exists")
+_last_voter = error(Code.FAILED_PRECONDITION, "re-configuration failed due to not enough started members")
+_not_learner = error(Code.FAILED_PRECONDITION, "can only promote a learner member")
+_not_in_sync = error(
+    Code.FAILED_PRECONDITION, "can only promote a learner member which is in sync with leader"
+)
+
+
+class Members:
+    """Answers requests about the members."""
+
+    def __init__(self, node: Node[Any, Any, Any, Any], store: Store, readiness: Readiness) -> None:
+        self._node, self._store, self._readiness = node, store, readiness
+        self._promoting = asyncio.create_task(self._promote_forever())
+        self.methods: Final[dict[str, Method]] = {
+            "MemberList": _method(cluster.MemberListRequest, self._list),
+            "MemberAdd": _method(cluster.MemberAddRequest, self._add),
+            "MemberRemove": _method(cluster.MemberRemoveRequest, self._remove),
+            "MemberUpdate": _method(cluster.MemberUpdateRequest, self._update),
+            "MemberPromote": _method(cluster.MemberPromoteRequest, self._promote),
+        }
+
+    def close(self) -> None:
+        """Stop promoting learners."""
+        self._promoting.cancel()
+
+    async def _list(self, request: cluster.MemberListRequest) -> Message:
+        known = await self._current() if request.linearizable else self._node.membership()
+        return cluster.MemberListResponse(members=self._listed(known))
+
+    async def _add(self, request: cluster.MemberAddRequest) -> Message:
+        """Add a member with an unused ID. Its node is started with this ID and `join=True`, before or after this call."""
+        known = await self._current()
+        id = 1 + max([*(member.id for member in known.members), *map(abs, self._store.members)])
+        wanted = Wanted(id, *_free_address(request.peer_urls, known, id), voter=False)
+
+        async def add() -> Membership:
+            membership = await _changed(self._node.members.change([wanted], version=known.version))
+            await self._store.announce(-id, "" if request.is_learner else _SHOULD_VOTE, [])
+            return membership
+
+        membership = await asyncio.shield(add())  # Both steps are made even if the client goes.
+        return cluster.MemberAddResponse(
+            member=self._described(_find(membership, id)), members=self._listed(membership)
+        )
+
+    async def _remove(self, request: cluster.MemberRemoveRequest) -> Message:
+        known = await self._current()
+        if [_find(known, request.id)] == [
+            each for each in known.members if each.role in ("voter", "leaving")
+        ]:
+            raise _last_voter()
+        membership = await _changed(self._node.members.remove(request.id))
+        return cluster.MemberRemoveResponse(members=self._listed(membership))
+
+    async def _update(self, request: cluster.MemberUpdateRequest) -> Message:
+        known = await self._current()
+        member = _find(known, request.id)
+        address = _free_address(request.peer_urls, known, member.id)
+        if address != (member.host, member.port):
+            wanted = Wanted(member.id, *address, voter=member.role != "learner")
+            known = await _changed(self._node.members.change([wanted], version=known.version))
+        return cluster.MemberUpdateResponse(members=self._listed(known))
+
+    async def _promote(self, request: cluster.MemberPromoteRequest) -> Message:
+        if _find(await self._current(), request.id).role not in ("learner", "joining"):
+            raise _not_learner()
+        if not self._is_connected(request.id):
+            raise _not_in_sync()
+        membership = await _changed(self._node.members.promote(request.id))
+        return cluster.MemberPromoteResponse(members=self._listed(membership))
+
+    async def _current(self) -> Membership:
+        """The members, after the store has caught up with what they have announced."""
+        await self._readiness.catch_up()
+        return await self._node.members.list()
+
+    def _listed(self, membership: Membership) -> list[cluster.Member]:
+        return list(map(self._described, membership.members))
+
+    def _described(self, member: MemberStatus) -> cluster.Member:
+        announced = self._store.members.get(member.id)
+        scheme = "https" if self._node.is_encrypted else "http"
+        return cluster.Member(
+            id=member.id,
+            name="" if announced is None else announced.name,
+            peer_urls=[f"{scheme}://{format_address((member.host, member.port))}"],
+            client_urls=[] if announced is None else list(announced.client_urls),
+            is_learner=member.role == "learner" and member.id not in self._future_voters(),
+        )
+
+    # -- learners that should vote
+
+    def _future_voters(self) -> list[NodeId]:
+        return [
+            -key for key, record in self._store.members.items() if key < 0 and record.name == _SHOULD_VOTE
+        ]
+
+    def _is_connected(self, id: NodeId) -> bool:
+        status = self._node.status()
+        return id == status.id or any(peer.id == id and peer.linked for peer in status.peers)
+
+    async def _promote_forever(self) -> None:
+        """Every member does this, because the leader may not serve etcd's API. Equal requests become one change."""
+        while True:
+            await asyncio.sleep(PROMOTE_EVERY_S)
+            for id in self._future_voters():
+                with suppress(RaftError, EtcdError):  # The record remains, so the next round tries again.
+                    await self._try_to_promote(id)
+
+    async def _try_to_promote(self, id: NodeId) -> None:
+        known = await self._current()
+        if id not in self._future_voters():
+            return
+        role = next((member.role for member in known.members if member.id == id), None)
+        if role in (None, "voter"):
+            await self._store.announce(-id, "", [])
+        elif role == "learner" and self._is_connected(id):
+            await self._node.members.change([Wanted(id, voter=True)], version=known.version)
+
+
+def _method(kind: type[M], answer: Callable[[M], Awaitable[Message]]) -> Method:
+    async def call(request: bytes, _: User) -> Answer:
+        # As in etcd, the header of these responses contains no revision.
+        return Answer(0, encode(await answer(decode(kind, request))))
+
+    return call
+
+
+def _find(membership: Membership, id: NodeId) -> MemberStatus:
+    for member in membership.members:
+        if member.id == id:
+            return member
+    raise _not_found()
+
+
+async def _changed(change: Awaitable[Membership]) -> Membership:
+    """Wait for a change of the members. Raises EtcdError with the reason if it was refused."""
+    try:
+        return await change
+    except (ChangeFailed, InvalidRequest) as refusal:
+        raise EtcdError(Code.FAILED_PRECONDITION, f"etcdserver: {refusal}") from refusal
+
+
+def _free_address(urls: list[str], known: Membership, id: NodeId) -> Address:
+    """The host and port in the first URL. Raises EtcdError if it is invalid, or belongs to another member than `id`."""
+    try:
+        parts = urlsplit(urls[0])
+        host, port = parts.hostname, parts.port
+    except (IndexError, ValueError):
+        raise _urls_invalid() from None
+    if not host or not port:
+        raise _urls_invalid()
+    if any((each.host, each.port) == (host, port) and each.id != id for each in known.members):
+        raise _urls_exist()
+    return host, port

@@ -1,0 +1,70 @@
+"""`send_all`: sends the responses of a call that has many, as fast as its client reads them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from typing import Any
+
+from ...http.exchange import Exchange, Headers
+from ..wire.status import Code, EtcdError
+from .refusals import refusal_of
+
+__all__ = ["cancel_on_close", "send_all"]
+
+
+def send_all(
+    exchange: Exchange,
+    headers: Headers,
+    responses: AsyncGenerator[bytes],
+    frame: Callable[[bytes], bytes],
+    refuse: Callable[[Exchange, EtcdError], None],
+    end: Callable[[Exchange, EtcdError | None], None],
+) -> None:
+    """Send responses until there are no more, or the client goes.
+
+    frame: turns a response into a part of the body.
+    refuse: answers with an error before the first response.
+    end: ends the body, with or without an error.
+    """
+    drained, has_begun = asyncio.Event(), False
+
+    async def send() -> None:
+        nonlocal has_begun
+        async with aclosing(responses):
+            async for response in responses:
+                if not has_begun:
+                    has_begun = True
+                    exchange.begin(200, headers)
+                exchange.write(frame(response))
+                del response  # It may be large, and the next one may take long.
+                while exchange.is_full:
+                    drained.clear()
+                    await drained.wait()
+
+    def finish(task: asyncio.Task[None]) -> None:
+        error = (
+            EtcdError(Code.UNAVAILABLE, "etcdserver: server stopped")
+            if task.cancelled()
+            else task.exception()
+        )
+        if error is None:
+            end(exchange, None)
+        else:
+            (end if has_begun else refuse)(exchange, refusal_of(error))
+
+    sending = asyncio.create_task(send())
+    sending.add_done_callback(finish)
+    exchange.on_drained = drained.set
+    cancel_on_close(exchange, sending)
+
+
+def cancel_on_close(exchange: Exchange, pending: asyncio.Future[Any] | None) -> None:
+    """Cancel the work for a request when its client goes. None: the request is complete."""
+    if pending is not None:
+
+        def cancel() -> None:
+            pending.cancel()
+
+        exchange.on_closed = cancel

@@ -1,0 +1,86 @@
+"""Health checks and metrics on the port for etcd's clients."""
+
+from tests.etcd.serving import ask, call, serving, subscribed
+from tests.http.clients import Client1, connected
+from tests.processes.waiting import run
+from totora import Node, Settings
+from totora.cli.demo_cluster import free_addresses
+from totora.etcd import Etcd
+from totora.etcd.wire.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
+
+PROBES = {
+    "/livez": "starting learner voter alone",
+    "/livez/serializable_read": "starting learner voter alone",
+    "/health?serializable=true": "starting learner voter alone",
+    "/health": "learner voter",
+    "/readyz": "voter",
+    "/readyz?exclude=non_learner&exclude=linearizable_read": "learner voter alone",
+    "/readyz/linearizable_read": "learner voter",
+    "/metrics": "starting learner voter alone",
+}
+"""The phases in which each probe succeeds."""
+
+
+async def get(address, path):
+    async with connected(address) as streams:
+        response = await Client1(*streams).request("GET", path)
+        return response.status, bytes(response.data).decode()
+
+
+async def check_probes(address, phase):
+    for path, phases in PROBES.items():
+        if phase in phases:
+            while (status := (await get(address, path))[0]) != 200:
+                assert status == 503  # The timeout of the member is short.
+        else:
+            assert (await get(address, path))[0] == 503, (phase, path)
+
+
+def test_probes_in_each_phase():
+    async def scenario():
+        async with serving() as [first]:
+            own = free_addresses(1)[1]
+            node = Node(
+                2, {2: own}, objects=[kv := Etcd()], join=True, settings=Settings(request_timeout_s=0.2)
+            )
+            async with (
+                node,
+                kv.listen("127.0.0.1:0") as address,
+                subscribed(address, "grpc.health.v1.Health/Watch") as health,
+            ):
+                health.send_last(HealthCheckRequest())
+                assert (await health.next(HealthCheckResponse)).status == ServingStatus.NOT_SERVING
+                await check_probes(address, "starting")
+                await first.node.members.add(2, own, voter=False)
+                assert (await health.next(HealthCheckResponse)).status == ServingStatus.SERVING
+                await check_probes(address, "learner")
+                await first.node.members.promote(2)
+                await check_probes(address, "voter")
+                await first.node.stop()
+                await check_probes(address, "alone")
+                await node.stop()
+                assert (await health.next(HealthCheckResponse)).status == ServingStatus.NOT_SERVING
+                await check_probes(address, "stopped")
+
+    run(scenario())
+
+
+def test_texts_of_probes():
+    async def scenario():
+        async with serving(quota_bytes=1_000) as [member]:
+            address, check = member.address, "grpc.health.v1.Health/Check"
+            assert await get(address, "/readyz") == (200, "ok\n")
+            assert await get(address, "/livez?verbose") == (200, "[+]serializable_read ok\nok\n")
+            assert (await call(address, check, b"", HealthCheckResponse)).status == ServingStatus.SERVING
+            assert await call(address, check, HealthCheckRequest("a"), HealthCheckResponse) == (
+                5,
+                "unknown service",
+            )
+            while (await ask(address, "/v3/kv/put", {"key": "YQ==", "value": "A" * 800}))[0] == 200:
+                pass
+            assert await get(address, "/health") == (503, '{"health":"false","reason":"ALARM NOSPACE"}')
+            assert (await get(address, "/health?exclude=NOSPACE"))[0] == 200
+            metrics = (await get(address, "/metrics"))[1].splitlines()
+            assert {"etcd_server_quota_backend_bytes 1000", "etcd_debugging_mvcc_keys_total 1"} < set(metrics)
+
+    run(scenario())
