@@ -1,6 +1,6 @@
 #!/bin/sh
 # Make .venv with everything that is pinned, and the project in it, editable. `make` calls this; so may you.
-#   tools/setup.sh python     the environment and the pins
+#   tools/setup.sh python     the environment and the pins; `python demo`: only those for `make demo`
 #   tools/setup.sh project    the project itself; needs no network
 #   tools/setup.sh bench      what `make bench` needs besides
 #   tools/setup.sh etcd       .venv-etcd, build/etcd-clients and build/kubernetes: clients of etcd's API, for tests/etcd/clients
@@ -37,13 +37,14 @@ find_python() {
 
 case ${1-} in
 python)
+    pins=requirements/${2-dev}.txt
     if [ -n "${PYTHON-}" ] || ! new_enough "$venv/bin/python"; then
         python=$(find_python)
         "$python" -m venv --clear "$venv"
     fi
-    printf '%-9s %s\n' setup "$venv, $("$venv/bin/python" --version), packages of requirements/dev.txt"
+    printf '%-9s %s\n' setup "$venv, $("$venv/bin/python" --version), packages of $pins"
     # --no-deps: the file names every package, and pip may ask for an extra of one that has none in it.
-    $pip install --quiet --no-deps --require-hashes --only-binary :all: --requirement requirements/dev.txt
+    $pip install --quiet --no-deps --require-hashes --only-binary :all: --requirement "$pins"
     ;;
 project)
     $pip install --quiet --no-deps --no-build-isolation --no-index --editable .
