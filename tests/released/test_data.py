@@ -44,8 +44,8 @@ async def read(node: Node[str]) -> list[tuple[int, int, str]]:
     return [(entry.index, entry.term, entry.value) async for entry in node.entries()]
 
 
-def test_the_log_of_three_nodes_is_whole(tmp_path: Path) -> None:
-    data(tmp_path, "log-1", "log-2", "log-3")
+def test_the_log_of_three_nodes_is_whole(release: str, tmp_path: Path) -> None:
+    data(tmp_path, release, "log-1", "log-2", "log-3")
     expected = CONTENT["log"]
 
     async def scenario() -> None:
@@ -59,9 +59,9 @@ def test_the_log_of_three_nodes_is_whole(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_replicated_objects_have_their_state(tmp_path: Path) -> None:
+def test_replicated_objects_have_their_state(release: str, tmp_path: Path) -> None:
     """One node restores a snapshot, and the others apply the log. A queue and a lock continue to work."""
-    data(tmp_path, "objects-1", "objects-2", "objects-3")
+    data(tmp_path, release, "objects-1", "objects-2", "objects-3")
     expected = CONTENT["objects"]
 
     async def scenario() -> None:
@@ -83,9 +83,9 @@ def test_replicated_objects_have_their_state(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["killed", pytest.param("rotated", marks=pytest.mark.ci)])
-def test_a_log_of_one_node_is_whole(name: str, tmp_path: Path) -> None:
+def test_a_log_of_one_node_is_whole(name: str, release: str, tmp_path: Path) -> None:
     """The log has several segments. Its node was killed under load."""
-    data(tmp_path, name)
+    data(tmp_path, release, name)
     expected = CONTENT[name]
 
     async def scenario() -> None:
@@ -98,16 +98,16 @@ def test_a_log_of_one_node_is_whole(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_every_directory_is_verified(tmp_path: Path) -> None:
-    data(tmp_path, "objects-1", "killed", "rotated")
+def test_every_directory_is_verified(release: str, tmp_path: Path) -> None:
+    data(tmp_path, release, "objects-1", "killed", "rotated")
     for name in ("objects-1", "killed", "rotated"):
         ended = totora("verify", "--data", tmp_path / name)
         assert ended.code == 0, ended
 
 
 @pytest.mark.ci
-def test_a_backup_is_restored(tmp_path: Path) -> None:
-    data(tmp_path, "backup")
+def test_a_backup_is_restored(release: str, tmp_path: Path) -> None:
+    data(tmp_path, release, "backup")
     addresses = free_addresses(1)
     address = ":".join(map(str, addresses[1]))
     words = ("--data", tmp_path / "restored", "--id", "1", "--address", address, "--write")
