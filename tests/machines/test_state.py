@@ -55,7 +55,8 @@ def test_a_snapshot_is_what_55eaf35_makes_of_the_same_state() -> None:
         store.seen.add(f"sku {number}")
     store.shelf.labels.append(Label({"b", "a"}))
     store.weight = 1.0
-    digest = hashlib.sha256(b"".join(Objects([store]).snapshot())).hexdigest()
+    _schemas, *parts = Objects([store]).snapshot()
+    digest = hashlib.sha256(b"".join(parts)).hexdigest()
     assert digest == "701e0ee62bf5a019c03d80d6f839270320a9f09c491a2fe0bb8a9ff9aa331b22"
 
 
@@ -146,7 +147,7 @@ def test_members_that_still_need_a_removed_attribute_get_no_snapshot_without_it(
     with pytest.raises(SnapshotFailed, match="once all members are upgraded"):
         machine.snapshot()
     machine.use_version(2)
-    assert len(list(machine.snapshot())) == 1
+    assert len(list(machine.snapshot())) == 2, "the schemas, and the remaining attribute"
 
 
 class Larger(Stock):

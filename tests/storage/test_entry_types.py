@@ -111,7 +111,7 @@ def of_first_release(disk: WatchedDisk, fingerprint: bytes = b"f" * 16) -> Watch
     fingerprint: the value that this release computed with its versions of Python and msgspec.
     """
     fields = identity_of(disk) | {"fingerprint": fingerprint.hex()}
-    del fields["commands"], fields["takes_fingerprint"]
+    del fields["schemas"], fields["commands"], fields["takes_fingerprint"]
     line = json.dumps(fields, separators=(",", ":")).encode()
     checksum = f"crc32 {zlib.crc32(line):08x}".encode()
     return disk_of(files_of(disk) | {"IDENTITY": b"%s\n%s\n" % (line, checksum)})
@@ -196,7 +196,7 @@ def test_a_command_that_a_later_version_adds_is_welcome() -> None:
 def test_a_command_of_a_later_version_may_not_change_once_that_is_in_force() -> None:
     disk = directory(codec(Take, Add, Drop, version=2), [Drop("pear")], machine_version=2)
     assert refused(disk, codec(Take, Add, DropAll, version=2)) == (
-        "Shop.drop: `all` is new: go back to the former type, or add another command with @command(since=3)"
+        "Shop.drop: `all` is new: give it a constant default, and write @evolved(added={'all': 3}) above DropAll"
     )
     assert refused(disk, codec(Take, Add, Drop, Soon, version=2)) == (
         "Shop.soon is new: mark it with @command(since=3)"

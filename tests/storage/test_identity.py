@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import errno
 import fcntl
 import json
@@ -81,6 +82,7 @@ def test_the_first_start_says_whose_directory_it_is() -> None:
         "fingerprint": TYPES.fingerprint.hex(),
         "takes_fingerprint": True,
         "commands": {"": {"schema": {"kind": "plain bytes"}}},
+        "schemas": base64.b64encode(TYPES.catalog.encode()).decode(),
         "nodes": [{"id": 1, "host": "127.0.0.1", "port": 1}, {"id": 2, "host": "127.0.0.1", "port": 2}],
     }
     assert len(opened.directory.store_id) == 16
@@ -247,7 +249,8 @@ def test_a_directory_in_use_is_refused() -> None:
     disk = disk_of(FILES)
     opened = open_node(disk)
     why = refused(disk)
-    assert why == "/disk is in use by another node or process: stop it, or use another data_dir"
+    assert why.startswith("/disk is in use by another node or process: stop it")
+    assert "connect the workers with Client" in why
     opened.close()
     open_node(disk).close()
 
@@ -500,6 +503,7 @@ def test_a_list_without_directories_is_written_as_ever() -> None:
         "fingerprint",
         "takes_fingerprint",
         "commands",
+        "schemas",
         "nodes",
     }
     assert line["nodes"][0] == {"id": 1, "host": "127.0.0.1", "port": 1}

@@ -35,7 +35,9 @@ import msgspec
 
 import totora
 from totora.errors import ConfigurationError
-from totora.wire.schema import Schema, difference, schema_of
+from totora.wire.compatibility import difference
+from totora.wire.schema import Schema
+from totora.wire.schema_reader import schema_of
 
 T = TypeVar("T")
 
@@ -273,7 +275,7 @@ DIFFERENT: Final[list[tuple[Any, Any, str]]] = [
     (
         Box[Tree],
         Box[Loose],
-        "`content.children` was dict[str, {children, parent, value}] and is now dict[str, any]",
+        "`content.children` was dict[str, {value, children, parent}] and is now dict[str, any]",
     ),
 ]
 

@@ -8,7 +8,7 @@ import pytest
 from msgspec import inspect as mi
 
 from totora.machines.values import custom_types
-from totora.wire.schema import schema_of
+from totora.wire.schema_reader import schema_of
 from totora.wire.type_info import fields_of, types_in
 
 RECORDS = {

@@ -7,7 +7,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 import pytest
 
-from totora.wire.entry_types import COMMANDS_NAMED_MAX, SHORT_BYTES, Summary
+from totora.wire.entry_types import COMMANDS_NAMED_MAX, RECENT_BYTES, RECENT_MAX, SHORT_BYTES, Summary
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.wire.handshake import MAGIC, Hello, encode_handshake
 from totora.wire.value_forms import OBJECTS_MAX, Form, conflict, encode_forms, form_of
@@ -81,7 +81,9 @@ def test_what_the_other_does_not_say_is_not_compared() -> None:
 def test_the_longest_greeting_fits_into_a_frame() -> None:
     forms = encode_forms({f"object {number}": Form.TEXT for number in range(2 * OBJECTS_MAX)})
     assert len(forms) == 6 * OBJECTS_MAX
-    commands = Summary(b"f" * 16, b"l" * 16, b"s" * SHORT_BYTES * COMMANDS_NAMED_MAX, forms)
+    commands = Summary(
+        b"f" * 16, b"l" * 16, b"s" * SHORT_BYTES * COMMANDS_NAMED_MAX, forms, b"r" * RECENT_BYTES * RECENT_MAX
+    )
     largest = (1 << 63) - 1
     name = b"n" * 16
     hello = Hello(

@@ -92,8 +92,10 @@ class Capture:
                     yield from self._capture_value(attribute, path, value)
 
     def _capture_value(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
-        self._parts.append([attribute.part(path[0], value, sort_sets=self._sort_sets)])
-        yield
+        for part in attribute.translated(attribute.part(path[0], value, sort_sets=self._sort_sets)):
+            if part is not None:
+                self._parts.append([part])
+            yield
         yield from self._scanned(attribute, path, value)
 
     def _capture_buckets(self, attribute: Attribute, path: Path, buckets: Buckets[Any]) -> Iterator[None]:
@@ -113,7 +115,7 @@ class Capture:
         for bucket in buckets:
             part = attribute.part(path[0], bucket, sort_sets=self._sort_sets)
             deque(self._scanned(attribute, (*path, next(iter(bucket))), bucket), maxlen=0)
-            yield part
+            yield from filter(None, attribute.translated(part))
 
     def _scanned(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
         if not is_ready_made(type(self._objects[path[0]])):

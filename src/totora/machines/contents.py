@@ -32,8 +32,12 @@ _EMPTY: Final = frozenset(map(_ENCODE, (None, False, 0, 0.0, "", b"", (), {})))
 
 
 def removals(objects: Mapping[str, Replicated]) -> list[int]:
-    """The program versions that removed attributes."""
-    return [version for each in objects.values() for version in state_of(type(each)).removed.values()]
+    """The program versions that removed attributes, or fields of their values."""
+    states = [state_of(type(each)) for each in objects.values()]
+    fields = [
+        version for state in states for each in state.attributes.values() for version in each.schema.removals
+    ]
+    return fields + [version for state in states for version in state.removed.values()]
 
 
 def is_used(replica: Replicated) -> bool:
@@ -53,7 +57,8 @@ def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sor
     program = program_of(version)
     if (gone_since := max(removals(objects), default=0)) > program:
         raise SnapshotFailed(
-            f"version {gone_since} of the program has removed an attribute, which members with version {program} may still need: "
+            f"version {gone_since} of the program has removed an attribute or a field, "
+            f"which members with version {program} may still need: "
             "there are snapshots again once all members are upgraded"
         )
     known = {

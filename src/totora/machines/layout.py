@@ -22,6 +22,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec import inspect as mi
 
+from ..wire.evolution import evolution_of
 from ..wire.type_info import RecordInfo, class_of
 
 __all__ = ["Access", "Branch", "Layout", "Variant", "layout_of", "positions_by_class"]
@@ -203,9 +204,15 @@ class _Builder:
     def _record(self, info: RecordInfo) -> Variant:
         is_dict = isinstance(info, mi.TypedDictType)
         is_array = isinstance(info, mi.NamedTupleType) or getattr(info, "array_like", False)
+        renamed = evolution_of(class_of(info)).renamed
         access = Access.KEY if is_dict else Access.ATTRIBUTE
         branches = tuple(
-            Branch(access, self.layout(field.type), field.name, at if is_array else field.encode_name)
+            Branch(
+                access,
+                self.layout(field.type),
+                field.name,
+                at if is_array else renamed.get(field.name, field.encode_name),
+            )
             for at, field in enumerate(info.fields)
         )
         kind = dict if is_dict else class_of(info)

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import msgspec
 
-__all__ = ["LARGE_BYTES", "split"]
+__all__ = ["LARGE_BYTES", "join", "split"]
 
 LARGE_BYTES: Final = 128 << 10
 """Values with fewer bytes are decoded at once."""
@@ -50,6 +50,15 @@ def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
             count, size_bytes = left, len(window)
         yield total - left, _head(is_mapping, count) + window[:size_bytes]
         at, left, window_bytes = at + size_bytes, left - count, WINDOW_BYTES
+
+
+def join(pieces: Sequence[bytes]) -> bytes:
+    """The reverse of `split`."""
+    if len(pieces) == 1:
+        return pieces[0]
+    heads = [head for piece in pieces if (head := _read_head(memoryview(piece)))]
+    items = (piece[at:] for piece, (_, _, at) in zip(pieces, heads, strict=True))
+    return b"".join((_head(heads[0][0], sum(count for _, count, _ in heads)), *items))
 
 
 def _head(is_mapping: bool, count: int) -> bytes:

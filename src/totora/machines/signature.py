@@ -8,6 +8,8 @@ from inspect import iscoroutinefunction
 from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
 
 from ..errors import ConfigurationError
+from ..wire.catalog import ObjectTypes
+from ..wire.schema_reader import schema_of
 from ..wire.value_forms import Form
 from .checksums import fingerprint
 
@@ -29,6 +31,10 @@ class Signature:
     troubles: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
     values: the encoded form of the values, by object, for objects that store values as bytes.
     result_types: a fingerprint of the result type, by command. Results are comparable while none differs.
+    removed: the version that removed a command, by type.
+    builtin: the names of the commands that belong to totora.
+    objects: the types of the replicated objects, by name.
+    baseline: the earliest version that it can execute.
     """
 
     command: Any
@@ -42,6 +48,10 @@ class Signature:
     troubles: Sequence[str] = ()
     values: Mapping[str, Form] = field(default_factory=dict)
     result_types: Mapping[str, int] = field(default_factory=dict)
+    removed: Mapping[type, int] = field(default_factory=dict)
+    builtin: frozenset[str] = frozenset()
+    objects: Mapping[str, ObjectTypes] = field(default_factory=dict)
+    baseline: int = 1
 
 
 @runtime_checkable
@@ -66,10 +76,18 @@ def signature_of(machine: object) -> Signature:
         lambda command: result,
         lambda query: answer,
         frozenset((kind.__module__.partition(".")[0],)),
-        version=max([1, *since.values(), *changed.values()]),
+        version=max([_declared_version(command), *since.values(), *changed.values()]),
         since=since,
         result_types={"apply": fingerprint(result)},
     )
+
+
+def _declared_version(command: Any) -> int:
+    """The latest version that `evolved` names in the type of the commands."""
+    try:
+        return max(schema_of(command).versions)
+    except ConfigurationError:  # The codec reports it, unless `entry_type` replaces the annotation.
+        return 1
 
 
 def versions_of(command: Any, name: str) -> dict[type, int]:

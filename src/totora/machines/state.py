@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from copy import deepcopy
 from typing import Any, ClassVar, Final, get_args, get_origin
 
 import msgspec
 
 from ..errors import ConfigurationError, SnapshotFailed
+from ..wire.schema_reader import schema_of
+from ..wire.translation import FromStored, ToStored
 from .buckets import Buckets
 from .generics import arguments, filled_in
 from .layout import layout_of
-from .pieces import LARGE_BYTES, split
+from .pieces import LARGE_BYTES, join, split
 from .values import (
     custom_types,
     empty,
@@ -41,6 +43,7 @@ class Attribute:
     """An attribute of the state of a class. Raises ConfigurationError if a snapshot cannot contain its initial value.
 
     hint: the type of the value in each of its parts.
+    schema: the schema of `hint`.
     stored: its name in snapshots, which does not change when the attribute is renamed.
     trouble: the reason why a snapshot may not restore later values correctly; None: none is known.
     """
@@ -50,11 +53,13 @@ class Attribute:
         "_default",
         "_in_pieces",
         "_kinds",
+        "_to_stored",
         "_type",
         "hint",
         "label",
         "layout",
         "name",
+        "schema",
         "stored",
         "trouble",
     )
@@ -76,16 +81,22 @@ class Attribute:
         self.hint = hint
         restored = self._default
         try:
-            self._decode = msgspec.msgpack.Decoder(hint).decode
+            decode = msgspec.msgpack.Decoder(hint).decode
             self.layout = layout_of(hint)
             if not isinstance(restored, Buckets):
-                restored = self._decode(_ENCODE(restored))
+                restored = decode(_ENCODE(restored))
         except NameError as error:
             raise unresolved(self.label, error) from error
         except (TypeError, ValueError, NotImplementedError) as error:
             raise ConfigurationError(
                 self._reason(hint, error, has_default=default is not _NOTHING)
             ) from error
+        self.schema = schema_of(hint, self.label, allows_custom=True)
+        self._to_stored = ToStored(self.schema)
+        from_stored = FromStored(self.schema)
+        self._decode: Callable[[Any], Any] = (
+            (lambda data: decode(from_stored(bytes(data)))) if from_stored.is_needed else decode
+        )
         self.trouble = self._trouble(hint, restored)
         self._kinds = {variant.kind for variant in self.layout.within()}
         self._in_pieces = not is_limited(hint) and all(
@@ -152,6 +163,24 @@ class Attribute:
         except (TypeError, ValueError, OverflowError) as error:
             raise self._failed(owner, error) from error
 
+    def translated(self, part: bytes) -> Iterator[bytes | None]:
+        """Give the renamed fields in a part their first names. Yields None after each step, and then the part."""
+        if self._to_stored.is_needed:
+            owner, _, value = PART.decode(part)
+            pieces = []
+            try:
+                for _, piece in self._split(value):
+                    pieces.append(self._to_stored(bytes(piece)))
+                    yield None
+            except (ValueError, RecursionError) as error:
+                raise self._failed(owner, error) from error
+            part = _ENCODE((owner, self.stored, msgspec.Raw(join(pieces))))
+        yield part
+
+    def _split(self, value: msgspec.Raw) -> Iterable[tuple[int, bytes | memoryview]]:
+        view = memoryview(value)
+        return split(view) if self._in_pieces and len(view) > LARGE_BYTES else [(0, view)]
+
     def _failed(self, owner: str, error: Exception) -> SnapshotFailed:
         named = "" if owner == self.label.partition(".")[0] else f" of {owner!r}"
         return SnapshotFailed(
@@ -166,9 +195,8 @@ class Attribute:
 
         Raises SnapshotFailed if that is not possible.
         """
-        view = memoryview(value)
         try:
-            for start, piece in split(view) if self._in_pieces and len(view) > LARGE_BYTES else [(0, view)]:
+            for start, piece in self._split(value):
                 yield start, self._decode(piece)
         except (ValueError, RecursionError) as error:
             raise self._failed(owner, error) from error

@@ -26,6 +26,7 @@ from ..machines.replicated import Call, Replicated
 from ..machines.signature import signature_of
 from ..ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ..types import NodeId
+from ..wire.catalog import Catalog
 from .instrumentation import look_into
 from .world import Machine
 
@@ -237,6 +238,14 @@ class _Restorable(_Replica):
         capture: Capture = self.machine.capture(sort_sets=True)
         capture.prepend(self.applied.to_bytes(8, "big"))
         return capture
+
+    def assume(self, catalog: Catalog) -> None:
+        """Only called for replicated objects."""
+        self.machine.assume(catalog)
+
+    def migrate(self, before: int, now: int) -> None:
+        """Only called for replicated objects."""
+        self.machine.migrate(before, now)
 
     def checksums(self) -> dict[str, int]:
         """Only called for replicated objects."""

@@ -52,7 +52,7 @@ __all__ = [
 ]
 
 FORMAT_VERSION: Final = 1
-DETAILS_BYTES_MAX: Final = 64 << 10
+DETAILS_BYTES_MAX: Final = 1 << 20
 MAGIC: Final = b"TOTORABK"
 _END_MAGIC: Final = b"TOTORABE"
 _HEADER: Final = struct.Struct("<8sII")
@@ -71,6 +71,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     index, term: the last entry.
     snapshot: the snapshot that replaces the beginning of the log; None: the log is complete.
     made_ns: the time when the backup was begun, since 1970.
+    schemas: the encoded `Catalog` of the node; empty: it ran an earlier release.
     """
 
     node_id: NodeId
@@ -80,6 +81,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     term: Term
     snapshot: Snapshot | None
     made_ns: int
+    schemas: bytes = b""
 
     @property
     def first_index(self) -> LogIndex:

@@ -121,6 +121,7 @@ def _fill(backup: Backup, wanted: Plan, disk: Disk, random: Random, segment_byte
         store_id=store_id.hex(),
         incarnation=1,
         fingerprint=details.fingerprint.hex(),
+        schemas=details.schemas,
         nodes=(_Member(wanted.node_id, host, port),),
     )
     with named(disk, IDENTITY):

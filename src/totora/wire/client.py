@@ -178,6 +178,7 @@ class BackupBegun(msgspec.Struct, frozen=True, array_like=True, tag=46):
     """The contents of a backup: the file of `snapshot`, and the log entries after it up to `index`.
 
     fingerprint: the fingerprint of the entry type. snapshot: None: there is none, so the log contains all entries.
+    schemas: the encoded `Catalog` of the node; empty: it runs an earlier release.
     """
 
     request_id: int
@@ -187,6 +188,7 @@ class BackupBegun(msgspec.Struct, frozen=True, array_like=True, tag=46):
     index: LogIndex
     term: Term
     snapshot: Snapshot | None
+    schemas: bytes = b""
 
 
 class ReadPiece(msgspec.Struct, frozen=True, array_like=True, tag=47):

@@ -15,12 +15,15 @@ from typing import Annotated, Any, Final, TypeAlias
 
 import msgspec
 
-from ..core.version_numbers import includes, library_of, program_of
-from .schema import Schema, difference, schema_of
+from ..core.version_numbers import includes, joined, library_of, program_of
+from ..errors import ConfigurationError
+from .catalog import Catalog, Command, ObjectTypes
+from .schema import Schema
+from .schema_reader import schema_of
+from .upgrade import Upgrade, command_remedy
 from .value_forms import Form, Forms, encode_forms
 
 __all__ = [
-    "Command",
     "EntryTypes",
     "NodeTypes",
     "Summary",
@@ -34,17 +37,15 @@ COMMANDS_NAMED_MAX: Final = 64
 
 SHORT_BYTES: Final = 4
 
+RECENT_MAX: Final = 6
+"""The number of versions whose commands a handshake identifies."""
+
+RECENT_BYTES: Final = 8
+
 _Digest: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=64)]
 
 DECLARATION_CHARS_MAX: Final = 120
 """The maximum length of a command in a refusal, which must fit into a frame of the handshake in any script."""
-
-
-class Command(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The wire form of one command. since: the version of the state machine that added it."""
-
-    schema: Schema
-    since: int = 1
 
 
 class Summary(msgspec.Struct, frozen=True, array_like=True):
@@ -54,12 +55,22 @@ class Summary(msgspec.Struct, frozen=True, array_like=True):
     latest: the digest of the commands of all versions of the program, without those that a release of totora added to its own
         objects.
     values: the forms of the values of dictionaries, sets and queues.
+    recent: a digest of the commands of each of the latest versions that changed them, the newest first. It identifies
+        programs that have deleted commands of version 1.
     """
 
     first: _Digest
     latest: _Digest
     short: Annotated[bytes, msgspec.Meta(max_length=COMMANDS_NAMED_MAX * SHORT_BYTES)] = b""
     values: Forms = b""
+    recent: Annotated[bytes, msgspec.Meta(max_length=RECENT_MAX * RECENT_BYTES)] = b""
+
+    def follows(self, other: Summary, *, same_version: bool) -> bool:
+        """Whether the latest commands of the other program are those of a version of this one."""
+        starts = range(0, 1 if same_version else len(self.recent), RECENT_BYTES)
+        return bool(other.recent) and any(
+            self.recent.startswith(other.recent[:RECENT_BYTES], at) for at in starts
+        )
 
 
 @dataclass(frozen=True)
@@ -71,12 +82,27 @@ class EntryTypes:
     commands: the commands by name; "" for entries without a tag.
     version: the latest version of the state machine that the program knows; 0: there is no state machine.
     values: the form of the values of each object, by the name of the object.
+    objects, baseline: see `Catalog`.
     """
 
     fingerprint: bytes
     commands: Mapping[str, Command] = field(default_factory=dict)
     version: int = 0
     values: Mapping[str, Form] = field(default_factory=dict)
+    objects: Mapping[str, ObjectTypes] = field(default_factory=dict)
+    baseline: int = 1
+
+    @cached_property
+    def catalog(self) -> Catalog:
+        return Catalog(dict(self.commands), dict(self.objects), program_of(self.version), self.baseline)
+
+    @cached_property
+    def first_forms(self) -> dict[str, Command]:
+        """The encoding that each command had when it was added. Release 23565f5 knows no other."""
+        return {
+            name: Command(command.schema.at(program_of(command.since) or 1).wire, command.since)
+            for name, command in self.commands.items()
+        }
 
     @cached_property
     def summary(self) -> Summary | None:
@@ -89,10 +115,27 @@ class EntryTypes:
         ]
         named = first if len(first) <= COMMANDS_NAMED_MAX else []
         short = b"".join(digest[:SHORT_BYTES] for digest in named)
-        return Summary(_joined(first), _joined(latest), short, encode_forms(self.values))
+        return Summary(_joined(first), _joined(latest), short, encode_forms(self.values), self._recent())
+
+    def _recent(self) -> bytes:
+        if program_of(self.version) <= 1:
+            return b""
+        commands = [each for each in self.commands.values() if not library_of(each.since)]
+        named = (
+            version for each in commands for version in (each.since, each.removed, *each.schema.versions)
+        )
+        versions = sorted({max(version, self.baseline) for version in named}, reverse=True)
+        return b"".join(
+            _joined(each.schema.at(version).digest for each in commands if each.exists_in(version))[
+                :RECENT_BYTES
+            ]
+            for version in versions[:RECENT_MAX]
+        )
 
     def _of_version(self, version: int) -> dict[str, Command]:
-        return {name: command for name, command in self.commands.items() if includes(version, command.since)}
+        return {
+            name: command for name, command in self.first_forms.items() if includes(version, command.since)
+        }
 
     @property
     def is_plain(self) -> bool:
@@ -103,36 +146,30 @@ class EntryTypes:
         """Whether the first release could compute this fingerprint for these types, with any version of Python and msgspec."""
         return fingerprint == self.fingerprint or _PLAIN.isdisjoint((fingerprint, self.fingerprint))
 
-    def change_since(self, former: Mapping[str, Command], version: int) -> str | None:
-        """Describe the first change to the commands of `version`, and its remedy; None: there is no change.
+    def require_compatible(self, source: str, former: Catalog | None, version: int) -> None:
+        """Raises ConfigurationError, with the remedy, if this program would change the meaning of stored data.
 
-        former: the commands of the program that wrote the entries.
+        source: the data directory or backup.
+        former: its catalog; None: it has none.
+        version: the version in force in its log; 0: the log is empty, or has not been read yet.
         """
-        for name, command in former.items():
-            if not includes(version, command.since):
-                continue
-            now = self.commands.get(name)
-            if now is None:
-                return f"{name or 'the entry type'} was removed: {self.remedy}"
-            if now.since != command.since:
-                return f"{name} was there before version {now.since} of the program: leave since= as it was"
-            if (found := difference(command.schema, now.schema)) is not None:
-                return f"{name}: {found}: {self.remedy}" if name else f"{found}: {self.remedy}"
-        for name in self._of_version(version):
-            if name not in former:
-                return f"{name or 'the entry type'} is new: mark it with {self._later}"
-        return None
+        if known := version or (former and former.version):
+            self.require_executable(source, known)
+        if former is not None:
+            for conflict in Upgrade(former, self.catalog, joined(version, self.baseline)).conflicts():
+                raise ConfigurationError(f"{source} holds entries of another type: {conflict}")
+
+    def require_executable(self, source: str, version: int) -> None:
+        """Raises ConfigurationError if the program no longer has the code for this version."""
+        if (found := program_of(version) or 1) < self.baseline:
+            raise ConfigurationError(
+                f"{source} is at version {found} of the program, and this program has Baseline({self.baseline}): "
+                f"first run the release without it, until this node is at version {self.baseline}"
+            )
 
     @property
     def remedy(self) -> str:
-        if not self.version:
-            return "start the node with the former entry_type"
-        return f"go back to the former type, or add another command with {self._later}"
-
-    @property
-    def _later(self) -> str:
-        """The decorator with which the program can add a command."""
-        return f"@command(since={program_of(self.version) + 1})"
+        return command_remedy(self.version)
 
     def differs_from(self, other: Summary, *, same_version: bool) -> str | None:
         """Describe how the commands of another program differ from these, as the end of a sentence about this node; None: they do
@@ -142,6 +179,8 @@ class EntryTypes:
         """
         own = self.summary
         if own is None or (own.first == other.first and (own.latest == other.latest or not same_version)):
+            return None
+        if own.follows(other, same_version=same_version) or other.follows(own, same_version=same_version):
             return None
         if own.first == other.first:
             return ", though both say that they are of the same version"
@@ -197,11 +236,13 @@ class NodeTypes:
     program: the types of its program.
     takes_fingerprint: no other node has confirmed the fingerprint yet. A peer of the first release is then accepted with another
         fingerprint, and this node adopts it.
+    schemas: the encoded catalog of its data directory, for backups; empty: it is that of the program.
     """
 
     fingerprint: bytes
     program: EntryTypes = EntryTypes(b"")
     takes_fingerprint: bool = False
+    schemas: bytes = b""
 
     def accepts(self, fingerprint: bytes, *, is_client: bool) -> bool:
         """Whether to accept a process that sends only a fingerprint. A client may send an empty one."""
@@ -223,19 +264,18 @@ def _declaration(name: str, schema: Schema) -> str:
     return text if len(text) <= DECLARATION_CHARS_MAX else f"{text[: DECLARATION_CHARS_MAX - 3]}..."
 
 
-def commands_of(first: Any, later: Mapping[type, int], name: str) -> dict[str, Command]:
+def commands_of(first: Schema, later: Mapping[type, int], name: str) -> dict[str, Command]:
     """Return the commands of a state machine by name. Raises ConfigurationError if msgspec cannot encode one of them.
 
     first: the type of all entries of version 1. later: types that were added later, with the version that added each.
     name: the name of the type in error messages, for example "entry_type".
     """
-    whole = schema_of(first, name)
-    tags = [None if member.root is None else member.root.tag for member in whole.members]
-    if None in tags:
+    members = first.members
+    if any(each.root is None or each.root.tag is None for each in members):
         # Entries without a tag have no names, so the whole type counts as one command.
-        commands = {"": Command(whole)}
+        commands = {"": Command(first)}
     else:
-        commands = {str(tag): Command(member) for tag, member in zip(tags, whole.members, strict=True)}
+        commands = {str(each.root.tag): Command(each, each.root.since) for each in members if each.root}
     for kind, version in later.items():
         schema = schema_of(kind, name)
         tag = kind.__name__ if schema.root is None or schema.root.tag is None else str(schema.root.tag)

@@ -16,7 +16,8 @@ from typing import Annotated, Any, Final, TypeAlias
 import msgspec
 
 from ..errors import ConfigurationError
-from .schema import Kind, Schema, schema_of
+from .schema import Kind, Schema
+from .schema_reader import schema_of
 
 __all__ = ["OBJECTS_MAX", "Form", "Forms", "conflict", "encode_forms", "form_of"]
 

@@ -148,6 +148,7 @@ class _Copy:
             begun.term,
             begun.snapshot,
             self._ports.clock.wall_ns(),
+            begun.schemas,
         )
         writer = await on_worker(writer_of, lambda: self._begin(details))
         try:

@@ -209,8 +209,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             )
         self.time.restore(time)
         require_known(self.time.version, known_here(program_of(self._signature.version)))
+        self._codec.types.require_executable("the snapshot", self.time.version)
         kept = KeptResults()
         kept.restore(takewhile(_BETWEEN.__ne__, parts))
+        if self._signature.has_objects and self._codec.stored is not None:
+            cast("Objects", machine).assume(self._codec.stored)
         with marked():
             machine.restore(parts)
         self._kept = kept
@@ -316,6 +319,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._rules = batch.rules
         self._know_version()
         if (version := program_of(self.time.version)) > program_of(before):
+            if self._signature.has_objects:
+                with marked(batch.rules):
+                    cast("Objects", self.machine).migrate(before, self.time.version)
             self._log("info", "machine_version", version=version, index=batch.first_index)
         self.calls.look_again()
 

@@ -1,0 +1,169 @@
+"""Defines how the calls of replicated objects are encoded in the log, and how they are executed.
+
+Each method has its own struct type, whose fields are the parameters. Its tag contains the names of the object and the method.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import deepcopy
+from inspect import Parameter
+from types import MethodType
+from typing import Any, Final
+
+import msgspec
+
+from ..core.version_numbers import joined
+from ..errors import ConfigurationError
+from ..wire.evolution import evolved
+from ..wire.schema import Schema
+from ..wire.schema_reader import schema_of
+from ..wire.translation import ToStored
+from ..wire.type_info import types_in
+from .generics import arguments, filled_in
+from .own import is_ready_made
+from .replicated import Method, Replicated
+from .running import running_here
+from .values import custom_types, may_change, refused, resolved, spelled
+
+__all__ = ["CallType", "result_schema"]
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+class CallType:
+    """A method of an object.
+
+    message: the struct type of its calls.
+    schema: the schema of `message`; None: the method is a query, or belongs to totora.
+    removed: the version that removed the method or its object; 0: none.
+    run: the function that executes a call. Its arguments are the fields of the message.
+    """
+
+    __slots__ = ("message", "method", "removed", "replica", "returns", "run", "schema", "since", "version")
+
+    def __init__(self, replica: Replicated, method: Method[..., Any]) -> None:
+        self.replica, self.method = replica, method
+        self.since = joined(replica.__totora__.since, method.since)
+        self.version = joined(replica.__totora__.since, method.version)
+        self.removed = min(filter(None, (replica.__totora__.removed, method.removed)), default=0)
+        kind = type(replica)
+        hints = resolved(method.function, f"{kind.__name__}.{method.name}")
+        owner = next(base for base in kind.__mro__ if vars(base).get(method.name) is method)
+        scope = arguments(kind, owner)
+        hints = {name: filled_in(hint, scope, mark=name != "return") for name, hint in hints.items()}
+        if method.changes:
+            _require_encodable(f"{kind.__name__}.{method.name}", hints)
+        self.returns = hints.get("return", Any)
+        _, *parameters = inspect.signature(method.function).parameters.values()
+        tag = f"{replica.__totora__.name}.{method.name}"
+        # All classes that derive from a generic class share its methods, but have different argument types.
+        key = (kind, tag) if scope else tag
+        if key not in method.messages:
+            method.messages[key] = evolved(added=method.added)(_message(tag, parameters, hints))
+        self.message: Any = method.messages[key]
+        self.schema: Schema | None = None
+        if method.changes and not is_ready_made(owner):
+            self.schema = schema_of(self.message, "the command")
+            self.version = joined(self.version, *self.schema.versions)
+        function = method.function
+        if names := [parameter.name for parameter in parameters if parameter.kind == parameter.KEYWORD_ONLY]:
+            function = _with_names(function, names)
+        if may_change(self.returns):
+            function = _apart(function, self.returns, tag, changes=method.changes)
+        if not is_ready_made(owner):
+            function = _with_stored_result(function, self.returns)
+        self.run = MethodType(function, replica)
+
+
+def _with_stored_result(function: Callable[..., Any], returns: Any) -> Callable[..., Any]:
+    """Wrap a function so that it returns its result encoded, if clients of earlier versions need it translated."""
+    schema = result_schema(returns)
+    # Clients ignore added fields, except in closed records.
+    translate = (
+        ToStored(schema, 1) if any(record.is_closed for record in schema.records) else ToStored(schema)
+    )
+    if not translate.is_needed:
+        return function
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        encoded = _ENCODE(result)
+        stored = translate(encoded)
+        return result if stored == encoded else msgspec.Raw(stored)
+
+    return run
+
+
+def result_schema(returns: Any) -> Schema:
+    """The schema of a result. Its annotation need not be one that msgspec supports."""
+    try:
+        is_supported = bool(types_in(returns))
+    except NameError:
+        is_supported = False
+    return schema_of(returns, allows_custom=True) if is_supported else Schema("any")
+
+
+def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]) -> type[msgspec.Struct]:
+    """Create the struct type for the calls of a method. It takes the same arguments as the method. Raises ConfigurationError if
+    they cannot be encoded.
+    """
+    places: list[Any] = []
+    named: list[Any] = []
+    for parameter in parameters:
+        field: tuple[Any, ...] = (parameter.name, hints[parameter.name])
+        field = field if parameter.default is parameter.empty else (*field, parameter.default)
+        (named if parameter.kind == parameter.KEYWORD_ONLY else places).append(field)
+    try:
+        first = msgspec.defstruct(tag, places, tag=tag, array_like=True, frozen=True)
+        return msgspec.defstruct(tag, named, bases=(first,), kw_only=True) if named else first
+    except (TypeError, ValueError) as error:
+        raise ConfigurationError(f"the arguments of {tag} cannot be encoded: {error}") from error
+
+
+def _require_encodable(name: str, hints: Mapping[str, Any]) -> None:
+    """Raises ConfigurationError if a parameter of a command has a type that msgspec cannot encode."""
+    for parameter, hint in hints.items():
+        if parameter != "return" and (wrong := custom_types(hint)):
+            raise ConfigurationError(
+                f"{name}: {parameter!r} {refused(wrong, 'which cannot be sent to other nodes')}"
+            )
+
+
+def _with_names(function: Callable[..., Any], names: Sequence[str]) -> Callable[..., Any]:
+    """Wrap a function so that it gets its last arguments by name."""
+
+    def run(replica: Replicated, *values: Any) -> Any:
+        places = len(values) - len(names)
+        return function(replica, *values[:places], **dict(zip(names, values[places:], strict=True)))
+
+    return run
+
+
+def _apart(function: Callable[..., Any], returns: Any, name: str, *, changes: bool) -> Callable[..., Any]:
+    """Wrap a function so that it returns a copy of its result. The result may be a part of the state, and is kept by the caller
+    and in the session.
+
+    name: the name of the method, for the error if the result does not match the annotation.
+    changes: whether the method is a command.
+    """
+    if returns is Any:
+        return lambda *values: deepcopy(function(*values))
+    decode = msgspec.msgpack.Decoder(returns).decode
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        try:
+            return decode(_ENCODE(result))
+        except Exception as error:
+            running = running_here()
+            if running is not None and running.rules == 0:
+                raise
+            # Replicas compare this text. A different text needs a new number in `core.versions.RULES`.
+            done = "took effect, but its result" if changes else "returned a value that"
+            raise ConfigurationError(
+                f"{name} {done} is not of type {spelled(returns)}, as the method says: {error}"
+            ) from error
+
+    return run

@@ -1,0 +1,57 @@
+"""Migrations: methods that change the state of an object once, when a version of the program comes into force."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+from ..errors import ConfigurationError
+from ..wire.evolution import require_version
+
+__all__ = ["migration", "migrations_of"]
+
+F = TypeVar("F", bound=Callable[[Any], None])
+
+_ATTRIBUTE: Final = "__totora_migration__"
+
+
+def migration(version: int) -> Callable[[F], F]:
+    """Mark a method that converts the state for a version of your program.
+
+    It runs once, at the same entry on all nodes, when every member has that version, and before its first command.
+    In a new cluster it runs on the initial state. Like a command, it may depend only on the state. If it raises an
+    error, the nodes stop, and run it on the unchanged state at their next start.
+
+    Example::
+
+        class Users(Replicated):
+            names: list[str]
+
+            @migration(2)
+            def lower_names(self) -> None:
+                self.names = [name.lower() for name in self.names]
+    """
+    require_version(version, "@migration")
+
+    def mark(function: F) -> F:
+        deferred = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+        is_plain = inspect.isfunction(function) and not function.__code__.co_flags & deferred
+        if not is_plain or len(inspect.signature(function).parameters) != 1:
+            raise ConfigurationError(
+                f"the migration {function.__name__} must be a plain method that takes only self"
+            )
+        setattr(function, _ATTRIBUTE, version)
+        return function
+
+    return mark
+
+
+def migrations_of(kind: type) -> dict[str, int]:
+    """The versions of the migrations of a class and its bases, by name, in the order of their definition."""
+    members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
+    return {
+        name: getattr(member, _ATTRIBUTE)
+        for name, member in members.items()
+        if inspect.isfunction(member) and hasattr(member, _ATTRIBUTE)
+    }

@@ -1,0 +1,325 @@
+"""Compares two schemas: do values that were stored with the former one keep their meaning with the new one?"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterator
+from itertools import zip_longest
+from typing import Final
+
+from .defaults import COMPUTED, are_equal, format_default
+from .schema import Compound, Field, Kind, Record, Schema, members_of
+from .translation import ToStored
+
+__all__ = ["Comparison", "Difference", "Use", "difference"]
+
+
+class Use(enum.Enum):
+    """What the values of a type are used for. This decides which changes are safe."""
+
+    ENTRIES = enum.auto()
+    """Programs of both versions must decode every value to the same thing."""
+    MEMBERS = enum.auto()
+    """A set compares the encodings of its members, so the order of all fields counts too."""
+    VALUES = enum.auto()
+    """Values are decoded when they are read, so the new type must accept all of the former one."""
+    STATE = enum.auto()
+    """A snapshot is decoded at once. A narrower type is safe, because a value that it excludes is an error."""
+
+
+class Difference(Exception):
+    """A change that stored values do not allow.
+
+    path: the field, such as "order.sku"; "" for the type itself.
+    change: what happened to it.
+    remedy: the declaration or edit that allows it; None: there is none.
+    """
+
+    def __init__(self, path: str, change: str, remedy: str | None = None) -> None:
+        super().__init__(f"`{path}` {change}" if path else f"the type {change}")
+        self.remedy: Final = remedy
+
+    def message(self, name: str, remedy: str) -> str:
+        """The text for users. name: what has this type. remedy: used if the difference has none."""
+        return ": ".join(filter(None, (name, str(self), self.remedy or remedy)))
+
+
+def difference(former: Schema, now: Schema) -> Difference | None:
+    """The first difference between two types of entries; None: their values have the same encoding and meaning."""
+    return Comparison(former, now, Use.ENTRIES).conflict
+
+
+class Comparison:
+    """The comparison of two schemas.
+
+    next_version: the version to suggest in declarations.
+    baseline: declarations of additions up to this version may be left out.
+
+    conflict: the first change that is not allowed. Whether the following are allowed depends on the data:
+    added: the paths of new fields.
+    defaults: changed defaults, by path.
+    dropped: fields of the state that no longer exist, by former record and name, each with the difference to
+        report if it has data; None: its data may be discarded.
+    to_float: a change from int to float, which rounds large numbers.
+    """
+
+    def __init__(
+        self, former: Schema, now: Schema, use: Use, next_version: int = 2, baseline: int = 1
+    ) -> None:
+        self._former, self._now, self._use = former, now, use
+        self._next_version, self._baseline = next_version, baseline
+        self._is_exact = use in (Use.ENTRIES, Use.MEMBERS)
+        self._compared: set[tuple[int, int]] = set()
+        self.added: Final[set[str]] = set()
+        self.defaults: Final[dict[str, Difference]] = {}
+        self.dropped: Final[dict[Record, dict[str, Difference | None]]] = {}
+        self.to_float: Difference | None = None
+        self._kept: dict[Record, set[str]] = {}
+        self.conflict: Difference | None = None
+        try:
+            if former != now:
+                self._require(former.kind, now.kind, "")
+        except Difference as found:
+            self.conflict = found
+        for record, fields in self.dropped.items():
+            for name in self._kept[record] & fields.keys():
+                change = f"was removed from only some of the classes that replace {record.label}"
+                self.conflict = self.conflict or Difference(name, change, "remove it in a later release")
+
+    # -- types
+
+    def _require(self, former: Kind, now: Kind, path: str) -> None:
+        if not self._fits(former, now, path):
+            raise self._changed(former, now, path)
+
+    def _changed(self, former: Kind, now: Kind, path: str, remedy: str | None = None) -> Difference:
+        return Difference(
+            path, f"was {self._former.format(former)} and is now {self._now.format(now)}", remedy
+        )
+
+    def _fits(self, former: Kind, now: Kind, path: str) -> bool:
+        """Whether the new type may replace the former one. Raises a Difference that is inside a record or an enum."""
+        if not self._is_exact and (former in ("any", "custom") or now == "any"):
+            is_narrowed = self._use is Use.STATE and _is_plain(now)
+            return former == "custom" or (_is_plain(former) and (now == "any" or is_narrowed))
+        pairs = [(old, self._successor(old, members_of(now))) for old in members_of(former)]
+        if not all(new is None or self._member_fits(old, new, path) for old, new in pairs):
+            return False
+        successors = [new for _, new in pairs]
+        extra = [new for new in members_of(now) if new not in successors]
+        if None in successors:
+            return self._use is Use.STATE and not extra
+        if extra and self._use is Use.ENTRIES and isinstance(extra[0], int):
+            label = self._now.records[extra[0]].label
+            raise self._changed(
+                former, now, path, f"write @evolved(since={self._next_version}) above {label}"
+            )
+        return not extra or self._use is not Use.ENTRIES
+
+    def _successor(self, former: Kind, members: tuple[Kind, ...]) -> Kind | None:
+        """The member of a union that decodes the values of a former type."""
+        wanted = _category(self._former, former)
+        found = [new for new in members if _category(self._now, new) == wanted]
+        if isinstance(former, Compound):  # A union may have several literals or enums.
+            found.sort(key=lambda new: len(set(former.values) ^ set(_compound(new).values)))
+        if not found and wanted == "int" and not self._is_exact:
+            found = [new for new in members if _category(self._now, new) == "float"]
+        return found[0] if found else None
+
+    def _member_fits(self, former: Kind, now: Kind, path: str) -> bool:
+        if isinstance(former, int) and isinstance(now, int):
+            if (former, now) not in self._compared:
+                self._compared.add((former, now))
+                self._compare_records(self._former.records[former], self._now.records[now], path)
+            return True
+        old, new = _compound(former), _compound(now)
+        if old.kind == "values":
+            return self._constants_fit(old, new, path)
+        if old.kind != new.kind:
+            self.to_float = self._changed(
+                former, now, path, "large numbers would be rounded, so write int | float"
+            )
+        if len(old.of) != len(new.of) or not self._limits_fit(old.limits, new.limits):
+            return False
+        return all(self._fits(inner, other, path) for inner, other in zip(old.of, new.of, strict=True))
+
+    def _limits_fit(self, former: tuple[str, ...], now: tuple[str, ...]) -> bool:
+        if self._use is Use.ENTRIES:
+            return former == now
+        return self._use is Use.STATE or all(any(_implies(old, new) for old in former) for new in now)
+
+    def _constants_fit(self, former: Compound, now: Compound, path: str) -> bool:
+        before = {constant.name: constant for constant in former.constants}
+        for constant in now.constants:
+            old, name = before.get(constant.name, constant), f"{now.label}.{constant.name}"
+            if old.value != constant.value:
+                change = f"has {name}, which was {old.value} and is now {constant.value}"
+                raise Difference(path, change, "keep its value, and add new members at the end")
+            if self._use is Use.ENTRIES:
+                self._compare_since(old.since, constant.since, name)
+        if not set(former.values) <= set(now.values):
+            return self._use is Use.STATE
+        if self._use is not Use.ENTRIES or former.values == now.values:
+            return True
+        added = {each.name: self._next_version for each in now.constants if each.value not in former.values}
+        remedy = f"write @evolved(added={added}) above {now.label}"
+        literal = "replace the Literal by an enum with the same values, and declare new members with @evolved"
+        raise self._changed(former, now, path, remedy if added else literal)
+
+    def _compare_since(self, former: int, now: int, path: str) -> None:
+        if max(former, self._baseline) != max(now, self._baseline):
+            raise Difference(path, f"exists since version {former}", "leave its declaration as it was")
+
+    # -- records
+
+    def _compare_records(self, former: Record, now: Record, path: str) -> None:
+        pairs = list(_paired(former, now))
+        self._kept.setdefault(former, set()).update(old.name for old, new in pairs if old and new)
+        new_fields = [new for old, new in pairs if old is None and new is not None]
+        for old, new in pairs:
+            if old is not None and new is not None:
+                self._compare_fields(former, old, new, _joined(path, new))
+        # Schemas of release 23565f5 have no labels. Their nested records may have the field names of others.
+        if former.label or former.tag is not None or former is self._former.root:
+            self._compare_names(former, now, path)
+        for old, new in pairs:
+            if old is not None and new is None:
+                self._removed(former, now, old, new_fields, _joined(path, old))
+        for new in new_fields:
+            self._added(former, now, new, _joined(path, new))
+
+    def _compare_names(self, former: Record, now: Record, path: str) -> None:
+        """A name that both records have must refer to the same stored field."""
+        before = {field.attribute or field.name: (at, field) for at, field in enumerate(former.fields)}
+        for position, field in enumerate(now.fields):
+            at, old = before.get(field.attribute or field.name, (position, field))
+            if now.in_order and at != position:
+                change = f"was at position {at + 1} and is now at position {position + 1}"
+                raise Difference(
+                    _joined(path, field), change, "restore the order, and add new ones at the end"
+                )
+            if not now.in_order and old.attribute and old.name != field.name:
+                remedy = f"write @evolved(renamed={ {field.attribute: old.name} }) above {now.label}"
+                raise Difference(_joined(path, field), f"is stored as {old.name!r}", remedy)
+        names = [field.name for field in former.fields]
+        if now.in_order and (reused := dict(now.removed).keys() & names[: len(now.fields)]):
+            raise Difference(path, f"has another field at the position of `{min(reused)}`", "keep that field")
+        order = [names.index(field.name) for field in now.fields if field.name in names]
+        if self._use is Use.MEMBERS and (
+            order != sorted(order) or former.omits_defaults != now.omits_defaults
+        ):
+            raise Difference(
+                path, "encodes its fields in another way", "restore their order and omit_defaults"
+            )
+
+    def _compare_fields(self, record: Record, former: Field, now: Field, path: str) -> None:
+        may_be_missing = former.optional and (
+            record.omits_defaults
+            or former.default is None
+            or (former.since > 1 and self._use is not Use.STATE)
+        )
+        if former.optional != now.optional and (
+            self._is_exact or (may_be_missing and self._use is Use.VALUES)
+        ):
+            old, new = ("optional" if field.optional else "required" for field in (former, now))
+            raise Difference(path, f"was {old} and is now {new}")
+        self._require(former.kind, now.kind, path)
+        if self._is_exact:
+            self._compare_since(former.since, now.since, path)
+        if record.label and former.optional and now.optional and not self._same_default(former, now):
+            change = (
+                f"had the default {format_default(former.default)} and now has {format_default(now.default)}"
+            )
+            self.defaults[path] = Difference(
+                path, change, "keep it, because stored values leave this field out"
+            )
+            if may_be_missing:
+                raise self.defaults[path]
+
+    def _same_default(self, former: Field, now: Field) -> bool:
+        if not former.default or not now.default or former.default == now.default:
+            return former.default == now.default
+        old = ToStored(self._former, 1).rewrite(former.kind, former.default)
+        return are_equal(old, ToStored(self._now, 1).rewrite(now.kind, now.default))
+
+    def _removed(self, former: Record, now: Record, field: Field, new_fields: list[Field], path: str) -> None:
+        is_declared = field.name in dict(now.removed) or (
+            self._use is Use.STATE and field.since >= self._next_version
+        )
+        if is_declared and not self._is_exact:
+            self.dropped.setdefault(former, {})[field.name] = None
+            return
+        candidates = [new.attribute for new in new_fields if new.since == 1]
+        remedies = [f"renamed={ {name: field.name} }" for name in candidates[:1]]
+        if not self._is_exact:
+            remedies.append(f"removed={ {field.name: self._next_version} }")
+        choices = " or ".join(f"@evolved({remedy})" for remedy in remedies)
+        found = Difference(path, "was removed", f"write {choices} above {now.label}" if choices else None)
+        if self._use is not Use.STATE or candidates:
+            raise found
+        self.dropped.setdefault(former, {})[field.name] = found
+
+    def _added(self, former: Record, now: Record, field: Field, path: str) -> None:
+        self.added.add(path)
+        if (
+            self._use is Use.VALUES
+            and former.removed
+            and (now.in_order or field.name in dict(former.removed))
+        ):
+            raise Difference(path, "replaces a removed field, which stored values still contain")
+        is_constant = field.optional and field.default != COMPUTED
+        if is_constant and (not self._is_exact or (self._use is Use.MEMBERS and field.since > 1)):
+            return
+        added = f"added={ {field.attribute: self._next_version} }"
+        steps = [] if is_constant else ["give it a constant default"]
+        if self._is_exact:
+            is_call = "." in now.label  # The message type of a call is named after the object and the method.
+            steps.append(
+                f"write @command({added})" if is_call else f"write @evolved({added}) above {now.label}"
+            )
+        elif self._use is Use.STATE:
+            steps.append(f"set other values in a @migration({self._next_version})")
+        raise Difference(path, "is new", ", and ".join(steps))
+
+
+def _paired(former: Record, now: Record) -> Iterator[tuple[Field | None, Field | None]]:
+    """Pair the fields of two records: by stored name, or by position if the record is an array."""
+    if now.in_order:
+        return zip_longest(former.fields, now.fields)
+    before, after = ({field.name: field for field in record.fields} for record in (former, now))
+    return ((before.get(name), after.get(name)) for name in before | after)
+
+
+def _joined(path: str, field: Field) -> str:
+    name = field.attribute or field.name
+    return f"{path}.{name}" if path else name
+
+
+def _compound(kind: Kind) -> Compound:
+    return kind if isinstance(kind, Compound) else Compound(str(kind))
+
+
+def _category(schema: Schema, kind: Kind) -> object:
+    """What distinguishes a type from the other members of a union."""
+    if isinstance(kind, int):
+        record = schema.records[kind]
+        return record.in_order, record.tag_field, record.tag
+    return _compound(kind).kind
+
+
+_PLAIN: Final = frozenset(("any", "None", "bool", "int", "float", "str", "bytes", "list", "dict", "union"))
+
+
+def _is_plain(kind: Kind) -> bool:
+    """Whether values of this type are decoded to the same thing without a type."""
+    return _compound(kind).kind in _PLAIN and all(map(_is_plain, _compound(kind).of))
+
+
+def _implies(former: str, now: str) -> bool:
+    """Whether all values within the former constraint, such as "le 5", are within the new one."""
+    (name, old), (other, new) = former.split(" ", 1), now.split(" ", 1)
+    if name == other and name in ("gt", "ge", "min_length"):
+        return float(new) <= float(old)
+    if name == other and name in ("lt", "le", "max_length"):
+        return float(new) >= float(old)
+    return former == now

@@ -1,0 +1,65 @@
+"""The defaults of fields, in the form in which schemas store and compare them."""
+
+from __future__ import annotations
+
+from types import FunctionType
+from typing import Any, Final
+
+import msgspec
+from msgspec import inspect as mi
+
+from .type_info import fields_of, types_in
+
+__all__ = ["COMPUTED", "are_equal", "default_of", "format_default"]
+
+COMPUTED: Final = b""
+"""A default that may differ between calls or processes, such as that of `default_factory=uuid4`."""
+
+_EMPTY: Final = (list, dict, set, frozenset, tuple, bytearray, bytes, str, int, float, bool)
+
+
+def default_of(field: mi.Field) -> bytes | None:
+    """The encoded default of a field, or COMPUTED; None: it has none."""
+    factory: Any = field.default_factory
+    if factory is msgspec.NODEFAULT and field.default is msgspec.NODEFAULT:
+        return None
+    try:
+        if not _is_constant(factory):
+            return COMPUTED
+        value = field.default if factory is msgspec.NODEFAULT else factory()
+        return msgspec.msgpack.encode(value, order="deterministic")
+    except (TypeError, ValueError, OverflowError, RecursionError):
+        return COMPUTED
+
+
+def _is_constant(factory: Any) -> bool:
+    """Whether a factory always returns the same value. Others are never called, because they may have side effects."""
+    if factory is msgspec.NODEFAULT or getattr(factory, "__origin__", factory) in _EMPTY:
+        return True
+    if isinstance(factory, FunctionType):  # Such as `lambda: ["read"]`, which refers to nothing else.
+        code = factory.__code__
+        is_nested = any(isinstance(each, type(code)) for each in code.co_consts)
+        return not (code.co_names or code.co_freevars or code.co_varnames or is_nested)
+    if not isinstance(factory, type) or not fields_of(factory):
+        return False
+    if hasattr(factory, "__post_init__") or hasattr(factory, "__attrs_post_init__"):
+        return False
+    fields = [field for info in types_in(factory)[:1] for field in getattr(info, "fields", ())]
+    return bool(fields) and all(_is_constant(field.default_factory) for field in fields)
+
+
+def are_equal(one: bytes | None, other: bytes | None) -> bool:
+    """Whether two encoded values are equal, like 1 and 1.0, or dictionaries in another order."""
+    if one == other or not one or not other:
+        return one == other
+    try:
+        return bool(msgspec.msgpack.decode(one) == msgspec.msgpack.decode(other))
+    except (TypeError, ValueError):  # Records that are keys cannot be decoded without their type.
+        return False
+
+
+def format_default(default: bytes | None) -> str:
+    """A default as text, for messages."""
+    if default is None:
+        return "unset"
+    return repr(msgspec.msgpack.decode(default)) if default else "computed"
