@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import hmac
 import json
+from base64 import b64decode
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,9 +17,8 @@ from tests.aio.certificates import Authority
 from tests.etcd.serving import Member, ask, serving
 from tests.http.clients import Client1, connected
 from tests.processes.waiting import run
-from totora import Address, Node, Settings
-from totora.cli.demo_cluster import free_addresses
-from totora.etcd import Etcd
+from totora import Address, Client, ConfigurationError
+from totora.etcd import Etcd, EtcdError, PutRequest
 from totora.etcd.server import passwords
 
 DENIED = 403, 7, "etcdserver: permission denied"
@@ -165,20 +168,178 @@ def test_simultaneous_logins_wait():
     async def scenario():
         async with serving() as [member]:
             await enable(member)
-            tokens = await asyncio.gather(*(login(member, "ann", "1234") for _ in range(100)))
-            for token in set(tokens):
+            issued = await asyncio.gather(*(login(member, "ann", "1234") for _ in range(100)))
+            for token in set(issued):
                 assert "header" in await asked(member.address, "kv/put", {"key": "YQ=="}, token)
 
     run(scenario())
 
 
-def test_joining_member_answers_only_probes():
+async def may_write(member, token):
+    answer = await asked(member.address, "kv/put", {"key": "YQ=="}, token)
+    assert "header" in answer or answer == NO_TOKEN
+    return answer != NO_TOKEN
+
+
+def test_login_queue_is_limited():
+    queue = passwords.Passwords()
+    half = bytes(passwords.LOGINS_MAX * passwords.LOGIN_BYTES // 2)
+    for _ in range(2):
+        with queue.queued(half), pytest.raises(EtcdError, match="too many requests"), queue.queued(half):
+            pass
+
+
+def test_cancelled_logins_compute_no_hash(monkeypatch):
+    hashed = []
+    monkeypatch.setattr(hashlib, "scrypt", lambda password, **_: hashed.append(password) or bytes(96))
+
     async def scenario():
-        kv, settings = Etcd(), Settings(request_timeout_s=0.1)
-        node = Node(2, free_addresses(2), objects=[kv], join=True, settings=settings)
-        async with node, kv.listen("127.0.0.1:0") as address:
-            assert (await ask(address, "/version", method="GET"))[0] == 200
-            assert (await asked(address, "maintenance/status", {}))[0] == 503
-            assert (await asked(address, "watch", {"create_request": {}}))["error"]["code"] == 14
+        queue = passwords.Passwords()
+        *gone, last = (asyncio.create_task(queue.hash(password)) for password in "abcd")
+        await asyncio.sleep(0)
+        for task in gone:
+            task.cancel()
+        await last
+
+    run(scenario())
+    assert hashed == [b"a", b"d"]
+
+
+def test_missing_password_permits_no_login():
+    async def scenario():
+        async with serving() as [member]:
+            await enable(member)
+            root = await login(member, "root", "secret")
+            for path, name in ("auth/user/changepw", "ann"), ("auth/user/add", "bob"):
+                refused = await asked(member.address, path, {"name": name, "hashedPassword": "eA=="}, root)
+                assert refused[1] == 3
+                assert "hashedPassword" in refused[2]
+                assert "header" in await asked(member.address, path, {"name": name}, root)
+                for password in "", "1234":
+                    answer = await asked(
+                        member.address, "auth/authenticate", {"name": name, "password": password}
+                    )
+                    assert answer[:2] == (400, 3)
+
+    run(scenario())
+
+
+def test_forms_of_the_token_header():
+    async def scenario():
+        async with serving() as [member], connected(member.address) as streams:
+            await enable(member)
+            token, client = await login(member, "ann", "1234"), Client1(*streams)
+            for header in (
+                ("token", token),
+                ("grpc-metadata-token", token),
+                ("authorization", f"Bearer {token}"),
+            ):
+                for times in 1, 2:
+                    response = await client.request("POST", "/v3/maintenance/status", *[header] * times)
+                    assert response.status == 200, (header, times)
+
+    run(scenario())
+
+
+def test_disabling_users_ends_tokens():
+    async def scenario():
+        async with serving() as [member]:
+            await enable(member)
+            old = await login(member, "root", "secret")
+            for path in "auth/disable", "auth/enable":
+                assert "header" in await asked(member.address, path, {}, old)
+            assert await may_write(member, await login(member, "root", "secret"))
+            assert not await may_write(member, old)
+
+    run(scenario())
+
+
+def test_stored_data_gives_no_token(tmp_path):
+    async def scenario():
+        async with serving(data_dir=tmp_path) as [member]:
+            await enable(member)
+            token = await login(member, "root", "secret")
+            await member.node.snapshot()
+            root = member.kv.machine.rights.users["root"]
+            claims = token.rpartition(".")[0]
+            for key in root.password.encode(), b64decode(root.password.split(".")[2]), *root.tokens:
+                for guess in (
+                    f"cm9vdA==.0.{hmac.digest(key, b'0.root', 'sha256').hex()}",
+                    f"{claims}.{hmac.digest(key, claims.encode(), 'sha256').hex()}",
+                    f"{claims}.{key.hex()}",
+                ):
+                    assert not await may_write(member, guess)
+            nodes = {1: member.node.address}
+        async with serving(nodes=nodes, data_dir=tmp_path) as [member]:
+            assert await may_write(member, token)
+        return token.rpartition(".")[2]
+
+    code = run(scenario())
+    stored = b"".join(path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
+    assert code.encode() not in stored
+    assert bytes.fromhex(code) not in stored
+
+
+def test_token_lifetime(monkeypatch):
+    clock = SimpleNamespace(now_s=10**9)
+
+    async def scenario():
+        async with serving() as [unlimited], unlimited.kv.listen("127.0.0.1:0", token_ttl_s=100) as address:
+            monkeypatch.setattr(type(unlimited.node.clock), "wall_ns", lambda _: clock.now_s * 10**9)
+            limited = unlimited._replace(address=address)
+            await enable(limited)
+            assert not await may_write(limited, await login(unlimited, "ann", "1234"))
+            token = await login(limited, "ann", "1234")
+            for _ in range(96):
+                clock.now_s += 1
+                latest = await login(limited, "ann", "1234")
+            assert await may_write(limited, token), "later logins do not displace it"
+            clock.now_s += 4
+            name, number, expiry, code = token.split(".")
+            for member in limited, unlimited:
+                assert not await may_write(member, token)
+                assert not await may_write(member, f"{name}.{number}.{expiry}0.{code}")
+                assert await may_write(member, latest)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("ttl_s", [0, -1, float("nan"), float("inf")])
+def test_invalid_lifetime(ttl_s):
+    with pytest.raises(ConfigurationError, match="lifetime of tokens"):
+        Etcd().listen("127.0.0.1:0", token_ttl_s=ttl_s)
+
+
+def test_python_calls_have_a_user():
+    async def scenario():
+        async with serving() as [member]:
+            await enable(member)
+            revision = await member.kv.put("b", "for root")
+            assert (await anext(member.kv.watch(revision=revision))).kv.value == b"for root"
+            async with Client({1: member.node.address}, objects=[ann := Etcd(user="ann")]):
+                await ann.put("a", "1", lease=await ann.grant(60))
+                for refused in ann.get("b"), ann.put("b", ""), anext(ann.watch("b")), ann.compact(revision):
+                    with pytest.raises(EtcdError, match="permission denied"):
+                        await refused
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("caller", ["node", "client"])
+def test_python_calls_have_the_limits_of_the_node(caller):
+    async def scenario():
+        async with (
+            serving(quota_bytes=2_000_000) as [member],
+            Client({1: member.node.address}, objects=[remote := Etcd()]),
+        ):
+            kv = member.kv if caller == "node" else remote
+            with pytest.raises(EtcdError, match="request is too large"):
+                await kv.put("a", bytes(1_600_000))
+            await kv.put("a", bytes(1_200_000))
+            for refused in kv.put("b", bytes(900_000)), kv.txn([], [PutRequest(b"b", bytes(900_000))]):
+                with pytest.raises(EtcdError, match="database space exceeded"):
+                    await refused
+            assert len((await kv.get("a")).value) == 1_200_000
+            assert await kv.delete("a")
 
     run(scenario())

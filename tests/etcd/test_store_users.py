@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import pytest
 
 from tests.etcd.recorded.requests import ask, put, restored, state
-from totora.etcd.store import Answer, Store
-from totora.etcd.store.rights import Access
+from totora.aio.api.execution import marked
+from totora.etcd.store import Answer, Store, lease_rights
+from totora.etcd.store.rights import Access, TokenAddRequest
+from totora.etcd.store.users import TOKENS_MAX
 from totora.etcd.wire import auth, kv
 from totora.etcd.wire.auth import PermissionType
 from totora.etcd.wire.message import M, Message
 from totora.etcd.wire.protobuf import decode, encode
 from totora.etcd.wire.status import Code
+from totora.machines.running import running_here
 
 DENIED = (Code.PERMISSION_DENIED, "etcdserver: permission denied")
 
@@ -256,6 +260,54 @@ def test_a_lease_protects_the_keys_of_others(store: Store) -> None:
     assert change(store, "put", kv.PutRequest(b"z")) == (0, "")
     for method, request in reversed(as_ann):
         assert change(store, method, request, "ann") == (0, "")
+
+
+def test_cached_lease_rights_match_the_keys(store, monkeypatch):
+    monkeypatch.setattr(lease_rights, "KEYS_MIN", 1)
+    random, seen = Random(1), set()
+    for _ in range(1_500):
+        key, lease = random.choice([b"b", b"c1", b"y", b"z"]), random.randint(1, 2)
+        steps = [
+            ("put", kv.PutRequest(key, lease=random.choice([0, lease, lease]))),
+            ("delete_range", kv.DeleteRangeRequest(key)),
+            ("grant", kv.LeaseGrantRequest(9, lease)),
+            ("revoke", kv.LeaseRevokeRequest(lease)),
+            ("role_grant_permission", permission(PermissionType(random.randrange(2)), b"z")),
+        ]
+        change(store, *random.choices(steps, [20, 5, 3, 1, 1])[0])
+        keys = [name.encode() for name, version in store.live.items() if version.lease == lease]
+        may = all(store.access.writes("ann", key) for key in keys)
+        assert (change(store, "keep_alive", kv.LeaseKeepAliveRequest(lease), "ann") != DENIED) == may
+        seen.add(may)
+    assert seen == {True, False}
+
+
+def test_puts_do_not_check_each_key_of_their_lease(store, monkeypatch):
+    checks, writes = [], Access.writes
+    monkeypatch.setattr(Access, "writes", lambda *args: checks.append(args) or writes(*args))
+    change(store, "grant", kv.LeaseGrantRequest(9, 1))
+    for number in range(300):
+        assert change(store, "put", kv.PutRequest(b"c1%d" % number, lease=1), "ann") == (0, "")
+    assert len(checks) < 3 * 300
+
+
+def test_tokens_of_a_user_are_limited(store):
+    for number in range(TOKENS_MAX + 1):
+        assert change(store, "token_add", TokenAddRequest("ann", bytes([number])), "ann") == (0, "")
+    assert set(restored(store).rights.users["ann"].tokens) == {bytes([n + 1]) for n in range(TOKENS_MAX)}
+    assert change(store, "token_add", TokenAddRequest("root", b"x"), "ann") == DENIED
+
+
+def test_entries_with_rules_3_keep_their_effect(store):
+    change(store, "grant", kv.LeaseGrantRequest(9, 1))
+    change(store, "put", kv.PutRequest(b"z", lease=1))
+    users = store.rights.users
+    with marked():
+        running_here().rules = 3
+        assert change(store, "keep_alive", kv.LeaseKeepAliveRequest(1), "ann") == (0, "")
+        assert change(store, "token_add", TokenAddRequest("root", b"x")) == (12, "unknown method token_add")
+        assert change(store, "auth_disable") == (0, "")
+    assert store.rights.users == users
 
 
 def test_a_large_request_of_a_user(store: Store) -> None:

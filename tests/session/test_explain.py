@@ -119,6 +119,21 @@ def test_commit_that_waits_for_the_own_disk_alone() -> None:
     assert why(cluster, 1) == "commit waits at 1: the disk of node 1 has completed no write for 2.0 s"
 
 
+@pytest.mark.parametrize("id", [1, 2], ids=["leader", "follower"])
+def test_stalled_disk_is_reported_while_others_commit(id):
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.held.add(id)
+    cluster.append(1, b"x")
+    cluster.settle()
+    cluster.clock.now += 2 * S
+    disk = f"the disk of node {id} has completed no write for 2.0 s"
+    assert why(cluster, id) == disk
+    cluster.engine(id).linked.clear()
+    assert why(cluster, id).startswith("no quorum")
+    assert why(cluster, id).endswith(f"; {disk}")
+
+
 def test_a_leader_that_cannot_be_reached() -> None:
     cluster = Cluster(5)
     cluster.elect(1)

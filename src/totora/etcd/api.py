@@ -16,7 +16,11 @@ from ..machines.replicated import Replicated
 from ..objects.holding import until_answered
 from ..objects.requests import Stream, request
 from ..types import Address
+from .server.python_calls import PythonCalls
 from .store import Answer, Store
+from .store.rights import ROOT
+from .store.store import QUOTA_BYTES
+from .store.transactions import check_count, only_reads
 from .wire.kv import (
     CompactionRequest,
     Compare,
@@ -45,9 +49,6 @@ __all__ = ["QUOTA_BYTES", "Etcd", "end_of_prefix"]
 
 T = TypeVar("T")
 
-QUOTA_BYTES: Final = 2 << 30
-"""The default quota, as in etcd."""
-
 PAGE: Final = 500
 """Keys that `items` reads at a time."""
 
@@ -73,13 +74,16 @@ class Etcd:
     Keys and values are bytes; text is encoded as UTF-8. A request that the store refuses raises EtcdError.
 
     quota_bytes: the maximum size of the store, with its history. Clients cannot write more until keys are deleted and the history
-        is compacted.
+        is compacted. A `Client` uses the quota of the nodes.
+    user: the user whose rights these methods have while users are enabled. It needs no password, because nodes and their clients
+        are trusted.
     """
 
-    def __init__(self, name: str = "etcd", *, quota_bytes: int = QUOTA_BYTES) -> None:
-        self.machine: Final = Store(name)
+    def __init__(self, name: str = "etcd", *, quota_bytes: int = QUOTA_BYTES, user: str = ROOT) -> None:
+        self.machine: Final = Store(name, quota_bytes)
         self._replica: Final = self.machine
-        self._quota_bytes = quota_bytes
+        self._quota_bytes, self._user = quota_bytes, user
+        self._calls: PythonCalls | None = None
 
     @property
     def replicated(self) -> Sequence[Replicated]:
@@ -117,6 +121,11 @@ class Etcd:
 
         return serve(self.machine, place, tls, advertise, name, self._quota_bytes, token_ttl_s)
 
+    async def _call(self, method: str, message: Message) -> Answer:
+        if self._calls is None or self._calls.caller is not self.machine.caller:
+            self._calls = PythonCalls(self.machine, self._user)
+        return await self._calls.call(method, encode(message))
+
     # -- keys
 
     @request
@@ -126,7 +135,7 @@ class Etcd:
         lease: the lease with which the key ends (`grant`); 0: the key does not end.
         """
         message = PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
-        return _accepted(await self.machine.put(encode(message))).revision
+        return _accepted(await self._call("put", message)).revision
 
     @request
     async def get(self, key: str | bytes, *, revision: int = 0) -> KeyValue | None:
@@ -135,7 +144,7 @@ class Etcd:
         revision: the revision to read; 0: the latest.
         """
         message = RangeRequest(key=_bytes(key), revision=revision)
-        found = _decoded(RangeResponse, await self.machine.range(encode(message))).kvs
+        found = _decoded(RangeResponse, await self._call("range", message)).kvs
         return found[0] if found else None
 
     def items(self, prefix: str | bytes = b"") -> Stream[KeyValue]:
@@ -148,7 +157,7 @@ class Etcd:
             if is_over:
                 return None
             message = RangeRequest(key=key, range_end=end, revision=revision, limit=PAGE)
-            answer = await self.machine.range(encode(message))
+            answer = await self._call("range", message)
             page = _decoded(RangeResponse, answer)
             revision = revision or answer.revision
             is_over = not page.more
@@ -162,13 +171,13 @@ class Etcd:
     async def delete(self, key: str | bytes) -> bool:
         """Delete a key. Returns whether it existed."""
         message = DeleteRangeRequest(key=_bytes(key))
-        return bool(_decoded(DeleteRangeResponse, await self.machine.delete_range(encode(message))).deleted)
+        return bool(_decoded(DeleteRangeResponse, await self._call("delete_range", message)).deleted)
 
     @request
     async def delete_prefix(self, prefix: str | bytes) -> int:
         """Delete all keys that begin with `prefix`. Returns their number."""
         message = DeleteRangeRequest(key=_bytes(prefix) or b"\0", range_end=end_of_prefix(_bytes(prefix)))
-        return _decoded(DeleteRangeResponse, await self.machine.delete_range(encode(message))).deleted
+        return _decoded(DeleteRangeResponse, await self._call("delete_range", message)).deleted
 
     @request
     async def txn(
@@ -186,12 +195,13 @@ class Etcd:
             success=list(map(_operation, success)),
             failure=list(map(_operation, failure)),
         )
-        return _decoded(TxnResponse, await self.machine.txn(encode(message)))
+        check_count(message)
+        return _decoded(TxnResponse, await self._call("txn_reads" if only_reads(message) else "txn", message))
 
     @request
     async def compact(self, revision: int) -> None:
         """Forget the history before a revision."""
-        _accepted(await self.machine.compact(encode(CompactionRequest(revision=revision))))
+        _accepted(await self._call("compact", CompactionRequest(revision=revision)))
 
     def watch(self, prefix: str | bytes = b"", *, revision: int = 0) -> Stream[Event]:
         """Iterate over the changes of keys that begin with `prefix`, in their order. The iteration does not end.
@@ -205,9 +215,12 @@ class Etcd:
 
         async def read() -> Iterable[Event]:
             if not wanted.start_revision:
-                answer = await self.machine.range(encode(RangeRequest(key=b"\0", count_only=True)))
+                answer = await self._call("range", RangeRequest(key=b"\0", count_only=True))
                 wanted.start_revision = answer.revision + 1
-            answer = await until_answered(self.machine.caller, partial(self.machine.watch, encode(wanted)))
+            answer = await until_answered(
+                self.machine.caller,
+                partial(self.machine.read_as_user, self._user, 0, "watch", encode(wanted)),
+            )
             events = _decoded(WatchResponse, answer).events
             wanted.start_revision = answer.revision + 1
             return events
@@ -220,19 +233,19 @@ class Etcd:
     async def grant(self, ttl_s: int) -> int:
         """Create a lease that ends after `ttl_s` seconds, unless it is renewed. Returns its ID, for `put`."""
         lease = randbits(62) + 1
-        _accepted(await self.machine.grant(encode(LeaseGrantRequest(ttl=ttl_s, id=lease))))
+        _accepted(await self._call("grant", LeaseGrantRequest(ttl=ttl_s, id=lease)))
         return lease
 
     @request
     async def keep_alive(self, lease: int) -> bool:
         """Renew a lease. Returns False if it has ended."""
-        answer = await self.machine.keep_alive(encode(LeaseKeepAliveRequest(id=lease)))
+        answer = await self._call("keep_alive", LeaseKeepAliveRequest(id=lease))
         return _decoded(LeaseKeepAliveResponse, answer).ttl > 0
 
     @request
     async def revoke(self, lease: int) -> None:
         """End a lease, and delete its keys."""
-        _accepted(await self.machine.revoke(encode(LeaseRevokeRequest(id=lease))))
+        _accepted(await self._call("revoke", LeaseRevokeRequest(id=lease)))
 
 
 def _accepted(answer: Answer) -> Answer:

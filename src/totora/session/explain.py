@@ -23,6 +23,20 @@ BEHIND: Final = 10_000
 
 def explain(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str | None:
     """Why requests cannot be answered, as far as this node knows; None: no reason is known."""
+    why, disk = _explain_cluster(raft, linked, now), _stalled_disk(raft, now)
+    if why is None or disk is None or disk in why:
+        return why or disk
+    return f"{why}; {disk}"
+
+
+def _stalled_disk(raft: Raft, now: int) -> str | None:
+    stalled_s = raft.stalled_ns(now) / 1e9
+    if stalled_s <= LATE_S:
+        return None
+    return f"the disk of node {raft.id} has completed no write for {stalled_s:.1f} s"
+
+
+def _explain_cluster(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str | None:
     configuration = raft.configuration
     if not configuration.voters or (raft.state.is_joining and configuration.member(raft.id) is None):
         return f"node {raft.id} waits to be added to a cluster"
@@ -74,9 +88,8 @@ def explain_version(raft: Raft) -> str:
 
 def _held_up(raft: Raft, leader: Leader, now: int) -> Iterator[str]:
     """Why no majority has the entries of the leader."""
-    stalled_s = raft.stalled_ns(now) / 1e9
-    if stalled_s > LATE_S:
-        yield f"the disk of node {raft.id} has completed no write for {stalled_s:.1f} s"
+    if disk := _stalled_disk(raft, now):
+        yield disk
     for peer, progress in sorted(leader.progress.items()):
         silent_s = (now - progress.contact_ns) / 1e9
         behind = raft.log.last_index - progress.match_index

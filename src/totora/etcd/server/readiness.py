@@ -45,8 +45,8 @@ class Readiness:
 
     def __init__(self, node: Node[Any, Any, Any, Any], store: Store) -> None:
         self._node, self._store = node, store
-        self._time = asyncio.get_running_loop().time
-        self._status, self._status_at_s = node.status(), self._time()
+        self._clock = node.clock
+        self._status, self._status_at_s = node.status(), self._now_s()
         self._is_loaded = self._has_served = False
         self._streams: dict[End, bool] = {}
         """Whether the client of each stream requires a leader."""
@@ -72,9 +72,12 @@ class Readiness:
     def _is_removed(self) -> bool:
         return self._has_served and self._recent_status().member is None
 
+    def _now_s(self) -> float:
+        return self._clock.now_ns() / 1e9
+
     def _recent_status(self, age_s: float = STATUS_AGE_S) -> NodeStatus:
-        if self._time() - self._status_at_s >= age_s:
-            self._status, self._status_at_s = self._node.status(), self._time()
+        if self._now_s() - self._status_at_s >= age_s:
+            self._status, self._status_at_s = self._node.status(), self._now_s()
             if self._status.member is None:
                 self._is_loaded = False
         return self._status
@@ -100,15 +103,15 @@ class Readiness:
 
     async def _monitor(self) -> None:
         """A linearizable read fails for each reason to lag: no majority, a stalled disk, a slow state machine."""
-        healthy_at_s = self._time()
+        healthy_at_s = self._now_s()
         while True:
             try:
                 if self._streams or not self.is_serving:
                     await self.catch_up(NO_LEADER_S)
             except (RaftError, EtcdError):
-                self._end_streams(self._time() - healthy_at_s)
+                self._end_streams(self._now_s() - healthy_at_s)
             else:
-                healthy_at_s = self._time()
+                healthy_at_s = self._now_s()
             await asyncio.sleep(CHECK_S)
 
     def _end_streams(self, behind_s: float) -> None:

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable
 from typing import Final
 
+from ...ports import Clock
 from ..store import Store
 from ..store.guard import ACCESS_RULES, token_invalid
-from ..store.users import TOKENS_MAX, TokenAddRequest
+from ..store.rights import TokenAddRequest
+from ..store.users import TOKENS_MAX
 from ..wire.protobuf import encode
 from ..wire.status import Code, EtcdError
 from .sender import User
@@ -35,8 +36,8 @@ class Tokens:
     ttl_s: the lifetime of tokens; None: they last until the password changes or users are disabled.
     """
 
-    def __init__(self, store: Store, rules: Callable[[], int], ttl_s: float | None) -> None:
-        self._store, self._rules, self._ttl_s = store, rules, ttl_s
+    def __init__(self, store: Store, clock: Clock, rules: Callable[[], int], ttl_s: float | None) -> None:
+        self._store, self._clock, self._rules, self._ttl_s = store, clock, rules, ttl_s
 
     async def issue(self, user: User, stored: str, key: bytes) -> str:
         """A token for a user whose password was checked. Raises EtcdError if it has changed since, and RaftError.
@@ -58,7 +59,10 @@ class Tokens:
         if self._ttl_s is None:
             return 0
         step_ms = max(1, int(self._ttl_s * 1_000 / STEPS))
-        return int((time.time() + self._ttl_s) * 1_000) // step_ms * step_ms
+        return (self._now_ms() + int(self._ttl_s * 1_000)) // step_ms * step_ms
+
+    def _now_ms(self) -> int:
+        return self._clock.wall_ns() // 1_000_000
 
     def user_of(self, token: str) -> User:
         """The user of a token. Raises EtcdError if it is invalid in the last applied state."""
@@ -81,7 +85,7 @@ class Tokens:
 
     def _has_expired(self, expiry_ms: int) -> bool:
         """Setting a lifetime also ends the tokens that were issued without one."""
-        return time.time() * 1_000 >= expiry_ms if expiry_ms else self._ttl_s is not None
+        return self._now_ms() >= expiry_ms if expiry_ms else self._ttl_s is not None
 
 
 def _legacy_token(user: User, stored: str) -> str:

@@ -7,10 +7,11 @@ from typing import Any, Final, TypeAlias
 
 from ..wire import auth, cluster, kv
 from ..wire.message import Message
+from ..wire.protobuf import encode
 from . import users
 from .answers import Answer
 from .guard import GuardedRequests
-from .rights import Rights
+from .rights import Rights, TokenAddRequest
 
 __all__ = ["COMMANDS", "QUERIES", "Method"]
 
@@ -45,7 +46,7 @@ COMMANDS: Final[dict[str, Method]] = {
     "user_change_password": (auth.UserChangePasswordRequest, _sets(users.change_password)),
     "user_grant_role": (auth.UserGrantRoleRequest, _sets(users.grant_role)),
     "user_revoke_role": (auth.UserRevokeRoleRequest, _sets(users.revoke_role)),
-    "token_add": (users.TokenAddRequest, _sets(users.add_token)),
+    "token_add": (TokenAddRequest, _sets(users.add_token)),
     "role_add": (auth.RoleAddRequest, _sets(users.add_role)),
     "role_delete": (auth.RoleRequest, _sets(users.delete_role)),
     "role_grant_permission": (auth.RoleGrantPermissionRequest, _sets(users.grant_permission)),
@@ -59,6 +60,10 @@ QUERIES: Final[dict[str, Method]] = {
     "hash_kv": (cluster.HashKVRequest, _Requests._hash),
     "time_to_live": (kv.LeaseTimeToLiveRequest, _Requests._time_to_live),
     "leases": (kv.LeaseLeasesRequest, _Requests._list_leases),
+    "quota": (
+        auth.NoArguments,
+        lambda store, _: encode(cluster.StatusResponse(db_size_quota=store.quota_bytes)),
+    ),
     "auth_status": (auth.NoArguments, _reads(users.status)),
     "user_get": (auth.UserRequest, _reads(users.get_user)),
     "user_list": (auth.NoArguments, _reads(users.list_users)),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -12,7 +12,7 @@ from ..wire.message import Message
 from .ordered import bounds
 from .ranges import Ranges
 
-__all__ = ["ROOT", "Access", "Permitted", "Rights", "User"]
+__all__ = ["ROOT", "Access", "Permitted", "Rights", "TokenAddRequest", "User"]
 
 ROOT: Final = "root"
 """The user that must exist, and the role that permits everything."""
@@ -52,6 +52,13 @@ class Rights(msgspec.Struct, frozen=True, array_like=True):
     revision: int = 1
     users: dict[str, User] = {}
     roles: dict[str, tuple[Permitted, ...]] = {}
+
+
+class TokenAddRequest(Message):
+    """A request of a server that has checked the password of a user. It is not part of etcd's API."""
+
+    name: Annotated[str, 1] = ""
+    digest: Annotated[bytes, 2] = b""
 
 
 class Access:

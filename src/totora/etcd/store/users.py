@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -25,13 +25,12 @@ from ..wire.auth import (
     UserRequest,
     UserRevokeRoleRequest,
 )
-from ..wire.message import Message
 from ..wire.protobuf import encode
 from ..wire.status import Code, EtcdError
 from .answers import error
 from .guard import has_access_rules
 from .ordered import bounds
-from .rights import ROOT, Permitted, Rights, User
+from .rights import ROOT, Permitted, Rights, TokenAddRequest, User
 
 TOKENS_MAX: Final = 64
 """Maximum number of tokens of a user. Beyond it the oldest becomes invalid."""
@@ -153,13 +152,6 @@ def _without(user: User, role: str) -> User:
 
 
 # -- tokens
-
-
-class TokenAddRequest(Message):
-    """A request of a server that has checked the password of a user. It is not part of etcd's API."""
-
-    name: Annotated[str, 1] = ""
-    digest: Annotated[bytes, 2] = b""
 
 
 def add_token(rights: Rights, request: TokenAddRequest) -> Rights:
