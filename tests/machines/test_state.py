@@ -163,6 +163,7 @@ def test_a_program_takes_snapshots_of_a_later_one_until_that_is_in_force() -> No
     new = Larger("it")
     new.stock = {"pear": 3}
     assert restored(new, Stock("it"), version=1).stock == {"pear": 3}
+    new.notes.append("used")
     with pytest.raises(ConfigurationError, match=r"contains Stock\.notes"):
         restored(new, Stock("it"), version=2)
 

@@ -19,7 +19,7 @@ from .replicated import Replicated, prepare
 from .state import PART, state_of
 from .unsaved import require_saved
 
-__all__ = ["capture", "is_used", "removals", "restore"]
+__all__ = ["attribute_gone", "capture", "is_used", "removals", "restore"]
 
 _WRITER: Final = ""
 """The attribute name of the part with the program version of the writer. Only snapshots of a later program than the version in
@@ -99,13 +99,14 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
         elif stored.startswith(PREFIX):
             corrections += decode_corrections(stored)
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
-            raise _gone(kind.__name__, stored, program_of(newest) + 1)
+            raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
     correct(objects, corrections)
     for replica in objects.values():
         prepare(replica)
 
 
-def _gone(kind: str, stored: str, version: int) -> ConfigurationError:
+def attribute_gone(kind: str, stored: str, version: int) -> ConfigurationError:
+    """The error for a stored attribute that the class lacks. version: the one to suggest for its removal."""
     return ConfigurationError(
         f"the snapshot contains {kind}.{stored}, and the class has no such attribute. If it has another name now, write "
         f"`class {kind}(Replicated, renamed={{'new name': {stored!r}}})`. If it is gone since version {version} of your program, "

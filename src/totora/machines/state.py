@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final, get_args, get_origin
 import msgspec
 
 from ..errors import ConfigurationError, SnapshotFailed
+from ..wire.defaults import encode_default
 from ..wire.schema_reader import schema_of
 from ..wire.translation import FromStored, ToStored
 from .buckets import Buckets
@@ -126,6 +127,11 @@ class Attribute:
     def begin(self) -> Any:
         """A new copy of the initial value."""
         return deepcopy(self._default)
+
+    @property
+    def encoded_initial(self) -> bytes:
+        """The initial value as a schema stores it (`wire.defaults`)."""
+        return encode_default(self._default)
 
     def is_at_beginning(self, value: Any) -> bool:
         """Whether the value equals the initial value of the class."""

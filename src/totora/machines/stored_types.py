@@ -16,6 +16,7 @@ from ..wire.defaults import are_equal
 from ..wire.schema import Compound, Record, Schema
 from ..wire.translation import Rewriter
 from ..wire.upgrade import Upgrade
+from .contents import attribute_gone
 from .migrations import migrations_of
 from .own import is_ready_made
 from .replicated import Replicated
@@ -26,6 +27,8 @@ __all__ = ["checked", "schema_part", "types_of"]
 _PREFIX: Final = "$"
 """The catalog is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
 
+INITIAL_BYTES_MAX: Final = 1_024
+
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _NO_DATA: Final = tuple(map(_ENCODE, (None, [], {})))
 
@@ -34,10 +37,12 @@ def types_of(replica: Replicated, version: int) -> ObjectTypes:
     """The types of an object. version: the latest one of the program."""
     kind, values = type(replica), replica.__totora__.values
     attributes = () if is_ready_made(kind) else state_of(kind).attributes.values()
+    initial = {attribute.stored: attribute.encoded_initial for attribute in attributes}
     return ObjectTypes(
         {attribute.stored: attribute.schema for attribute in attributes},
         () if values is None else (msgspec.structs.replace(values, version=program_of(version)),),
         tuple(sorted(migrations_of(kind).values())),
+        {name: value for name, value in initial.items() if 0 < len(value) <= INITIAL_BYTES_MAX},
     )
 
 
@@ -60,7 +65,8 @@ def checked(
 
     Raises ConfigurationError if a stored value would be lost or change its meaning.
     """
-    adapters = dict(_adapters(assumed, objects, own.version))
+    former = assumed
+    adapters = dict(_adapters(former, objects, own.version))
     for part in parts:
         name, stored, value = PART.decode(part)
         if stored.startswith(_PREFIX):
@@ -68,8 +74,25 @@ def checked(
             adapters = dict(_adapters(former, objects, version))
         elif adapter := adapters.get((name, stored)):
             yield _ENCODE((name, stored, msgspec.Raw(adapter.adapt(bytes(value)))))
-        else:
+        elif name not in objects or not _is_discarded(objects[name], stored, value, former, own):
             yield part
+
+
+def _is_discarded(
+    replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog, own: Catalog
+) -> bool:
+    """Whether a part is the unchanged initial value of an attribute that the class lacks, as after going back.
+
+    Raises ConfigurationError if the attribute may have been renamed, and would get another value.
+    """
+    state, types = state_of(type(replica)), former.objects.get(replica.__totora__.name)
+    if stored in state.stored or stored in state.removed or types is None or stored not in types.attributes:
+        return False
+    new = [each for each in state.attributes.values() if each.stored not in types.attributes]
+    initial = [each.encoded_initial for each in new if each.schema.digest == types.attributes[stored].digest]
+    if former.version <= own.version and any(each and not are_equal(each, bytes(value)) for each in initial):
+        raise attribute_gone(type(replica).__name__, stored, own.version + 1)
+    return not new and are_equal(types.initial.get(stored), bytes(value))
 
 
 def _compatible_catalog(text: str, own: Catalog) -> tuple[Catalog, int]:

@@ -54,6 +54,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     """The types of one replicated object.
 
     attributes: by stored name. Empty for the objects of totora.
+    initial: the encoded initial values of the attributes, if they are small.
     values: all types with which its values may have been stored, the current one last.
     migrations: the version of each migration.
     """
@@ -61,6 +62,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     attributes: dict[str, Schema] = msgspec.field(default_factory=dict)
     values: tuple[ValueType, ...] = ()
     migrations: tuple[int, ...] = ()
+    initial: dict[str, bytes] = msgspec.field(default_factory=dict)
 
     def after(self, former: ObjectTypes) -> ObjectTypes:
         """These types, with what must be remembered of the former ones.
@@ -71,7 +73,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
         current = [each.schema for each in self.values]
         values = [each for each in former.values if each.schema not in current] + list(self.values)
         del values[1 : 1 - VALUE_TYPES_MAX]
-        return replace(self, attributes=former.attributes, values=tuple(values))
+        return replace(self, attributes=former.attributes, initial=former.initial, values=tuple(values))
 
 
 class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -10,7 +10,7 @@ from msgspec import inspect as mi
 
 from .type_info import fields_of, types_in
 
-__all__ = ["COMPUTED", "are_equal", "default_of", "format_default"]
+__all__ = ["COMPUTED", "are_equal", "default_of", "encode_default", "format_default"]
 
 COMPUTED: Final = b""
 """A default that may differ between calls or processes, such as that of `default_factory=uuid4`."""
@@ -23,10 +23,17 @@ def default_of(field: mi.Field) -> bytes | None:
     factory: Any = field.default_factory
     if factory is msgspec.NODEFAULT and field.default is msgspec.NODEFAULT:
         return None
+    if factory is msgspec.NODEFAULT:
+        return encode_default(field.default)
     try:
-        if not _is_constant(factory):
-            return COMPUTED
-        value = field.default if factory is msgspec.NODEFAULT else factory()
+        return encode_default(factory()) if _is_constant(factory) else COMPUTED
+    except (TypeError, RecursionError):  # The factory is a class that needs arguments, or creates itself.
+        return COMPUTED
+
+
+def encode_default(value: object) -> bytes:
+    """Encode a value in the same way in each process. Returns COMPUTED if that is not possible."""
+    try:
         return msgspec.msgpack.encode(value, order="deterministic")
     except (TypeError, ValueError, OverflowError, RecursionError):
         return COMPUTED

@@ -1,0 +1,304 @@
+"""Edits of types, for each kind of record and each place that stores it (docs/guide/changing-types.md)."""
+
+import dataclasses
+import enum
+import uuid
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
+
+import msgspec
+import pytest
+
+from tests.storage.directory import files_of
+from tests.storage.test_entry_types import directory, opened
+from totora import Baseline, ConfigurationError, Removed, Replicated, Since, command, evolved, migration
+from totora.aio.api.machine_api import codec_of
+from totora.machines import Buckets, Objects
+from totora.objects import Counter, Dict, Locks, Queue, Set
+
+
+def named_tuple(fields):
+    kind = NamedTuple("Row", [field[:2] for field in fields])
+    kind._field_defaults = {field[0]: field[2] for field in fields if len(field) > 2}
+    kind.__new__.__defaults__ = tuple(kind._field_defaults.values())
+    return kind
+
+
+def typed_dict(fields):
+    return TypedDict("Row", {name: NotRequired[kind] if default else kind for name, kind, *default in fields})
+
+
+def struct(fields, **options):
+    return msgspec.defstruct("Row", fields, **options)
+
+
+NAMED = {
+    "dataclass": lambda fields: dataclasses.make_dataclass("Row", fields),
+    "struct": struct,
+    "closed struct": lambda fields: struct(fields, forbid_unknown_fields=True),
+    "typed dict": typed_dict,
+}
+RECORDS = NAMED | {"named tuple": named_tuple, "array": lambda fields: struct(fields, array_like=True)}
+
+
+def holder(state=int, argument=int):
+    class Holder(Replicated):
+        value: state | None
+
+        @command
+        def put(self, value: argument) -> None: ...
+
+    return Holder()
+
+
+def codec(*objects):
+    return codec_of(None, Objects(objects).signature)
+
+
+def start(*programs, version=1):
+    """Start the programs in turn on one directory. A refusal must leave it unchanged."""
+    disk = directory(programs[0], machine_version=version)
+    for program in programs[1:]:
+        identity = files_of(disk)["IDENTITY"]
+        try:
+            opened(disk, program).close()
+        except ConfigurationError:
+            assert files_of(disk)["IDENTITY"] == identity
+            raise
+
+
+def in_state(former, now, value):
+    old, new = holder(former), holder(now)
+    old.value = value
+    writer = Objects([old])
+    writer.use_version(1)
+    Objects([new]).restore(writer.snapshot())
+    return new.value
+
+
+def in_command(former, now, value):
+    old, new = holder(argument=former), holder(argument=now)
+    writer, reader = codec(old), codec(new)
+    start(writer, reader, writer)
+    assert (
+        reader.types.first_forms["Holder.put"].schema.digest
+        == writer.types.first_forms["Holder.put"].schema.digest
+    )
+    return reader.decode(writer.encode(writer.entry_type(value))).value
+
+
+def in_object(kind):
+    def carry(former, now, value):
+        old, new = kind(former, "rows"), kind(now, "rows")
+        start(codec(old), codec(new), codec(old))
+        stored = old._values.encode(value)
+        read = new._values.decode(stored, "a value")
+        assert kind is not Set or new._values.encode(read) == stored
+        return read
+
+    return carry
+
+
+PLACES = {"state": in_state, "command": in_command, "dict": in_object(Dict), "set": in_object(Set)}
+everywhere = pytest.mark.parametrize("place", PLACES)
+
+SEAT, PAID, CENTS, NOTE = ("seat", int, 0), ("paid", int, 0), ("cents", int, 0), ("note", str, "")
+ALL = " ".join(PLACES)
+# The new fields, the declaration, the places that allow it with named and positional records, and the field in the error.
+EDITS = {
+    "add": ([SEAT, PAID, NOTE], {}, "state dict", "state dict", "added={'note': 2}"),
+    "declared add": ([SEAT, PAID, NOTE], {"added": {"note": 2}}, ALL, ALL, ""),
+    "add required": ([("row", int), SEAT, PAID], {}, "", "", "row|seat"),
+    "rename": ([SEAT, CENTS], {}, "", ALL, "renamed={'cents': 'paid'}"),
+    "declared rename": ([SEAT, CENTS], {"renamed": {"cents": "paid"}}, ALL, ALL, ""),
+    "remove": ([SEAT], {}, "", "", "paid` was removed"),
+    "declared remove": ([SEAT], {"removed": {"paid": 2}}, "state dict", "state dict", "paid` was removed"),
+    "reorder": ([PAID, SEAT], {}, "state command dict", "", "order"),
+    "retype": ([SEAT, ("paid", str, "")], {}, "", "", "paid` was int and is now str"),
+    "widen": ([SEAT, ("paid", int | None, 0)], {}, "state dict set", "state dict set", "paid` was int"),
+}
+
+
+@pytest.mark.parametrize("record", RECORDS)
+@pytest.mark.parametrize("edit", EDITS)
+def test_edit_keeps_values_or_is_refused(edit, record):
+    fields, declaration, named, positional, error = EDITS[edit]
+    old, new = RECORDS[record]([SEAT, PAID]), evolved(**declaration)(RECORDS[record](fields))
+    types = dict[int, list[old | None]], dict[int, list[new | None]]
+    value = {1: [None, old(seat=7, paid=4900)]}
+    kept = {name: 7 if name == "seat" else 4900 for name, *_ in fields if name != "note"}
+    for place, carry in PLACES.items():
+        if place in (named if record in NAMED else positional):
+            assert carry(*types, value) == {1: [None, new(**kept)]}, place
+        else:
+            with pytest.raises(ConfigurationError, match=error):
+                carry(*types, value)
+
+
+@pytest.mark.parametrize("record", RECORDS)
+@pytest.mark.parametrize("edit", ["add", "declared add", "declared rename", "widen"])
+def test_previous_program_reads_new_snapshots(edit, record):
+    fields, declaration, *_ = EDITS[edit]
+    old, new = RECORDS[record]([SEAT, PAID]), evolved(**declaration)(RECORDS[record](fields))
+    assert in_state(list[new], list[old], [new(**{fields[1][0]: 4900})]) == [old(paid=4900)]
+
+
+@everywhere
+def test_omitted_default_cannot_change(place):
+    old, new = (struct([("currency", str, each)], omit_defaults=True) for each in ("EUR", "USD"))
+    with pytest.raises(ConfigurationError, match="had the default 'EUR' and now has 'USD'"):
+        PLACES[place](old, new, old())
+    old, new = (struct([("currency", str, each)]) for each in ("EUR", "USD"))
+    assert PLACES[place](old, new, old()) == new("EUR")
+
+
+@everywhere
+def test_new_field_needs_a_constant_default(place):
+    old, new = struct([PAID]), struct([PAID, ("id", uuid.UUID, msgspec.field(default_factory=uuid.uuid4))])
+    with pytest.raises(ConfigurationError, match="id` is new: give it a constant default"):
+        PLACES[place](old, new, old(1))
+    row = new(1)
+    assert PLACES[place](new, new, row) == row
+
+
+@everywhere
+def test_enum_members_keep_their_values(place):
+    old = enum.Enum("Status", "HELD PAID")
+    with pytest.raises(ConfigurationError, match=r"Status\.PAID, which was 2 and is now 1"):
+        PLACES[place](old, enum.Enum("Status", "PAID HELD"), old.PAID)
+    with pytest.raises(ConfigurationError):
+        PLACES[place](old, enum.Enum("Status", "HELD"), old.PAID)
+    new = evolved(added={"VOID": 2})(enum.Enum("Status", "HELD PAID VOID"))
+    assert PLACES[place](old, new, old.PAID) is new.PAID
+
+
+@everywhere
+@pytest.mark.parametrize(
+    ("former", "now", "value"),
+    [
+        (str, int, "5"),
+        (str, uuid.UUID, "0" * 32),
+        (list[int], set[int], [1, 1]),
+        (set[int], Any, {1}),
+        (dict[str, int], struct([PAID]), {"other": 1}),
+        (int, Annotated[int, msgspec.Meta(le=3)], 5),
+        (Literal["a", "b"], Literal["a"], "b"),
+    ],
+)
+def test_other_type_is_refused(place, former, now, value):
+    with pytest.raises(ConfigurationError):
+        PLACES[place](former, now, value)
+
+
+def test_int_becomes_float_only_without_rounding():
+    assert in_state(list[int], list[float], [5]) == [5.0]
+    with pytest.raises(ConfigurationError, match="would be rounded"):
+        in_state(list[int], list[float], [2**53 + 1])
+
+
+def test_values_are_compared_with_all_earlier_types():
+    first, second, third = (
+        codec(Queue(struct([PAID, *more]))) for more in ([], [NOTE], [("note", str, "?")])
+    )
+    start(second, third)
+    with pytest.raises(ConfigurationError, match="`note` had the default ''"):
+        start(first, second, third)
+
+
+def test_snapshot_of_a_member_has_value_and_command_types():
+    old, new = (struct([("currency", str, each)], omit_defaults=True) for each in ("EUR", "USD"))
+    for make in Dict, lambda kind: holder(argument=kind):
+        with pytest.raises(ConfigurationError, match="currency` had the default"):
+            Objects([make(new)]).restore(Objects([make(old)]).snapshot())
+
+
+def test_snapshot_without_schemas_has_those_of_the_directory():
+    row = struct([PAID])
+    old, new = holder(row), Objects([holder(struct([CENTS]))])
+    old.value = row(4900)
+    _schemas, *parts = Objects([old]).snapshot()
+    new.assume(codec(old).types.catalog)
+    with pytest.raises(ConfigurationError, match="`paid` was removed"):
+        new.restore(iter(parts))
+
+
+def with_attributes(**attributes):
+    hints = {name: hint for name, (hint, _) in attributes.items()}
+    values = {name: value for name, (_, value) in attributes.items()}
+    return type("Holder", (type(holder()),), {"__annotations__": hints, **values})()
+
+
+def test_renamed_attribute_with_an_empty_value_is_refused():
+    old = with_attributes(limit=(int, 10))
+    Objects([holder()]).restore(Objects([old]).snapshot())
+    old.limit = 0
+    with pytest.raises(ConfigurationError, match="renamed="):
+        Objects([with_attributes(maximum=(int, 10))]).restore(Objects([old]).snapshot())
+
+
+def test_rename_in_large_and_shared_collections():
+    first = NAMED["dataclass"]([PAID, NOTE])
+    second = evolved(renamed={"cents": "paid"})(NAMED["dataclass"]([CENTS, NOTE]))
+    old, new = (
+        with_attributes(rows=(dict[int, row], {}), index=(Buckets[row], Buckets())) for row in (first, second)
+    )
+    new.rows = {number: second(number, "n" * 300) for number in range(1_000)}
+    new.index["five"] = new.rows[5]
+    Objects([old]).restore(Objects([new]).snapshot())
+    assert [row.paid for row in old.rows.values()] == list(range(1_000))
+    assert old.index["five"] is old.rows[5]
+    assert Objects([old]).checksums() == Objects([new]).checksums()
+
+
+def bank(**methods):
+    return type("Bank", (type(holder()),), methods)()
+
+
+def move(self, *, source: str, target: str) -> None: ...
+def swapped(self, *, target: str, source: str) -> None: ...
+def noted(self, *, source: str, target: str, note: str = "") -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("former", "now", "version", "advice"),
+    [
+        ([bank(move=command(move))], [bank(move=command(swapped))], 1, "`target` was at position 2"),
+        (
+            [bank(move=command(move))],
+            [bank(move=command(changed=2)(noted))],
+            1,
+            "@command(added={'note': 2})",
+        ),
+        (
+            [bank(move=command(changed=2)(move))],
+            [bank(move=command(added={"note": 2})(noted))],
+            2,
+            "{'note': 3}",
+        ),
+        ([bank(move=command(move))], [bank()], 1, "@command(removed=2)"),
+        ([bank(move=command(removed=2)(move))], [bank()], 2, "Baseline(2)"),
+        ([bank(move=command(removed=2)(move))], [bank(), Baseline(2)], 1, "first run the release without it"),
+        ([bank(move=command(changed=2)(move))], [bank(move=command(removed=2)(move))], 2, "for version 3"),
+        ([bank()], [bank(), Locks("seats")], 1, "'seats' is new: write Since(2, ...)"),
+        ([bank(), Queue(str, "mail")], [bank()], 1, "'mail' was removed: keep it in objects= as Removed(2"),
+        ([bank(), Removed(2, Counter())], [bank()], 2, "Baseline(2)"),
+        ([Dict(str, "x")], [Set(str, "x")], 1, "'x' was of another class"),
+        ([bank(fill=migration(2)(lambda self: None))], [bank(), Since(3, Counter())], 2, "Baseline(2)"),
+        (
+            [bank(), Since(2, Counter())],
+            [bank(fill=migration(2)(lambda self: None)), Since(2, Counter())],
+            2,
+            "@migration(3)",
+        ),
+    ],
+)
+def test_refusal_names_the_declaration(former, now, version, advice):
+    with pytest.raises(ConfigurationError) as raised:
+        start(codec(*former), codec(*now), version=version)
+    assert advice in str(raised.value)
+
+
+def test_version_that_was_never_in_force_leaves_no_trace():
+    first, second, third = (
+        codec(bank(), *more) for more in ([], [Since(2, Dict(int))], [Since(2, Dict(str))])
+    )
+    start(first, second, third, first)
