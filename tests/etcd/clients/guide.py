@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-__all__ = ["find_command", "find_configuration", "replace_addresses"]
+__all__ = ["find_command", "find_configuration", "find_user_commands", "replace_addresses"]
 
 PAGE: Final = (Path(__file__).parents[3] / "docs/guide/postgresql.md").read_text()
 ADDRESS: Final = re.compile(r"\b10\.0\.0\.(\d):(\d+)")
@@ -23,6 +23,11 @@ def find_command() -> str:
     """Return the command that starts a node, without its program."""
     (found,) = re.findall(r"^ExecStart=/opt/totora/bin/totora (.*)$", PAGE, re.MULTILINE)
     return str(found)
+
+
+def find_user_commands() -> list[list[str]]:
+    """Return the arguments of the commands of etcdctl that create Patroni's user."""
+    return [line.split() for line in re.findall(r"^    etcdctl (.*)$", PAGE, re.MULTILINE)]
 
 
 def replace_addresses(text: str, addresses: Mapping[tuple[int, int], str]) -> str:

@@ -49,12 +49,14 @@ class Cluster(ABC):
     """Three servers, of which each can be killed and started again.
 
     clients: the address at which each server accepts clients.
+    token: sent with each request of `post`; empty: none.
     """
 
     def __init__(self, folder: Path) -> None:
         addresses = list(free_addresses(2 * len(IDS)).values())
         self.clients: dict[NodeId, Address] = dict(zip(IDS, addresses, strict=False))
         self.peers: dict[NodeId, Address] = dict(zip(IDS, addresses[len(IDS) :], strict=True))
+        self.token = ""
         self._folder = folder
         self._processes: dict[NodeId, subprocess.Popen[bytes]] = {}
 
@@ -106,10 +108,16 @@ class Cluster(ABC):
         request = urllib.request.Request(
             f"http://{self.endpoint(id)}/v3/{path}",
             json.dumps(body).encode(),
-            {"Content-Type": "application/json"},
+            {"Content-Type": "application/json"} | ({"Authorization": self.token} if self.token else {}),
         )
         with urllib.request.urlopen(request, timeout=REQUEST_S) as response:
             return json.load(response)
+
+    def log_in(self, name: str, password: str) -> str:
+        """Use this user from now on. Returns its token; empty: the login has failed."""
+        with suppress(OSError):
+            self.token = self.post(1, "auth/authenticate", {"name": name, "password": password})["token"]
+        return self.token
 
     def find_leader(self, *others: NodeId) -> NodeId | None:
         """Return the running server that reports to be the leader, or None. Ignore `others`."""

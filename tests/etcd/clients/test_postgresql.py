@@ -1,15 +1,18 @@
-"""PostgreSQL with Patroni: a database that survives the loss of its primary, and of the servers that Patroni uses."""
+"""PostgreSQL with Patroni and a password: a database that survives the loss of its primary, and of the servers."""
 
 from __future__ import annotations
 
+import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from tests.etcd.clients.guide import find_user_commands
 from tests.etcd.clients.postgresql import Databases
-from tests.etcd.clients.servers import running_servers
+from tests.etcd.clients.servers import find_program, running_servers
 from tests.etcd.clients.writer import Writer
+from tests.processes.waiting import HANG_S, eventually_in_thread
 
 pytestmark = pytest.mark.ci
 
@@ -18,6 +21,14 @@ def test_no_acknowledged_row_is_lost(tmp_path: Path) -> None:
     """Switch over, kill the primary, start it again, and kill the leader of the servers that Patroni uses."""
     with ExitStack() as stack:
         cluster = stack.enter_context(running_servers(tmp_path))
+        etcdctl = (
+            find_program("etcdctl", "etcd-client"),
+            f"--endpoints={cluster.endpoints}",
+            f"--command-timeout={HANG_S}s",
+        )
+        for words in find_user_commands():
+            subprocess.run([*etcdctl, *words], check=True)
+        eventually_in_thread("users are enabled", lambda: cluster.log_in("root", "change-this-first"))
         databases = Databases(cluster, tmp_path)
         for database in databases.all.values():
             stack.callback(database.kill)
