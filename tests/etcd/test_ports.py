@@ -75,24 +75,25 @@ def test_own_port_refuses_restricted_users(authority):
     run(scenario())
 
 
-def test_own_port_decides_after_catching_up(authority):
+@pytest.mark.parametrize("name", ["app", "root"])
+def test_own_port_decides_after_catching_up(authority, name):
     """The clients connect to a new member, whose empty store has no users."""
 
     async def scenario():
         nodes = free_addresses(2)
         first = Node(1, {1: nodes[1]}, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1))
         second = Node(2, nodes, objects=[Etcd(), Counter()], tls=authority.of_node(2), join=True)
-        app = named(authority, "app")
+        tls = named(authority, name)
         async with first, second:
             await enable_users(kv)
             # The member forwards requests to the leader, but applies nothing.
             second._applier.suspend()
             await first.members.add(2, nodes[2], voter=False)
             await eventually("a leader", lambda: second.status().leader)
-            answers = [asyncio.create_task(is_served({2: nodes[2]}, app, each)) for each in REQUESTS]
+            answers = [asyncio.create_task(is_served({2: nodes[2]}, tls, each)) for each in REQUESTS]
             await eventually("waiting requests", lambda: second._applier.calls.count >= len(REQUESTS))
             second._applier.restored(0)
-            assert not any(await asyncio.gather(*answers))
+            assert set(await asyncio.gather(*answers)) == {name == "root"}
 
     run(scenario())
 

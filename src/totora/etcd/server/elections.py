@@ -134,7 +134,7 @@ class Elections:
             own, is_first = await asyncio.shield(entering)
             return own.mod_revision if is_first else await self._wait(name, own, user), own
         except (asyncio.CancelledError, EtcdError, RaftError):
-            self._in_background(self._withdraw(name, entering, user))
+            _ = self._in_background(self._withdraw(name, entering, user))
             raise
 
     async def _enter(self, name: bytes, lease: int, value: bytes, user: User) -> tuple[kv.KeyValue, bool]:
