@@ -90,6 +90,7 @@ class StreamEnd:
         self._received_bytes = self.received_bytes
         self.stream = None
         self._out.clear()
+        self._reader = FrameReader(0)  # Pending requests can refer to this stream for long.
         self._handshake_over()
         self._owner.lost(self)
 
@@ -204,6 +205,7 @@ class Accepted(StreamEnd):
 
     wants_results: a client that wants the results of its commands.
     delivered: called with each message after the handshake.
+    on_traffic: called with the size of received and written data.
     """
 
     def __init__(
@@ -220,6 +222,18 @@ class Accepted(StreamEnd):
         self._out_bytes = 0
         self._greeted = greeted
         self.delivered = delivered
+        self.on_traffic: Callable[[int], None] | None = None
+
+    @property
+    def buffered_bytes(self) -> int:
+        """The size of the incomplete frame, and of the data that the other side has not read."""
+        unread_bytes = 0 if self.stream is None else self.stream.buffered_bytes
+        return self._reader.buffered_bytes + self._out_bytes + unread_bytes
+
+    def received(self, data: bytes | memoryview) -> None:
+        super().received(data)
+        if self.on_traffic is not None:
+            self.on_traffic(len(data))
 
     def frame(self, header: memoryview, blob: memoryview) -> None:
         if self.hello is None:
@@ -233,9 +247,12 @@ class Accepted(StreamEnd):
     def write(self, parts: list[bytes]) -> None:
         """A few bytes of an unknown sender may request many, so nothing is queued beyond the limit."""
         super().write(parts)
-        self._out_bytes += sum(map(len, parts))
+        size_bytes = sum(map(len, parts))
+        self._out_bytes += size_bytes
         if self._out_bytes > BUFFERED_BYTES_MAX:
             self.abort()
+        elif self.on_traffic is not None:
+            self.on_traffic(size_bytes)
 
     def flush(self) -> None:
         self._out_bytes = 0

@@ -30,6 +30,7 @@ from ...wire.handshake import (
 from ...wire.presence import encode_presence, present_of
 from ..system.rate_limit import RateLimiter
 from ..system.tls import TlsFailed
+from .client_buffers import ClientBuffers
 from .interface import Client, Counters, Observer
 from .probe import Probe
 from .streams import Accepted, Dialled, StreamEnd
@@ -109,6 +110,7 @@ class Links:
         self._peers: dict[NodeId, _Peer] = {}
         self._unidentified: dict[Accepted, None] = {}
         self._accepted: dict[Accepted, Hello] = {}
+        self._client_buffers = ClientBuffers(self._clock, self._client_evicted)
         self._probes: dict[Accepted, Probe] = {}
         """For unidentified streams that wait until it is known whether another process with their ID still runs."""
         self._received_bytes: Counter[NodeId] = Counter()
@@ -339,6 +341,7 @@ class Links:
         end.identified()
         self._accepted[end] = hello
         if hello.role == "client":
+            self._client_buffers.add(end)
             return
         end.delivered = self._peer_sent
         self._observer.let_in(hello)
@@ -413,6 +416,10 @@ class Links:
     def _has_twin(self, hello: Hello) -> bool:
         """Whether another data directory is connected as the same node."""
         return any(known.store_id != hello.store_id for known in self._streams_of(hello.node_id).values())
+
+    def _client_evicted(self, end: Accepted) -> None:
+        why = "was disconnected: clients have too many incomplete requests and unread responses"
+        self._log_limited(("buffers", _host(end)), f"a client at {end.peer_address}", why)
 
     def _client_sent(self, end: Accepted, message: codec.WireMessage) -> None:
         self.counters.received += 1
@@ -495,6 +502,7 @@ class Links:
 
     def _accepted_lost(self, end: Accepted, hello: Hello) -> None:
         if hello.role == "client":
+            self._client_buffers.remove(end)
             self._observer.client_lost(end)
             return
         self._received_bytes[hello.node_id] += end.received_bytes

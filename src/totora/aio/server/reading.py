@@ -37,6 +37,10 @@ __all__ = ["Answered", "LogReader", "RangeReads"]
 READ_CHUNK_BYTES: Final = 1 << 20
 """Storage is read in pieces of about this size."""
 
+LOADS_MAX: Final = 4
+LOAD_WAIT_NS: Final = 10_000_000_000
+"""Requests for ranges that read from storage at the same time, each up to 8 MiB. Further ones wait at most so long."""
+
 AGAIN_NS: Final = 100_000_000
 """How long to wait after a read for which there was no file descriptor."""
 
@@ -93,6 +97,7 @@ class LogReader:
         self._fail = fail
         self._tell = tell
         self._tasks: set[asyncio.Task[None]] = set()
+        self._loads = asyncio.Semaphore(LOADS_MAX)
         self._is_short = self._finishing = False
 
     def load(
@@ -112,7 +117,17 @@ class LogReader:
         if found.ranges:
             loaded(found.ranges, found.batches())
         else:
-            self._begin(self._load(places, loaded))
+            self._begin(self._load_in_turn(places, loaded))
+
+    async def _load_in_turn(
+        self, places: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
+    ) -> None:
+        until_ns = self._clock.now_ns() + LOAD_WAIT_NS
+        async with self._loads:
+            if self._clock.now_ns() < until_ns:
+                await self._load(places, loaded)
+            else:
+                loaded(len(places) // 2, Unavailable("too many reads wait for the disk"))
 
     async def _load(
         self, places: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
