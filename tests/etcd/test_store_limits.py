@@ -7,10 +7,10 @@ import tracemalloc
 
 import pytest
 
-from tests.etcd.recorded.requests import ask, put, ranged
+from tests.etcd.recorded.requests import ask, put, ranged, restored
 from tests.levels import by_level
 from totora.aio.api.execution import marked
-from totora.etcd.store import Store
+from totora.etcd.store import Store, costs
 from totora.etcd.store.limits import RESERVE_MORE, with_limits
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode, encode
@@ -70,11 +70,37 @@ def test_rules_3_ignore_limits():
     assert ranged(store).count == 1
 
 
+@pytest.mark.parametrize(("rules", "count", "code"), [(4, 4, 0), (4, 5, 8), (3, 5, 0)])
+def test_examined_keys_are_limited(rules, count, code, monkeypatch):
+    monkeypatch.setattr(costs, "EXAMINED_MAX", 0)
+    store = Store()
+    put(store, b"a")
+    with marked():
+        running_here().rules = rules
+        assert (
+            ask(store, "txn", kv.TxnRequest(compare=[kv.Compare(**ALL)] * count, failure=[WRITE])).code
+            == code
+        )
+
+
 def test_quota_counts_copied_values():
     store = Store()
     put(store, b"a", bytes(1_000))
     request = with_limits(encode(kv.PutRequest(key=b"a", ignore_value=True)), 0, 2_500)
     assert [ask(store, "put", request).code for _ in range(2)] == [0, 8]
+
+
+@pytest.mark.parametrize("rules", [3, 4])
+def test_compaction_frees_values_that_were_just_deleted(rules):
+    store = Store()
+    put(store, b"a", bytes(1_000))
+    revision = ask(store, "delete_range", kv.DeleteRangeRequest(**ALL)).revision
+    with marked():
+        running_here().rules = rules
+        ask(store, "compact", kv.CompactionRequest(revision=revision))
+    assert (store.size_bytes < 100, store.used_bytes) == (rules == 4, 0)
+    assert restored(store).size_bytes == store.size_bytes
+    assert [change.key for change in store.events(revision - 1)] == [b"a"]
 
 
 def random_operation(chance):

@@ -35,19 +35,25 @@ class CountedExchange(Exchange):
     def __init__(self, request: Request, account: Account) -> None:
         super().__init__(request)
         self.account = account
-        account.add_requests(EXCHANGE_BYTES + request.size_bytes)
+        self._charged_bytes = 0
+        self.charge(EXCHANGE_BYTES + request.size_bytes)
 
     @property
     def is_large(self) -> bool:
         """Whether the body needs one of the server's uploads."""
         return self.body_bytes > SMALL_BYTES
 
+    def charge(self, size_bytes: int) -> None:
+        if not self.is_closed:
+            self._charged_bytes += size_bytes
+            self.account.add_requests(size_bytes)
+
     def keep(self, size_bytes: int) -> None:
         before = self.body_bytes
         if self.is_closed or size_bytes == before:
             return
         self.body_bytes = size_bytes
-        self.account.add_requests(size_bytes - before)
+        self.charge(size_bytes - before)
         if before <= SMALL_BYTES < size_bytes:
             self.is_paused = True
             self.account.buffers.begin_upload(self)
@@ -68,7 +74,7 @@ class CountedExchange(Exchange):
         """The exchange is over."""
         self.is_closed = True
         buffers = self.account.buffers
-        self.account.add_requests(-EXCHANGE_BYTES - self.request.size_bytes - self.body_bytes)
+        self.account.add_requests(-self._charged_bytes)
         buffers.cancel(self.report_drained)
         if self.is_large:
             buffers.end_upload(self)

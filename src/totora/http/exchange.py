@@ -86,6 +86,10 @@ class Exchange(ABC):
         """Say how much of the received body the handler still has. Otherwise all counts until the response begins."""
 
     @abstractmethod
+    def charge(self, size_bytes: int) -> None:
+        """Count other memory that the handler needs for this request. The size is negative if it is freed."""
+
+    @abstractmethod
     def has_room(self, size_bytes: int) -> bool:
         """Whether this client and the server have room for a part of this size. If not, wait for `on_drained`."""
 

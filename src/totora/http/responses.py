@@ -88,6 +88,7 @@ class Stream(CountedExchange):
             assert not self.is_ended, "a response ends once"
             self.responses.send_end(self, tuple(trailers))
             self.is_ended = True
+            self.release()
             self.responses.wake()
 
     def reply(self, status: int, headers: Headers, data: Body, trailers: Headers = ()) -> None:
@@ -105,6 +106,7 @@ class Stream(CountedExchange):
         if trailers:
             responses.send_end(self, trailers)
         self.is_ended = True
+        self.release()  # The handler and its request are freed while the client reads.
         self.keep(0)
         responses.wake()
 
@@ -210,7 +212,6 @@ class Responses:
             # The client need not send the rest of the request (section 8.1).
             self.reset(stream.id, ErrorCode.NO_ERROR)
         self.close(stream)
-        stream.release()
 
     def reset(self, id: int, code: ErrorCode) -> None:
         """Tell the client that a request has ended."""

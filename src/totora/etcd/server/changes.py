@@ -38,7 +38,7 @@ async def next_change(watches: Watches, readiness: Readiness, wanted: Iterable[W
         elif response.canceled:
             end(EtcdError(Code.RESOURCE_EXHAUSTED, response.cancel_reason))
 
-    stream = watches.open(receive, revision.done, lambda _: "")
+    stream = watches.open(receive, lambda _: not revision.done(), lambda _: "")
     readiness.add_stream(end, _ORIGIN)
     try:
         for request in wanted:

@@ -14,11 +14,12 @@ from ...aio.api.futures import new_future, settle
 from ...errors import NodeStopped
 from ...http.exchange import Exchange, Request
 from ...monitoring.exposition import TEXT, to_text
-from ..wire.gateway_json import plain, requests_from_json, to_json
+from ..wire.gateway_json import requests_from_json
 from ..wire.kv import WatchRequest, WatchResponse
 from ..wire.message import InvalidMessage, Message
-from ..wire.protobuf import decode, encode
+from ..wire.protobuf import encode
 from ..wire.status import HTTP_STATUS, Code, EtcdError
+from ..wire.transcoding import append_json
 from .cluster import STORAGE_VERSION, VERSION
 from .methods import BY_JSON_PATH, Method
 from .metrics import process_metrics
@@ -31,6 +32,9 @@ __all__ = ["handle_json"]
 
 BODY_BYTES_MAX: Final = 4 << 20
 """Maximum size of a request: the limit for requests, in Base64, and some more for the rest."""
+
+CONTAINERS_MAX: Final = 100_000
+"""Maximum number of objects and lists in a request. Decoded, each needs 60 times its size."""
 
 _ENCODE: Final = msgspec.json.Encoder().encode
 _HEADERS: Final = (("content-type", "application/json"),)
@@ -76,10 +80,12 @@ def _collect(exchange: Exchange, done: Callable[[bytes], None]) -> None:
             parts.clear()
 
     def on_end() -> None:
-        if size_bytes > BODY_BYTES_MAX:
+        body = b"".join(parts)
+        parts.clear()
+        if size_bytes > BODY_BYTES_MAX or body.count(b"{") + body.count(b"[") > CONTAINERS_MAX:
             _refuse(exchange, EtcdError(Code.INVALID_ARGUMENT, "etcdserver: request is too large"))
         else:
-            done(b"".join(parts))
+            done(body)
 
     exchange.on_data, exchange.on_end = on_data, on_end
 
@@ -94,7 +100,9 @@ def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -
         return
 
     def respond(header: bytes, rest: bytes) -> None:
-        exchange.reply(200, _HEADERS, to_json(decode(method.response, header + rest)))
+        response = bytearray()
+        append_json(response, method.response, rest, header)
+        exchange.reply(200, _HEADERS, response)
 
     origin, line = exchange.request, partial(_line, method.response)
     if method.name == "Watch":
@@ -147,9 +155,12 @@ def _watch(services: Services, exchange: Exchange, requests: list[WatchRequest])
         stream.receive(request)
 
 
-def _line(kind: type[Message], response: bytes) -> bytes:
+def _line(kind: type[Message], response: bytes) -> bytearray:
     """One response of a stream."""
-    return _ENCODE({"result": plain(decode(kind, response))}) + b"\n"
+    line = bytearray(b'{"result":')
+    append_json(line, kind, response)
+    line += b"}\n"
+    return line
 
 
 async def _send_report(probe: Probe, exchange: Exchange) -> None:

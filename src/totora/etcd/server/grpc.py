@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from functools import partial
 from typing import Final
 from urllib.parse import quote
 
 from ...http.exchange import Exchange
+from ..store import Answer
 from ..wire.kv import WatchRequest
 from ..wire.message import InvalidMessage
 from ..wire.protobuf import decode
@@ -22,6 +24,15 @@ CONTENT_TYPE: Final = "application/grpc"
 
 MESSAGE_BYTES_MAX: Final = 2 << 20
 """Maximum size of a received message. It exceeds the limit for requests, so that slightly larger ones get etcd's error."""
+
+COPIED_BYTES_MAX: Final = 64 << 10
+"""A larger response is written in parts, instead of being joined with its prefix."""
+
+RENEWALS_MAX: Final = 256
+"""Maximum number of renewals of one stream that are executed at the same time. Further ones wait."""
+
+RENEWAL_BYTES: Final = 3_000
+"""The memory for a renewal until its response."""
 
 _HEADERS: Final = (("content-type", CONTENT_TYPE),)
 _OK: Final = (("grpc-status", "0"),)
@@ -43,49 +54,39 @@ def handle_grpc(services: Services, exchange: Exchange) -> None:
 class _Messages:
     """Splits the body of a request into messages. Each has a byte for its compression and four for its length."""
 
-    def __init__(self, exchange: Exchange, receive: Callable[[bytes], None]) -> None:
-        self._data = b""
-        self._receive = receive
-        self._exchange = exchange
-        exchange.on_data = self._on_data
+    def __init__(self) -> None:
+        self.data = bytearray()
 
-    def _on_data(self, data: bytes) -> None:
-        data = self._data + data if self._data else data
-        while len(data) >= 5:
-            end = 5 + int.from_bytes(data[1:5], "big")
-            if data[0]:
-                self._stop(Code.UNIMPLEMENTED, "grpc: compressed messages are not supported")
-                return
-            if end > MESSAGE_BYTES_MAX:
-                self._stop(
-                    Code.RESOURCE_EXHAUSTED,
-                    f"grpc: received message larger than max ({end - 5} vs. {MESSAGE_BYTES_MAX})",
-                )
-                return
-            if len(data) < end:
-                break
-            self._receive(data[5:end])
-            data = data[end:]
-        self._data = data
-
-    def _stop(self, code: Code, text: str) -> None:
-        self._data = b""
-        self._exchange.on_data = _ignore
-        self._exchange.on_end = _nothing
-        _refuse(self._exchange, EtcdError(code, text))
-
-
-def _ignore(_: bytes) -> None:
-    pass
-
-
-def _nothing() -> None:
-    pass
+    def next(self) -> bytes | None:
+        """Remove the first message from `data`. None: it is incomplete. Raises EtcdError."""
+        data = self.data
+        if len(data) < 5:
+            return None
+        end = 5 + int.from_bytes(data[1:5], "big")
+        if data[0]:
+            raise EtcdError(Code.UNIMPLEMENTED, "grpc: compressed messages are not supported")
+        if end > MESSAGE_BYTES_MAX:
+            text = f"grpc: received message larger than max ({end - 5} vs. {MESSAGE_BYTES_MAX})"
+            raise EtcdError(Code.RESOURCE_EXHAUSTED, text)
+        if len(data) < end:
+            return None
+        message = bytes(data[5:end])
+        del data[:end]
+        return message
 
 
 def _framed(first: bytes, rest: bytes = b"") -> bytes:
     """A message that consists of two parts."""
     return b"".join((b"\0", (len(first) + len(rest)).to_bytes(4, "big"), first, rest))
+
+
+def _write(exchange: Exchange, first: bytes, rest: bytes) -> None:
+    """Send a message that consists of two parts. The second one can be large."""
+    if len(rest) <= COPIED_BYTES_MAX:
+        exchange.write(_framed(first, rest))
+    else:
+        exchange.write(b"\0" + (len(first) + len(rest)).to_bytes(4, "big") + first)
+        exchange.write(rest)
 
 
 def _refuse(exchange: Exchange, error: EtcdError) -> None:
@@ -111,11 +112,16 @@ class _Unary:
     def __init__(self, services: Services, exchange: Exchange, method: Method) -> None:
         self._services, self._exchange, self._method = services, exchange, method
         self._request: bytes | None = None
-        _Messages(exchange, self._receive)
-        exchange.on_end = self._call
+        self._messages = _Messages()
+        exchange.on_data, exchange.on_end = self._on_data, self._call
 
-    def _receive(self, message: bytes) -> None:
-        self._request = message
+    def _on_data(self, data: bytes) -> None:
+        self._messages.data += data
+        try:
+            while (message := self._messages.next()) is not None:
+                self._request = message
+        except EtcdError as error:
+            self._refuse(error)
 
     def _call(self) -> None:
         services, exchange, method, request = self._services, self._exchange, self._method, self._request
@@ -131,83 +137,109 @@ class _Unary:
             cancel_on_close(exchange, pending)
 
     def _respond(self, header: bytes, rest: bytes) -> None:
-        self._exchange.reply(200, _HEADERS, _framed(header, rest), _OK)
+        if len(rest) <= COPIED_BYTES_MAX:
+            self._exchange.reply(200, _HEADERS, _framed(header, rest), _OK)
+        else:
+            self._exchange.begin(200, _HEADERS)
+            _write(self._exchange, header, rest)
+            _end(self._exchange, None)
 
     def _refuse(self, error: EtcdError) -> None:
         _refuse(self._exchange, error)
 
 
-class _Stream:
-    """A call with many requests and responses."""
-
-    def __init__(self, exchange: Exchange) -> None:
-        self._exchange = exchange
-        exchange.begin(200, _HEADERS)
-
-    def _send(self, response: bytes) -> None:
-        self._exchange.write(_framed(response))
-
-    def _end(self, error: EtcdError | None = None) -> None:
-        _end(self._exchange, error)
-
-
-class _Renewing(_Stream):
+class _Renewing:
     """Lease.LeaseKeepAlive: each request renews a lease."""
 
     def __init__(self, services: Services, exchange: Exchange) -> None:
-        super().__init__(exchange)
-        self._services = services
-        self._pending = 0
-        self._is_over = self._has_ended = False
-        _Messages(exchange, self._receive)
-        exchange.on_end = self._on_end
+        self._services, self._exchange = services, exchange
+        self._messages = _Messages()
+        self._pending: set[asyncio.Future[Answer]] = set()
+        self._is_received = self._is_over = False
+        exchange.begin(200, _HEADERS)
+        exchange.on_data, exchange.on_end = self._on_data, self._on_end
+        exchange.on_drained, exchange.on_closed = self._read, self._close
 
-    def _receive(self, message: bytes) -> None:
-        self._pending += 1
-        self._services.call("LeaseKeepAlive", message, self._exchange.request, self._respond, self._refuse)
+    def _on_data(self, data: bytes) -> None:
+        self._messages.data += data
+        self._read()
+
+    def _on_end(self) -> None:
+        self._is_received = True
+        self._read()
+
+    def _read(self) -> None:
+        """Execute further requests. The stream ends after the response to the last one."""
+        try:
+            while self._has_room and (message := self._messages.next()) is not None:
+                self._renew(message)
+        except EtcdError as error:
+            self._end(error)
+        self._exchange.keep(len(self._messages.data))
+        if self._is_received and not self._pending and self._has_room:
+            self._end(None)
+
+    @property
+    def _has_room(self) -> bool:
+        return not self._is_over and len(self._pending) < RENEWALS_MAX and not self._exchange.is_full
+
+    def _renew(self, message: bytes) -> None:
+        pending = self._services.call(
+            "LeaseKeepAlive", message, self._exchange.request, self._respond, self._end
+        )
+        if pending is not None:
+            self._pending.add(pending)
+            self._exchange.charge(size_bytes := RENEWAL_BYTES + len(message))
+            pending.add_done_callback(partial(self._renewed, size_bytes))
 
     def _respond(self, header: bytes, rest: bytes) -> None:
-        self._pending -= 1
-        if not self._has_ended:
-            self._send(header + rest)
-            self._end_if_done()
+        if not self._is_over:
+            _write(self._exchange, header, rest)
 
-    def _refuse(self, error: EtcdError) -> None:
-        self._pending -= 1
-        if not self._has_ended:
-            self._has_ended = True
-            self._end(error)
+    def _renewed(self, size_bytes: int, pending: asyncio.Future[Answer]) -> None:
+        self._pending.remove(pending)
+        self._exchange.charge(-size_bytes)
+        self._read()
 
-    def _on_end(self) -> None:
+    def _close(self) -> None:
         self._is_over = True
-        self._end_if_done()
+        self._messages.data.clear()
+        for pending in self._pending:
+            pending.cancel()
 
-    def _end_if_done(self) -> None:
-        if self._is_over and not self._pending and not self._has_ended:
-            self._has_ended = True
-            self._end()
+    def _end(self, error: EtcdError | None) -> None:
+        if not self._is_over:
+            self._close()
+            _end(self._exchange, error)
 
 
-class _Watching(_Stream):
-    """Watch.Watch: requests create and cancel watches, and responses contain changes."""
+class _Watching:
+    """Watch.Watch: requests create and cancel watches. Changes are sent also after the client's last request."""
 
     def __init__(self, services: Services, exchange: Exchange) -> None:
-        super().__init__(exchange)
-        self._stream = services.open_watches(self._send, exchange, self._end)
-        _Messages(exchange, self._receive)
-        exchange.on_drained = self._stream.drained
-        exchange.on_closed = self._stream.close
-        exchange.on_end = self._on_end
+        self._exchange = exchange
+        self._messages = _Messages()
+        exchange.begin(200, _HEADERS)
+        self._stream = services.open_watches(partial(_write, exchange, b""), exchange, self._end)
+        exchange.on_data, exchange.on_drained, exchange.on_closed = (
+            self._on_data,
+            self._stream.drained,
+            self._close,
+        )
 
-    def _receive(self, message: bytes) -> None:
+    def _on_data(self, data: bytes) -> None:
+        self._messages.data += data
         try:
-            request = decode(WatchRequest, message)
-        except InvalidMessage as error:
-            self._stream.close()
+            while (message := self._messages.next()) is not None:
+                self._stream.receive(decode(WatchRequest, message))
+        except (EtcdError, InvalidMessage) as error:
             self._end(refusal_of(error))
-        else:
-            self._stream.receive(request)
+        self._exchange.keep(len(self._messages.data))
 
-    def _on_end(self) -> None:
+    def _close(self) -> None:
         self._stream.close()
-        self._end()
+        self._messages.data.clear()
+
+    def _end(self, error: EtcdError) -> None:
+        self._close()
+        _end(self._exchange, error)

@@ -17,7 +17,6 @@ from ..wire.status import Code, EtcdError
 from .authorizer import Authorizer
 from .methods import BY_NAME
 from .readiness import End, Readiness
-from .refusals import refusal_of
 from .sender import User
 from .watches import Watches
 
@@ -28,6 +27,7 @@ HELD_BYTES_MAX: Final = 8 << 20
 
 _RIGHT: Final = BY_NAME["Watch"].right
 
+_BEHIND: Final = "etcdserver: the member has not caught up yet"
 _CHANGED: Final = "etcdserver: the login or the rights of this stream have changed"
 """Sent with UNAVAILABLE, so that clients open another stream and continue the watches that are still permitted."""
 
@@ -51,7 +51,7 @@ class GuardedWatches:
     ) -> None:
         self._store, self._readiness, self._authorizer = store, readiness, authorizer
         self._origin, self._send_response, self._end_response = exchange.request, send, end
-        self._stream = watches.open(self._send, lambda: exchange.is_full, self._refusal)
+        self._stream = watches.open(self._send, exchange.has_room, self._refusal)
         self._user: User | None = None
         """The user that created the watches; None: there were none yet."""
         self._access = store.access
@@ -68,7 +68,8 @@ class GuardedWatches:
         try:
             await self._authorizer.refresh(_RIGHT)
         except (RaftError, EtcdError) as error:
-            self._end(refusal_of(error))
+            # The client for Go would give up a watch after the text "no leader".
+            self._end(error if isinstance(error, EtcdError) else EtcdError(Code.UNAVAILABLE, _BEHIND))
             return
         self._starting = None
         for request in self._take_held():
@@ -89,7 +90,7 @@ class GuardedWatches:
         self._held.append(data := encode(request))
         self._readiness.held_bytes += sys.getsizeof(data)
         if self._readiness.held_bytes > HELD_BYTES_MAX:
-            self._end(EtcdError(Code.UNAVAILABLE, "etcdserver: the member has not caught up yet"))
+            self._end(EtcdError(Code.UNAVAILABLE, _BEHIND))
 
     def drained(self) -> None:
         """The client has read enough to get more."""

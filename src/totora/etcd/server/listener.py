@@ -57,7 +57,7 @@ async def serve(
         raise ConfigurationError("a client cannot serve etcd's API: call listen() in a process with a node")
     urls = [_checked_url(url.strip()) for url in advertise.split(",")] if advertise else []
     services = Services(node, store, node.clock, quota_bytes, token_ttl_s)
-    server = HttpServer(partial(_handle, services))
+    server = HttpServer(partial(_handle, services), services.buffers)
     tasks: list[asyncio.Task[None]] = []
     try:
         bound_host, port = await server.listen(*address, tls=tls)

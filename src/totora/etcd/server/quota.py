@@ -30,7 +30,7 @@ class Quota:
     @property
     def is_full(self) -> bool:
         """Whether the alarm is active: from a refused write until the store is smaller than it was then."""
-        used_bytes, refused = self._store.size_bytes, self._store.limits.refused
+        used_bytes, refused = self._store.used_bytes, self._store.limits.refused
         if refused is None or used_bytes >= self._quota_bytes:
             return used_bytes >= self._quota_bytes
         then_bytes, quota_bytes = refused
@@ -46,7 +46,7 @@ class Quota:
         """Raises EtcdError while the alarm is active."""
         if self.is_full:
             raise space_exceeded()
-        used_bytes = self._store.size_bytes
+        used_bytes = self._store.used_bytes
         is_near = used_bytes > WARN_AT * self._quota_bytes
         if is_near and not self._has_warned:
             fields = {"node": self._id, "used_bytes": used_bytes, "quota_bytes": self._quota_bytes}

@@ -1,29 +1,38 @@
 """Reports changes of the store to the watches of this node's clients.
 
 A watch that is up to date gets each change when it happens. A watch that begins in the past, or whose client reads too slowly,
-reads the history of the store at its own pace instead. So no changes are queued for it, and one slow client costs no memory.
+reads the history of the store at its own pace instead. So no changes are queued for it, and a slow client costs only the
+last response, which counts in the buffers of the server.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
-from itertools import groupby, islice
-from operator import attrgetter
+from itertools import islice
 from typing import Final
 
 from ..store import Change, Store
 from ..store.feed import Feed
-from ..wire.kv import Event, FilterType, WatchCreateRequest, WatchRequest, WatchResponse
-from ..wire.protobuf import encode, encoded
+from ..store.ordered import bounds
+from ..wire.kv import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
+from ..wire.protobuf import encode
+from .events import Events
 from .headers import Headers
 from .range_index import NO_END, RangeIndex
-from .sender import REQUEST_BYTES_MAX
 
 __all__ = ["WATCHES_MAX", "WatchStream", "Watches"]
 
 WATCHES_MAX: Final = 100_000
-"""Maximum number of watches on a node."""
+KEYS_BYTES_MAX: Final = 16 << 20
+"""Maximum number of watches on a node, and the size of all their keys."""
+
+MATCHES_MAX: Final = 20_000
+"""Maximum number of events that are sent when they happen. The watches with further ones read the history."""
+
+SLICE_S: Final = 0.005
+"""How long watches read the history before the event loop does other work."""
 
 PORTION: Final = 1_000
 """Number of changes that a watch reads from the history, and of watches that are notified, before others get their turn."""
@@ -35,6 +44,7 @@ of the last message. If that revision is compacted, kube-apiserver must read all
 
 _COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 _DUPLICATE: Final = "mvcc: duplicate watch ID provided on the WatchStream"
+_EMPTY: Final = "mvcc: watcher range is empty"
 _TOO_MANY: Final = "etcdserver: too many requests"
 
 
@@ -64,28 +74,26 @@ class Watch:
         self.id, self.stream, self.next_revision = id, stream, next_revision
         self.key, self.end = request.key or b"\0", request.range_end
         self.previous, self.fragment, self.notify = request.prev_kv, request.fragment, request.progress_notify
-        self.filters = frozenset(request.filters)
+        self.filters = tuple(each for each in FilterType if each in request.filters)
         self.is_current, self.was_silent = False, True
 
     def wants(self, change: Change) -> bool:
-        """Whether the change is in the range, and was not sent yet."""
-        if change.revision < self.next_revision:
-            return False
-        key = change.key
-        if not self.end:
-            in_range = key == self.key
-        else:
-            in_range = key >= self.key and (self.end == NO_END or key < self.end)
-        return (
-            in_range and (FilterType.NODELETE if change.is_deletion else FilterType.NOPUT) not in self.filters
-        )
+        """Whether a change in the range passes the filters, and was not sent yet."""
+        kind = FilterType.NODELETE if change.is_deletion else FilterType.NOPUT
+        return change.revision >= self.next_revision and kind not in self.filters
+
+    def select(self, changes: Iterable[Change]) -> list[Change]:
+        """The changes that are in the range, and wanted."""
+        begin, end = bounds(self.key, self.end)
+        return [change for change in changes if begin <= change.name < end and self.wants(change)]
 
 
 class WatchStream:
     """The watches of one client connection.
 
     send: sends an encoded WatchResponse.
-    is_full: whether the client has not read enough of what was sent.
+    has_room: whether a response of this size can be sent now. If not, `drained` follows.
+    lagging: the watches that are not up to date.
     refusal: the reason why this client may not create a watch; empty: it may.
     """
 
@@ -93,11 +101,12 @@ class WatchStream:
         self,
         watches: Watches,
         send: Callable[[bytes], None],
-        is_full: Callable[[], bool],
+        has_room: Callable[[int], bool],
         refusal: Callable[[WatchCreateRequest], str],
     ) -> None:
-        self._watches, self.send, self.is_full, self._refusal = watches, send, is_full, refusal
+        self._watches, self.send, self.has_room, self._refusal = watches, send, has_room, refusal
         self.watches: dict[int, Watch] = {}
+        self.lagging: dict[Watch, None] = {}
         self.wants_progress = False
         self._last_id = 0
 
@@ -136,7 +145,12 @@ class WatchStream:
             return _COMPACTED
         if request.watch_id in self.watches and request.watch_id:
             return _DUPLICATE
-        return _TOO_MANY if self._watches.count >= WATCHES_MAX else self._refusal(request)
+        if refusal := self._refusal(request):
+            return refusal
+        if request.range_end not in (b"", NO_END) and request.key >= request.range_end:
+            return _EMPTY
+        keys_bytes = self._watches.keys_bytes + len(request.key) + len(request.range_end)
+        return _TOO_MANY if self._watches.count >= WATCHES_MAX or keys_bytes > KEYS_BYTES_MAX else ""
 
     def _reply(self, response: WatchResponse) -> None:
         self.send(self._watches.headed(encode(response)))
@@ -151,15 +165,15 @@ class WatchStream:
         """Answer a request for progress, once all watches are up to date."""
         if self.wants_progress:
             self._watches.deliver()
-            if all(watch.is_current for watch in self.watches.values()):
+            if not self.lagging:
                 self.wants_progress = False
                 if all(map(self._watches.has_begun, self.watches.values())):
                     self._reply(WatchResponse(watch_id=-1))
 
     def drained(self) -> None:
         """The client has read enough to get more."""
-        for watch in [watch for watch in self.watches.values() if not watch.is_current]:
-            self._watches.catch_up(watch)
+        for watch in self.lagging:
+            self._watches.schedule(watch)
 
     def close(self) -> None:
         """The client has gone."""
@@ -176,27 +190,30 @@ class Watches:
         self._loop = asyncio.get_running_loop()
         self._by_key: dict[bytes, dict[Watch, None]] = {}
         self._ranges = RangeIndex[Watch]()
-        self._lagging: dict[Watch, None] = {}
+        self._due: OrderedDict[Watch, None] = OrderedDict()
+        """Lagging watches whose clients may have room."""
+        self._reading: asyncio.Handle | None = None
         self._is_scheduled = False
         self.revision = store.revision
         """Changes up to this revision were sent to all watches that are up to date."""
-        self.count = 0
+        self.count = self.keys_bytes = 0
         self._stop_listening = store.add_listener(self._changed)
         self._timer: asyncio.Handle = self._loop.call_later(NOTIFY_S, self._notify)
 
     def open(
         self,
         send: Callable[[bytes], None],
-        is_full: Callable[[], bool],
+        has_room: Callable[[int], bool],
         refusal: Callable[[WatchCreateRequest], str],
     ) -> WatchStream:
         """A stream for the watches of one connection, see `WatchStream`."""
-        return WatchStream(self, send, is_full, refusal)
+        return WatchStream(self, send, has_room, refusal)
 
     def close(self) -> None:
         """Stop reporting."""
         self._stop_listening()
         self._timer.cancel()
+        self._due.clear()
 
     def headed(self, response: bytes) -> bytes:
         """Put the header in front of an encoded response."""
@@ -207,16 +224,27 @@ class Watches:
     def add(self, watch: Watch) -> None:
         """Begin to report to a watch."""
         self.count += 1
+        self.keys_bytes += len(watch.key) + len(watch.end)
         if watch.next_revision > self.revision:
             self._follow(watch)
         else:
-            self.catch_up(watch)
+            self._lag(watch, watch.next_revision)
 
     def remove(self, watch: Watch) -> None:
         """Stop reporting to a watch."""
         self.count -= 1
+        self.keys_bytes -= len(watch.key) + len(watch.end)
         self._unfollow(watch)
-        self._lagging.pop(watch, None)
+        self._due.pop(watch, None)
+        watch.stream.lagging.pop(watch, None)
+
+    def _lag(self, watch: Watch, revision: int) -> None:
+        """Let a watch read the history. It has got all changes before this revision."""
+        self._unfollow(watch)
+        watch.next_revision = max(watch.next_revision, revision)
+        watch.stream.lagging.pop(watch, None)  # The others of its stream go first.
+        watch.stream.lagging[watch] = None
+        self.schedule(watch)
 
     def _follow(self, watch: Watch) -> None:
         watch.is_current = True
@@ -263,84 +291,81 @@ class Watches:
         feed = self._store.feed
         if feed.revision == self.revision:
             return
-        if self.revision + 1 < feed.compacted:
+        former, self.revision = self.revision, feed.revision
+        if former + 1 < feed.compacted:
             # A snapshot has replaced the state, and skipped changes.
-            self._all_lag()
+            for watch in self._all_current():
+                self._lag(watch, former + 1)
             return
+        events = Events(feed)
+        for watch, changes in self._match(feed, former).items():
+            if unsent := self._send(watch, changes, events, self.revision):
+                self._lag(watch, unsent)
+
+    def _match(self, feed: Feed, after: int) -> dict[Watch, list[Change]]:
+        """The changes after a revision, for each watch that remains up to date."""
         found: dict[Watch, list[Change]] = {}
-        for change in feed.events(self.revision):
-            for watch in self._following(change.key):
-                if watch.wants(change):
-                    found.setdefault(watch, []).append(change)
-        self.revision = feed.revision
-        events = _Events(feed)
-        for watch, changes in found.items():
-            if watch.stream.is_full():
-                self._unfollow(watch)
-                self._lagging[watch] = None
-                watch.next_revision = changes[0].revision
-            else:
-                self._send(watch, changes, events)
+        count = 0
+        for change in feed.events(after):
+            for watch in [each for each in self._following(change.key) if each.wants(change)]:
+                found.setdefault(watch, []).append(change)
+                count += 1
+                if count > MATCHES_MAX:
+                    self._lag(watch, found.pop(watch)[0].revision)
+        return found
 
-    def _all_lag(self) -> None:
-        former = self.revision
-        self.revision = self._store.revision
-        for watch in self._all_current():
-            self._unfollow(watch)
-            watch.next_revision = max(watch.next_revision, former + 1)
-            self.catch_up(watch)
-
-    def _send(self, watch: Watch, changes: Iterable[Change], events: _Events) -> None:
-        """Send changes in one response, or in several if the client accepts fragments."""
-        parts: list[Event] = []
-        size_bytes = 0
-        watch.was_silent = False
-        for change in changes:
-            event = events.of(change, watch.previous)
-            if watch.fragment and parts and size_bytes + len(event) > REQUEST_BYTES_MAX:
-                watch.stream.send(
-                    self.headed(encode(WatchResponse(watch_id=watch.id, events=parts, fragment=True)))
-                )
-                parts, size_bytes = [], 0
-            parts.append(encoded(Event, event))
-            size_bytes += len(event)
-        watch.stream.send(self.headed(encode(WatchResponse(watch_id=watch.id, events=parts))))
+    def _send(self, watch: Watch, changes: list[Change], events: Events, until: int) -> int:
+        """Send the changes up to revision `until` while there is room. Returns the revision to continue at; 0: all are sent."""
+        sent = 0
+        for revisions in events.split(changes, watch.previous):
+            if not watch.stream.has_room(revisions.size_bytes):
+                return changes[sent].revision
+            sent += len(revisions.events)
+            # Some clients continue after the revision in the header.
+            header = self._headers.field(until if sent == len(changes) else revisions.last)
+            start = header + encode(WatchResponse(watch_id=watch.id))
+            for response in revisions.responses(start, may_fragment=watch.fragment):
+                watch.stream.send(response)
+            watch.was_silent = False
+        return 0
 
     # -- the history
 
-    def catch_up(self, watch: Watch) -> None:
-        """Send a watch the next part of the history. Continues later, until it is up to date or its client is too slow."""
-        self._lagging[watch] = None
-        if watch.stream.is_full():
-            return
+    def schedule(self, watch: Watch) -> None:
+        """Send a lagging watch the history, until it is up to date or there is no room."""
+        self._due[watch] = None
+        if self._reading is None:
+            self._reading = self._loop.call_soon(self._read_history)
+
+    def _read_history(self) -> None:
+        self._reading = self._loop.call_soon(self._read_history) if self._due else None
         self.deliver()
         feed = self._store.feed
+        events, until_s = Events(feed), self._loop.time() + SLICE_S
+        while self._due:
+            watch, _ = self._due.popitem(last=False)
+            if watch.stream.has_room(0):
+                self._catch_up(watch, feed, events)
+            if self._loop.time() >= until_s:
+                return
+
+    def _catch_up(self, watch: Watch, feed: Feed, events: Events) -> None:
+        """Send a watch the next part of the history."""
         if watch.next_revision < feed.compacted:
             watch.stream.cancel(watch, feed.compacted)
             return
-        seen, wanted = 0, list[Change]()
-        for revision, changes in groupby(feed.events(watch.next_revision - 1), attrgetter("revision")):
-            if revision > self.revision or seen >= PORTION:
-                break
-            for change in changes:
-                seen += 1
-                if watch.wants(change):
-                    wanted.append(change)
-            watch.next_revision = revision + 1
+        changes = feed.events(watch.next_revision - 1, PORTION)
+        until = changes[-1].revision if changes else feed.revision
+        if unsent := self._send(watch, watch.select(changes), events, until):
+            self._lag(watch, unsent)
+            del self._due[watch]  # `drained` continues.
+        elif until < self.revision:
+            self._lag(watch, until + 1)
         else:
-            watch.next_revision = max(watch.next_revision, self.revision + 1)
-        if wanted:
-            self._send(watch, wanted, _Events(feed))
-        if watch.next_revision > self.revision:
-            del self._lagging[watch]
+            watch.next_revision = max(watch.next_revision, until + 1)
+            del watch.stream.lagging[watch]
             self._follow(watch)
             watch.stream.report_progress()
-        else:
-            self._loop.call_soon(self._continue, watch)
-
-    def _continue(self, watch: Watch) -> None:
-        if watch in self._lagging:
-            self.catch_up(watch)
 
     # -- progress
 
@@ -357,26 +382,10 @@ class Watches:
         """Notify a portion of the watches, and the others after other work of the event loop."""
         portion = list(islice(watches, PORTION))
         for watch in portion:
-            if watch.is_current and watch.was_silent and self.has_begun(watch) and not watch.stream.is_full():
+            if watch.is_current and watch.was_silent and self.has_begun(watch) and watch.stream.has_room(0):
                 watch.stream.send(self.headed(encode(WatchResponse(watch_id=watch.id))))
             watch.was_silent = True
         if portion:
             self._timer = self._loop.call_soon(self._notify_each, watches)
         else:
             self._timer = self._loop.call_later(NOTIFY_S, self._notify)
-
-
-class _Events:
-    """Encoded events, each encoded once for all watches that get it."""
-
-    def __init__(self, feed: Feed) -> None:
-        self._feed = feed
-        self._encoded: dict[tuple[int, bool], bytes] = {}
-
-    def of(self, change: Change, with_previous: bool) -> bytes:
-        """The encoded event of a change."""
-        place = (id(change), with_previous)
-        event = self._encoded.get(place)
-        if event is None:
-            event = self._encoded[place] = self._feed.event(change, prev_kv=with_previous)
-        return event

@@ -1,19 +1,25 @@
-"""How much the operations of a transaction would return, and add to the store. Nothing is changed or copied."""
+"""How much the operations of a transaction would examine, return, and add to the store. Nothing is changed or copied."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from bisect import bisect_left, insort
+from collections.abc import Iterable, Iterator
 from heapq import nlargest
 from typing import Final, TypeAlias
 
-from ..wire.kv import DeleteRangeRequest, PutRequest, RangeRequest
+from ..wire.kv import CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, SortTarget, TxnRequest
 from .history import History
 from .ordered import bounds
-from .reading import select, sizes_of, versions_in
+from .ranges import Ranges
+from .reading import read_limit, select, sizes_of, versions_in
 
-__all__ = ["Step", "result_bytes", "stored_bytes"]
+__all__ = ["Step", "examines_too_much", "result_bytes", "stored_bytes"]
 
 Step: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest
+
+EXAMINED_MAX: Final = 2_000_000
+PASSES_MAX: Final = 4
+"""A transaction may examine so many keys, and beyond that all keys so many times. 4 KiB of values count as a key."""
 
 NUMBERS_BYTES: Final = 56
 """Maximum size of a version without its key and value."""
@@ -31,7 +37,7 @@ def result_bytes(history: History, steps: Iterable[Step], now: int, max_bytes: i
     It is an upper bound if a step returns keys that an earlier one changes. Otherwise it is exact.
     """
     total = 0
-    changes: list[PutRequest | DeleteRangeRequest] = []
+    changes = _Changes()
     for step in steps:
         if isinstance(step, RangeRequest):
             total += _range_bytes(history, step, changes, now)
@@ -39,30 +45,62 @@ def result_bytes(history: History, steps: Iterable[Step], now: int, max_bytes: i
             if step.prev_kv:
                 end = b"" if isinstance(step, PutRequest) else step.range_end
                 total += _range_bytes(history, RangeRequest(key=step.key, range_end=end), changes, now)
-            changes.append(step)
+            changes.add(history, step)
         if total > max_bytes:
             break
     return total
 
 
-def _range_bytes(
-    history: History, request: RangeRequest, changes: Sequence[PutRequest | DeleteRangeRequest], now: int
-) -> int:
+class _Changes:
+    """What earlier steps have changed. puts: the keys in order, and what each of them stores."""
+
+    def __init__(self) -> None:
+        self.ranges = Ranges()
+        self.puts: list[tuple[str, int]] = []
+
+    def add(self, history: History, step: PutRequest | DeleteRangeRequest) -> None:
+        if isinstance(step, PutRequest):
+            self.ranges.add(*bounds(step.key, b""))
+            insort(self.puts, (step.key.decode("latin-1"), stored_bytes(history, step)))
+        else:
+            self.ranges.add(*bounds(step.key, step.range_end))
+
+
+def _range_bytes(history: History, request: RangeRequest, changes: _Changes, now: int) -> int:
     if request.count_only:
         return 0
     begin, end = bounds(request.key, request.range_end)
-    visible = [] if request.revision > 0 else [each for each in changes if _overlaps(each, begin, end)]
-    if not visible:
+    if request.revision > 0 or not changes.ranges.overlaps(begin, end):
         return sum(sizes_of(select(history, request, now).versions, request))
     sizes = sizes_of(versions_in(history, request.key, request.range_end), request)
-    sizes += (
-        NUMBERS_BYTES + (len(each.key) if request.keys_only else stored_bytes(history, each))
-        for each in visible
-        if isinstance(each, PutRequest)
-    )
+    puts = changes.puts[bisect_left(changes.puts, (begin, 0)) : bisect_left(changes.puts, (end, 0))]
+    sizes += (NUMBERS_BYTES + (len(name) if request.keys_only else size) for name, size in puts)
     return sum(nlargest(request.limit, sizes) if request.limit > 0 else sizes)
 
 
-def _overlaps(change: PutRequest | DeleteRangeRequest, begin: str, end: str) -> bool:
-    first, last = bounds(change.key, b"" if isinstance(change, PutRequest) else change.range_end)
-    return first < end and begin < last
+def examines_too_much(history: History, request: TxnRequest, *, is_command: bool) -> bool:
+    """Whether the conditions and ranges in all branches would keep a node busy for too long."""
+    room = EXAMINED_MAX + PASSES_MAX * (len(history.live) + (history.size_bytes >> 12))
+    for key, range_end, is_past, needs_values in _scans(request, is_command):
+        room -= history.names.count(*bounds(key, range_end))
+        if is_past:
+            room -= history.gone.count(*bounds(key, range_end))
+        if needs_values:
+            room -= sum(len(each.data) for each in versions_in(history, key, range_end)) >> 12
+        if room < 0:
+            return True
+    return False
+
+
+def _scans(request: TxnRequest, is_command: bool) -> Iterator[tuple[bytes, bytes, bool, bool]]:
+    """The ranges that may be read completely, whether at an earlier revision, and whether with their values."""
+    for condition in request.compare:
+        if condition.range_end:
+            yield condition.key, condition.range_end, False, condition.target == CompareTarget.VALUE
+    for each in (*request.success, *request.failure):
+        if (read := each.request_range) is None:
+            yield from _scans(each.request_txn, is_command) if each.request_txn else ()
+        elif read.range_end:
+            is_cheap = read.count_only or (read_limit(read) and not is_command and not read.sort_target)
+            if read.revision > 0 or not is_cheap:
+                yield read.key, read.range_end, read.revision > 0, read.sort_target == SortTarget.VALUE

@@ -31,11 +31,14 @@ class Feed:
         """Copy and compare nothing, because all of it follows from the state."""
         return type(self), (History({}, {}, 0), 1, -1)
 
-    def events(self, after: int) -> Sequence[Change]:
-        """The changes after a revision, in order. Raises EtcdError if `after` + 1 is less than `compacted`."""
+    def events(self, after: int, limit: int = 0) -> Sequence[Change]:
+        """The changes after a revision, in order. Raises EtcdError if `after` + 1 is less than `compacted`.
+
+        limit: see `History.after`.
+        """
         if after + 1 < self.compacted:
             raise revision_compacted()
-        return self._history.after(after)
+        return self._history.after(after, limit)
 
     def checksums(self, revision: int) -> Iterator[int]:
         """The checksum of all keys at a revision, after each step of its computation. The last value is the result.
@@ -51,10 +54,14 @@ class Feed:
 
     def event(self, change: Change, *, prev_kv: bool = False) -> bytes:
         """The encoded `Event` of a change. prev_kv: include the version before, unless that revision is compacted."""
+        return b"".join(self.event_parts(change, prev_kv=prev_kv))
+
+    def event_parts(self, change: Change, *, prev_kv: bool) -> list[bytes]:
+        """The parts of `event`, without a copy of the values."""
         kind = b"\x08\x01\x12" if change.is_deletion else b"\x12"
         if prev_kv and change.previous is not None and change.revision > self.compacted:
-            return b"".join((kind, change.version.data, b"\x1a", change.previous.data))
-        return kind + change.version.data
+            return [kind, change.version.data, b"\x1a", change.previous.data]
+        return [kind, change.version.data]
 
 
 class Listeners:

@@ -13,7 +13,16 @@ from ...machines.running import running_here
 from ..wire.status import Code, EtcdError
 from .answers import error
 
-__all__ = ["RESERVE_MORE", "RESULT_BYTES_MAX", "Limits", "result_omitted", "space_exceeded", "with_limits"]
+__all__ = [
+    "RESERVE_MORE",
+    "RESULT_BYTES_MAX",
+    "Limits",
+    "are_in_force",
+    "keys_too_many",
+    "result_omitted",
+    "space_exceeded",
+    "with_limits",
+]
 
 LIMITS_RULES: Final = 4
 """The first rules by which a command fails if it exceeds a limit."""
@@ -32,12 +41,21 @@ _HEAD: Final = b"\xfa\x7f\x0c"
 _FIELD: Final = Struct("<3sIQ")
 
 space_exceeded: Final = error(Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
+keys_too_many: Final = error(
+    Code.RESOURCE_EXHAUSTED, "the transaction examines too many keys: use fewer ranges"
+)
 result_omitted: Final = error(Code.UNKNOWN, "the request took effect, but its response is too large")
 
 
 def with_limits(request: bytes, reserved_bytes: int, quota_bytes: int) -> bytes:
     """Put limits in front of an encoded request. reserved_bytes: the memory that is reserved for the result."""
     return _FIELD.pack(_HEAD, min(reserved_bytes, 0xFFFF_FFFF), min(quota_bytes, _UNLIMITED)) + request
+
+
+def are_in_force() -> bool:
+    """Whether the current command or query fails if it exceeds a limit."""
+    running = running_here()
+    return running is None or running.rules >= LIMITS_RULES
 
 
 class Limits:
@@ -66,7 +84,7 @@ class Limits:
         """Raises EtcdError if a write would exceed the quota."""
         if used_bytes + added_bytes <= self._quota_bytes:
             self.refused = None
-        elif (running := running_here()) is None or running.rules >= LIMITS_RULES:
+        elif are_in_force():
             self.refused = used_bytes, self._quota_bytes
             raise space_exceeded()
 

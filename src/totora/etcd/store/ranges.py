@@ -29,6 +29,10 @@ class Ranges:
         for begin, end in zip(other._begins, other._ends, strict=True):
             self.add(begin, end)
 
+    def overlaps(self, begin: str, end: str) -> bool:
+        """Whether the set contains a key of a range."""
+        return bisect_right(self._ends, begin) < bisect_left(self._begins, end)
+
     def covers(self, begin: str, end: str) -> bool:
         """Whether the set contains each key of a range."""
         place = bisect_right(self._begins, begin)

@@ -5,7 +5,7 @@ A protobuf package in the user's process could conflict with the version that an
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any, Final, TypeAlias, cast
 
@@ -13,7 +13,7 @@ from msgspec.structs import astuple
 
 from .message import Field, InvalidMessage, Kind, M, Message, fields_of
 
-__all__ = ["DEPTH_MAX", "decode", "encode", "encoded", "varint"]
+__all__ = ["DEPTH_MAX", "decode", "encode", "encoded", "field_spans", "varint"]
 
 DEPTH_MAX: Final = 32
 """Maximum number of messages within each other. Transactions can be nested."""
@@ -171,6 +171,17 @@ def decode(kind: type[M], data: bytes, depth: int = DEPTH_MAX) -> M:
     return kind(**fields)
 
 
+def field_spans(data: memoryview) -> Iterator[tuple[int, slice, slice]]:
+    """For each field of a message that this module has encoded: its number, its position, and that of its content."""
+    at = 0
+    while at < len(data):
+        first = at
+        tag, at = (data[at], at + 1) if data[at] < 128 else _long_varint(data, at)
+        size, content = (data[at], at + 1) if data[at] < 128 else _long_varint(data, at)
+        at = content + size if tag & 7 == _LENGTH else content
+        yield tag >> 3, slice(first, at), slice(content, at)
+
+
 def _after_unknown(wire_type: int, at: int, end: int) -> int:
     """The position after a field with a fixed size. No message of etcd has one."""
     size = {1: 8, 5: 4}.get(wire_type)
@@ -187,7 +198,7 @@ _SHIFTS: Final = tuple(
 """For each byte of a number after the first: its position, and the sum of the bits that mark the bytes before it as continued."""
 
 
-def _long_varint(data: bytes, at: int) -> tuple[int, int]:
+def _long_varint(data: bytes | memoryview, at: int) -> tuple[int, int]:
     """A number with variable length and more than one byte, and the position after it."""
     number = data[at]
     for shift, marks in _SHIFTS:

@@ -1,0 +1,165 @@
+"""Bursts of requests wait instead of failing, and responses have limited sizes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from itertools import islice
+
+import pytest
+
+from tests.etcd.channel import channel, framed
+from tests.etcd.recorded import encoded_request, recorded
+from tests.etcd.serving import ask, serving
+from tests.levels import by_level
+from tests.processes.waiting import eventually, run
+from totora.etcd.server import events, services, watches
+from totora.etcd.store import Store
+from totora.etcd.wire import kv, transcoding
+from totora.etcd.wire.gateway_json import plain
+from totora.etcd.wire.protobuf import decode
+
+ALL = {"key": b"\0", "range_end": b"\0"}
+
+
+def served(scenario, **options):
+    async def main():
+        async with serving(**options) as [member], channel(member.address) as client:
+            await scenario(member, client)
+
+    run(main())
+
+
+def watch(**fields):
+    return framed(kv.WatchRequest(create_request=kv.WatchCreateRequest(**fields)))
+
+
+def responses(call):
+    return [decode(kv.WatchResponse, each) for each in call.messages()]
+
+
+def test_burst_of_large_puts():
+    async def scenario(member, client):
+        put = framed(kv.PutRequest(key=b"a", value=bytes(1_000_000)))
+        assert await client.statuses("KV/Put", [put] * 40) == {"0"}
+        assert (await member.kv.get("a")).version == 40
+
+    served(scenario, quota_bytes=64 << 20)
+
+
+def test_burst_of_large_results(monkeypatch):
+    monkeypatch.setattr(services, "BUFFER_BYTES", 4 << 20)
+
+    async def scenario(member, client):
+        for key in "abcdef":
+            await member.kv.put(key, bytes(800_000))
+        read = kv.RequestOp(request_range=kv.RangeRequest(**ALL))
+        write = kv.RequestOp(request_put=kv.PutRequest(key=b"count"))
+        bodies = [framed(kv.TxnRequest(success=each)) for each in ([read], [write, read])]
+        for call in client.start("KV/Txn", bodies * 4):
+            assert (await call.status, len(call.data) > 4_800_000) == ("0", True)
+        assert (await member.kv.get("count")).version == 4
+
+    served(scenario, quota_bytes=8 << 20)
+
+
+def test_many_half_closed_watch_streams():
+    async def scenario(member, client):
+        calls = client.start("Watch/Watch", [watch(key=b"a")] * by_level(quick=1_100, ci=10_000))
+        await eventually("all are created", lambda: all(call.data for call in calls))
+        assert await client.statuses("KV/Put", [framed(kv.PutRequest(key=b"a", value=b"new"))]) == {"0"}
+        await eventually("all get the change", lambda: all(call.data.endswith(b"new") for call in calls))
+
+    served(scenario, quota_bytes=64 << 20)
+
+
+def test_burst_of_renewals():
+    async def scenario(member, client):
+        renewal = framed(kv.LeaseKeepAliveRequest(id=await member.kv.grant(600)))
+        count = by_level(quick=600, ci=2_500)
+        [call] = client.start("Lease/LeaseKeepAlive", [renewal * count])
+        assert await client.statuses("Lease/LeaseKeepAlive", [renewal] * count) == {"0"}
+        assert (await call.status, len(list(call.messages()))) == ("0", count)
+
+    served(scenario)
+
+
+def test_invalid_messages_end_calls_with_a_status(caplog):
+    async def scenario(member, client):
+        for method in "Watch/Watch", "Lease/LeaseKeepAlive", "KV/Range":
+            for body, status in (b"\1\0\0\0\0", "12"), (b"\0\1\0\0\0", "8"), (b"\0\0\0\0\1\xff", "13"):
+                assert await client.statuses(method, [body * 2]) == {status}
+
+    served(scenario)
+    assert not [record for record in caplog.records if record.levelname == "ERROR"]
+
+
+def test_invalid_watches_are_refused(monkeypatch):
+    monkeypatch.setattr(watches, "KEYS_BYTES_MAX", 10)
+
+    async def scenario(member, client):
+        ends = b"a", b"b", b"c" * 6, b"c" * 6
+        [call] = client.start("Watch/Watch", [b"".join(watch(key=b"b", range_end=end) for end in ends)])
+        await eventually("all are answered", lambda: len(responses(call)) == 4)
+        reasons = [each.cancel_reason.partition(": ")[2] for each in responses(call)]
+        assert reasons == ["watcher range is empty", "watcher range is empty", "", "too many requests"]
+
+    served(scenario)
+
+
+@pytest.mark.parametrize("matches_max", [5, 1_000])
+def test_watch_responses_are_split_between_revisions(matches_max, monkeypatch):
+    monkeypatch.setattr(events, "MESSAGE_BYTES", 50_000)
+    monkeypatch.setattr(watches, "MATCHES_MAX", matches_max)
+    monkeypatch.setattr(watches, "PORTION", 7)
+
+    async def scenario(member, client):
+        calls = client.start("Watch/Watch", [watch(**ALL)])
+        await eventually("it is created", lambda: calls[0].data)
+        puts = [kv.PutRequest(key=key, value=bytes(10_000)) for key in (b"a", b"b")]
+        await asyncio.gather(*(member.kv.txn([], puts) for _ in range(40)))
+        calls += client.start("Watch/Watch", [watch(**ALL, start_revision=1)])
+        await member.kv.txn([], [kv.PutRequest(key=key, value=b"last") for key in (b"a", b"b")])
+        await eventually("all arrive", lambda: all(call.data.endswith(b"last") for call in calls))
+        for call in calls:
+            assert max(map(len, call.messages())) < 50_000
+            seen = []
+            for response in responses(call)[1:]:
+                seen += [event.kv.mod_revision for event in response.events]
+                assert seen == sorted([*range(2, response.header.revision + 1)] * 2)
+
+    served(scenario)
+
+
+def test_refused_write_raises_the_alarm_on_all_members():
+    async def alarms(member):
+        await member.kv.get("a")  # It has executed all writes.
+        _, answer = await ask(member.address, "/v3/maintenance/alarm", {})
+        status, _ = await ask(member.address, "/health", method="GET")
+        return [each["alarm"] for each in answer.get("alarms", [])], status
+
+    async def scenario():
+        async with serving(2, quota_bytes=10_000) as members, channel(members[0].address) as client:
+            await eventually("current rules", lambda: all(member.node.rules >= 4 for member in members))
+            large, small = (framed(kv.PutRequest(key=b"a", value=bytes(size))) for size in (3_000, 1))
+            assert await client.statuses("KV/Put", [large] * 8) == {"0", "8"}
+            assert members[0].kv.machine.size_bytes < 10_000
+            assert [await alarms(member) for member in members] == [(["NOSPACE"], 503)] * 2
+            assert await client.statuses("KV/Put", [small]) == {"8"}
+            await members[0].kv.delete("a")
+            await members[0].kv.compact(5)
+            assert [await alarms(member) for member in members] == [([], 200)] * 2
+            assert await client.statuses("KV/Put", [large]) == {"0"}
+
+    run(scenario())
+
+
+def test_json_in_portions_is_the_same(monkeypatch):
+    monkeypatch.setattr(transcoding, "WHOLE_BYTES_MAX", 0)
+    store = Store()
+    answers = [store.txn.direct(encoded_request(request)) for request in islice(recorded(1), 600)]
+    bodies = [answer.body for answer in answers if not answer.code]
+    assert max(map(len, bodies)) > 100
+    for body in bodies:
+        transcoding.append_json(out := bytearray(), kv.TxnResponse, body, b"\n\2\x18\7")
+        assert json.loads(out) == plain(decode(kv.TxnResponse, b"\n\2\x18\7" + body))
