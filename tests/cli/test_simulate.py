@@ -224,7 +224,7 @@ def test_the_kinds_of_faults_are_listed() -> None:
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        ("--faults boredom,kill", "'boredom' does not exist; the kinds are members, power, kill, "),
+        ("--faults boredom,kill", "'boredom' does not exist; the kinds are "),
         ("--faults kill,", "'' does not exist; the kinds are"),
         ("--seeds x", "'x' is not A:B, A: or a number"),
         ("--seeds 7:7", "'7:7' holds no seed"),

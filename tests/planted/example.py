@@ -15,7 +15,7 @@ __all__ = ["BREAKS", "BROKEN", "planted", "planted_everywhere"]
 
 NAME: Final = "log_not_compared"
 BROKEN: Final = "HandleRequestVoteRequest"
-BREAKS: Final = Plan(seed=8, seconds=1.5)
+BREAKS: Final = Plan(seed=500, seconds=1.5)
 """A short run that shows it, with few faults: it is shrunk within a second."""
 
 ROOT: Final = Path(__file__).parents[2]

@@ -170,7 +170,7 @@ def test_it_ends_after_so_many_simulated_hours() -> None:
 
 
 def test_an_unknown_kind_of_fault_is_refused() -> None:
-    with pytest.raises(ValueError, match=r"no such kind of fault: boredom; there are members, power, kill"):
+    with pytest.raises(ValueError, match=r"no such kind of fault: boredom; there are .*power, kill"):
         Campaign(Plan(seed=0, faults=("kill", "boredom")), range(1), executor=Here())
 
 

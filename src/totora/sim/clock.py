@@ -1,6 +1,6 @@
 """An event loop in virtual time, and the `Clock` of a node on this loop.
 
-Time is an integer number of nanoseconds. It advances only when no callback is ready, so idle time costs nothing. There are no
+Time is an integer number of nanoseconds. It jumps ahead when no callback is ready, so idle time costs nothing. There are no
 files and no threads. If the program would hang in real time, the loop raises an error: `Deadlock` if tasks wait and nothing is
 scheduled, and `Endless` if the run does not end.
 """
@@ -80,12 +80,17 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._task_number = 0
         self._failure: BaseException | None = None
+        self._is_over = False
         self.set_exception_handler(_fail)
 
     # -- time
 
     def time(self) -> float:
         return self.now_ns / 1e9
+
+    def spend(self, duration_ns: int) -> None:
+        """Let the current callback take this time. All others wait, as if all hosts shared one processor."""
+        self.now_ns += duration_ns
 
     def call_at_ns(
         self, when_ns: int, callback: Callable[[], object], priority: int = ARRIVAL
@@ -137,7 +142,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def abort(self, error: BaseException) -> None:
         """End the run with this error before the next callback. Only the first error counts."""
-        if self._failure is None:
+        if self._failure is None and not self._is_over:
             self._failure = error
 
     def _run_once(self) -> None:
@@ -225,7 +230,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def wind_up(self) -> None:
         """Cancel all remaining tasks, wait until they end, and close the loop."""
-        self._failure, self._turns = None, 0
+        self._failure, self._turns, self._is_over = None, 0, True
         self.limit_ns = self.now_ns + WIND_UP_NS
         # Ignore errors of the cancelled tasks: only the outcome of the run counts.
         self.set_exception_handler(lambda loop, context: None)

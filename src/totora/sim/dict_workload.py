@@ -22,11 +22,11 @@ from ..machines.dictionary import Dictionary, Item
 from ..machines.objects import Objects
 from ..objects import Change, Dict, Versioned
 from ..types import Entry, NodeId
-from .gate import Gate
+from .gate import Gate, spend_command_time
 from .history import Operation
 from .world import Host, World
 
-__all__ = ["Call", "DictWorkload", "Past", "fits"]
+__all__ = ["Call", "DictWorkload", "Past", "SlowObjects", "fits"]
 
 S: Final = 1_000_000_000
 
@@ -94,6 +94,14 @@ class Past:
         return [*(before[-1:] or [Item(call.key, b"", 0, is_gone=True)]), *later]
 
 
+class SlowObjects(Objects):
+    """Replicated objects whose commands take simulated time."""
+
+    def apply(self, command: Any) -> Any:
+        spend_command_time()
+        return super().apply(command)
+
+
 class _Machine(Dictionary):
     """A dictionary that reports each key that expires. ended: receives the revision of the expiry."""
 
@@ -131,7 +139,9 @@ class DictWorkload:
         self.entry_type: Any = self.machine().signature.command
 
     def machine(self) -> Objects:
-        return Objects([_Machine(lambda revision: self.ends_ns.setdefault(revision, self.world.loop.now_ns))])
+        return SlowObjects(
+            [_Machine(lambda revision: self.ends_ns.setdefault(revision, self.world.loop.now_ns))]
+        )
 
     # -- during the run
 

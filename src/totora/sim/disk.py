@@ -9,13 +9,29 @@ from __future__ import annotations
 
 import errno
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple, TypeAlias
 
 SECTOR_BYTES = 512
 
 Fate = Literal["lost", "kept", "torn"]
+
+
+class Written(NamedTuple):
+    """Data was written to a file."""
+
+    offset: int
+    data: bytes
+
+
+class Renamed(NamedTuple):
+    """A file has got this name."""
+
+    name: str
+
+
+Change: TypeAlias = Written | Renamed
 
 
 @dataclass
@@ -34,6 +50,10 @@ class Inode:
         for offset, piece in self.unsynced:
             _put(self.durable, offset, piece)
         self.unsynced.clear()
+
+
+def _ignore(change: Change) -> None:
+    pass
 
 
 def _put(data: bytearray, offset: int, piece: bytes) -> None:
@@ -74,6 +94,7 @@ class MemoryFile:
         self._disk.take_space(grows)
         _put(self._inode.data, offset, data)
         self._inode.unsynced.append((offset, data))
+        self._disk.on_change(Written(offset, data))
         if sync:
             self.sync()
 
@@ -122,6 +143,7 @@ class MemoryDisk:
     """An in-memory disk that implements `ports.Disk`.
 
     fault: a function that is called before each operation and may raise OSError.
+    on_change: a function that is called after each write and each rename.
     operations: (operation, file, bytes) of all operations in order, unless `keeps_operations` is False. count: their number.
     sector_bytes: the size of a sector, which is written completely or not at all.
     moved_bytes: the number of bytes that were read and written.
@@ -139,6 +161,7 @@ class MemoryDisk:
         self.locks: set[str] = set()
         self.operations: list[tuple[str, str, int]] = []
         self.fault: Callable[[str, str], None] | None = None
+        self.on_change: Callable[[Change], None] = _ignore
         self.capacity_bytes: int | None = None
         self.used_bytes = 0
         self.sector_bytes = SECTOR_BYTES
@@ -192,6 +215,7 @@ class MemoryDisk:
             self.take_space(-len(self.names[new].data))
         self.names[new] = inode
         self._changed()
+        self.on_change(Renamed(new))
 
     def remove(self, name: str) -> None:
         self.record("remove", name, 0)
@@ -233,10 +257,11 @@ class MemoryDisk:
             inode.data = bytearray(inode.durable)
         self.used_bytes = sum(len(inode.data) for inode in self.names.values())
 
-    def copy(self) -> MemoryDisk:
-        """Return an independent disk with the same files. All data on it is durable."""
+    def copy(self, names: Iterable[str] | None = None) -> MemoryDisk:
+        """Return an independent disk with these files, by default with all. All data on it is durable."""
         copy = MemoryDisk(self.path)
-        for name, inode in self.names.items():
+        for name in self.names if names is None else names:
+            inode = self.names[name]
             copy.names[name] = Inode(bytearray(inode.data), bytearray(inode.data))
         copy.durable_names = dict(copy.names)
         return copy

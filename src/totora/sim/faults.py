@@ -10,13 +10,16 @@ from typing import Final
 from ..errors import RaftError, StorageError
 from ..session.requests import Level
 from ..types import NodeId
-from . import member_faults
+from . import lagging_faults, member_faults, operator_faults
 from .disk import Fate
 from .injector import FAULTS, MS, Fault, Injector, S, Way, fault, schedule
 from .worker import WORK_NS
 from .world import Host
 
 __all__ = ["FAULTS", "Fault", "Injector", "schedule"]
+
+_MORE_KINDS: Final = lagging_faults, member_faults, operator_faults
+"""These modules register their kinds of faults when they are imported."""
 
 
 # -- hosts and processes
@@ -96,7 +99,7 @@ def _interregnum(injector: Injector, chance: random.Random) -> Callable[[], obje
     others = [host for host in injector.hosts() if host is not old]
     if old is None or len(others) < 2:
         return None
-    heal = injector.cut([way for other in others for way in ((old.name, other.name), (other.name, old.name))])
+    heal = injector.isolate(old)
     watches = True
     delay_ns = int(chance.random() ** 3 * 100 * MS)
 
@@ -399,6 +402,19 @@ def _full_disk(injector: Injector, chance: random.Random) -> Callable[[], object
             host.take_descriptors(back=True)
             host.disk.capacity_bytes = None
             injector.start(host)
+
+    return undo
+
+
+@fault("no-space", (100, 8_000))
+def _no_space(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+    """A disk is completely full: no file can grow by a single byte."""
+    host = injector.any_host(chance)
+    host.fill_disk(0)
+
+    def undo() -> None:
+        host.disk.capacity_bytes = None
+        injector.start(host)
 
     return undo
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final
 
-__all__ = ["ARRIVAL", "TIMER", "Gate"]
+__all__ = ["ARRIVAL", "TIMER", "Gate", "spend_command_time"]
 
 ARRIVAL: Final = 0
 TIMER: Final = 1
@@ -20,10 +20,17 @@ TIMER: Final = 1
 _INSIDE: Final[ContextVar[Gate | None]] = ContextVar("_INSIDE", default=None)
 
 
+def spend_command_time() -> None:
+    """Let the current command take as long as commands take on its node. Does nothing outside of a node."""
+    if (gate := Gate.inside()) is not None:
+        gate.on_command()
+
+
 class Gate:
     """The gate of one incarnation of a node.
 
     armed: the number of further effects (sends, writes, syncs) before `struck` is called in place of the next one. None: never.
+    on_command: called for each command that the state machine of a workload executes.
     """
 
     def __init__(self, struck: Callable[[], None] | None = None) -> None:
@@ -31,6 +38,7 @@ class Gate:
         self.paused = False
         self.armed: int | None = None
         self.effects = 0
+        self.on_command: Callable[[], None] = lambda: None
         self._struck = struck
         self._waiting: tuple[list[Callable[[], object]], list[Callable[[], object]]] = [], []
         self._tasks: dict[asyncio.Task[Any], None] = {}

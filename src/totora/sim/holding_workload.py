@@ -24,6 +24,7 @@ from ..machines.queues import Queue as QueueMachine
 from ..objects import Barriers, Held, Locks, Queue
 from ..objects.holding import alarm
 from ..types import Entry, NodeId
+from .dict_workload import SlowObjects
 from .gate import Gate
 from .history import Operation
 from .world import Host, World
@@ -104,7 +105,7 @@ class HoldingWorkload:
         self._farewell = objects.objects[LEASES]
 
     def machine(self) -> Objects:
-        return Objects([Locks(), Queue(str), Barriers()])
+        return SlowObjects([Locks(), Queue(str), Barriers()])
 
     # -- clients
 

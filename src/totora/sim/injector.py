@@ -17,6 +17,7 @@ import msgspec
 
 from ..errors import RaftError
 from ..types import NodeId
+from .new_cluster import DataCopy
 from .world import Host, World
 
 __all__ = ["FAULTS", "MS", "Fault", "Injector", "S", "Way", "fault", "schedule"]
@@ -60,12 +61,15 @@ class Injector:
     """Injects the faults of one run into one simulated world.
 
     injected: the number of faults that took place, by kind. lost: nodes that can never return, at most a minority.
+    copies: the latest data directory that each of the faults `restore` and `recover` has made. None: nothing
+        would check them, so these faults do not happen.
     """
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.injected: Counter[str] = Counter()
         self.lost: set[NodeId] = set()
+        self.copies: dict[str, DataCopy] | None = None
         self.quiet = False
         self._cuts: Counter[Way] = Counter()
         self._holds: Counter[Way] = Counter()
@@ -106,7 +110,7 @@ class Injector:
             host.spare()
             host.take_descriptors(back=True)
             host.disk.capacity_bytes = None
-            host.repair()
+            host.repair(everything=False)
             if host.up:
                 # The node may learn of earlier disk errors now, and stop.
                 await self.world.until(lambda host=host: host.writer.is_idle)  # type: ignore[misc]
@@ -168,6 +172,11 @@ class Injector:
         A direction opens when all faults that cut it have ended.
         """
         return _shut(list(ways), self._cuts, self.world.ether.cut, self.world.ether.heal)
+
+    def isolate(self, host: Host) -> Callable[[], object]:
+        """Cut the links between a host and all others, and return a function that ends the cut."""
+        others = [other.name for other in self.hosts() if other is not host]
+        return self.cut(way for other in others for way in ((host.name, other), (other, host.name)))
 
     def hold(self, ways: Iterable[Way]) -> Callable[[], object]:
         """Hold back messages in these directions, and return a function that ends this.

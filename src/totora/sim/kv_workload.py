@@ -8,20 +8,23 @@ small.
 
 from __future__ import annotations
 
+import asyncio
 import zlib
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain
 from typing import Any, Final, TypeAlias, assert_never
 
 import msgspec
 
-from ..aio.node import Node
+from ..aio.api.machine_api import MachineApi
+from ..aio.client import Client
 from ..errors import NotAppended
 from ..session.requests import Err, Leased, Ok, Result, Stale, level_of
 from ..types import Entry, NodeId
-from .gate import Gate
+from .gate import Gate, spend_command_time
 from .history import Operation, OperationKind, Status
 from .key_value import Append, Command, CompareAndSet, Delete, Get, KeyValue, Put, Value
 from .linearizability import check_history
@@ -50,9 +53,17 @@ KEY_WEIGHT_MAX: Final = 60
 UNKNOWN_WEIGHT: Final = 12
 """The additional weight of an operation with unknown outcome, which may take effect at any later time."""
 
+BURSTS: Final = 0.03
+BURST_MAX: Final = 60
+"""The share of the operations that come with a burst of puts in one batch, and their maximum number."""
+
 WATCH_NS: Final = 200_000_000
 """The interval in nanoseconds at which a client checks for a timeout, or for a crash of its node."""
 
+REMOTE: Final = 0.25
+"""The share of the connections that go through a client process, which itself retries at other nodes."""
+
+_Api: TypeAlias = "MachineApi[Any, Any, Any, Any]"
 _Question: TypeAlias = Command | Get
 _ENCODER: Final = msgspec.msgpack.Encoder()
 
@@ -62,7 +73,7 @@ class _Client:
     """A client. number: its number in the history. link: the node that it uses, and the gate of that incarnation."""
 
     number: int
-    link: tuple[Node[Any, Any, Any, Any], Gate] | None = None
+    link: tuple[_Api, Gate] | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -94,6 +105,7 @@ class Machine(KeyValue):
         self.checksum = 0
 
     def apply(self, command: Command) -> Value | None:
+        spend_command_time()
         self.checksum = zlib.crc32(_ENCODER.encode(command), self.checksum)
         return super().apply(command)
 
@@ -122,6 +134,8 @@ class KvWorkload:
         self._clients = clients
         self._interval_ns = round(S * clients / rate_per_s)
         self._calls: list[_Call] = []
+        self._burst_calls: list[_Call] = []
+        self._remote: tuple[_Api, Gate] | None = None
         self._numbers = 0
         self._values = 0
         self._fresh = 0
@@ -145,6 +159,14 @@ class KvWorkload:
         self._until_ns = self.world.loop.now_ns + round(seconds * S)
         for _ in range(self._clients):
             self._soon(_Client(self._number()))
+        _ = self.world.task(self._start_remote())
+
+    async def _start_remote(self) -> None:
+        world = self.world
+        ports = partial(world.client_ports, world.fork())
+        client = Client(world.addresses, machine=Machine, settings=world.settings, ports=ports)
+        await client.start()
+        self._remote = client, Gate()
 
     def _number(self) -> int:
         self._numbers += 1
@@ -187,9 +209,29 @@ class KvWorkload:
 
         gate.enter(ask)
         self._watch(client, call)
+        if self._chance.random() < BURSTS:
+            gate.enter(lambda: self._burst(node, gate))
 
-    def _linked(self) -> tuple[Node[Any, Any, Any, Any], Gate] | None:
-        """Choose a random node that runs and is a member."""
+    def _burst(self, node: _Api, gate: Gate) -> None:
+        """Send many puts at once. They are too many for the history, so only their results are checked."""
+
+        def respond(call: _Call, future: asyncio.Future[Value | None]) -> None:
+            error = future.exception()
+            if error is None:
+                call.status, call.result = "ok", future.result()
+            elif isinstance(error, NotAppended) and not gate.fallen:
+                call.status = "fail"
+
+        for _ in range(int(self._chance.random() * BURST_MAX)):
+            put = Put("burst", len(self._burst_calls))
+            call = _Call(0, put, gate, call_ns=0, give_up_ns=0)
+            self._burst_calls.append(call)
+            node.apply(put).add_done_callback(partial(respond, call))
+
+    def _linked(self) -> tuple[_Api, Gate] | None:
+        """Choose a random node that runs and is a member, or the client process."""
+        if self._remote is not None and self._chance.random() < REMOTE:
+            return self._remote
         up = [host for host in self.world.hosts.values() if host.is_member]
         if not up:
             return None
@@ -278,7 +320,7 @@ class KvWorkload:
             assert host.machine.checksum == replayed.checksum, (
                 f"each entry is applied once, in the order of the log: node {host.id}"
             )
-        for call in self._calls:
+        for call in (*self._calls, *self._burst_calls):
             if not isinstance(call.question, Get | Delete):
                 _check_effect(call, results.get(call.question, []))
 

@@ -292,6 +292,7 @@ class Ether:
 
     default: the properties of links without other settings.
     tap: a function that receives all bytes that nodes write to streams, and the end to which they are written. Default: none.
+    silent: addresses that do not even refuse a connection if nothing listens there.
     cuts_changed: whether a link was cut, healed, held or released. The reader of `cuts` resets it.
     """
 
@@ -307,6 +308,7 @@ class Ether:
         self._down: set[str] = set()
         self.tap: Callable[[Stream, bytes], None] | None = None
         self.cuts_changed = True
+        self.silent: set[Address] = set()
         self._port = 50_000
 
     def port(self, host: str, gate: Gate) -> VirtualNetwork:
@@ -461,7 +463,8 @@ class Ether:
             if network.gate.fallen:
                 return
             listener = self._listeners.get(address)
-            if out.cut or back.cut or out.held or back.held or not self.is_up(target):
+            is_silent = not self.is_up(target) or (listener is None and address in self.silent)
+            if out.cut or back.cut or out.held or back.held or is_silent:
                 if again:
                     self.loop.call_at_ns(began_ns + again.pop(0), asked)
                 else:

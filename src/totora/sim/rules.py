@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["ANY_MESSAGE", "RULES", "Violation"]
+__all__ = ["ANY_MESSAGE", "PROPERTIES", "RULES", "Violation", "require"]
 
 
 RULES: Final = {
@@ -60,13 +60,25 @@ RULES: Final = {
 }
 """The allowed behaviour, by the name of the action or property."""
 
+PROPERTIES: Final = {
+    "Log Summary": "a summary in memory, in a footer or in a snapshot equals a recomputation from the log",
+    "Footer": "the indexes, terms, sizes and offsets in a footer are those of the batches in its segment",
+    "Stored Commit Index": "the log up to a record contains the committed entries up to its commit index",
+    "Clean Stop": "after a normal stop, the log ends with a mark that contains the commit index",
+    "Deadline": "the timer of a node expires no later than the next deadline of its requests",
+    "Restored State": "a restored or recovered cluster has the log and the state of the original",
+    "Rejoin": "empty nodes can join a restored or recovered cluster under the IDs of the lost ones",
+    "New Address": "a member that restarts at a new address serves requests, even if the old one is silent",
+}
+"""The properties that random runs check in addition. A trace does not contain the data for them."""
+
 ANY_MESSAGE: Final = "a message contains the term of its sender"
 
 
 class Violation(AssertionError):
     """A node took a step that the specification does not allow.
 
-    rule: the rule that was broken: a key of `RULES`, or a type of message.
+    rule: the rule that was broken: a key of `RULES` or `PROPERTIES`, or a type of message.
     node: the ID of the node.
     why: a description of the step.
     allowed: the rule in words.
@@ -77,4 +89,10 @@ class Violation(AssertionError):
         self.rule = rule
         self.node = node
         self.why = why
-        self.allowed = RULES.get(rule, ANY_MESSAGE)
+        self.allowed = (RULES | PROPERTIES).get(rule, ANY_MESSAGE)
+
+
+def require(holds: bool, rule: str, node: int, why: str) -> None:
+    """Raise Violation unless a rule holds."""
+    if not holds:
+        raise Violation(rule, node, why)

@@ -1,0 +1,53 @@
+"""Measure which branches random runs reach: `python tools/simulation_coverage.py RUNS`.
+
+The runs use the seeds from 0 on, and the workloads in turn. Unreached code is listed in a file.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from itertools import cycle
+from pathlib import Path
+from typing import Any, Final, get_args
+
+from coverage import Coverage
+from coverage_bounds import PACKAGE, gaps
+
+LAYERS: Final = ("core", "session", "storage", "aio/server")
+REPORT: Final = Path("build/simulation-coverage.json")
+GAPS: Final = Path("build/simulation-gaps.txt")
+
+
+def play(runs: int) -> int:
+    """Play random runs, and return the number of those that failed."""
+    # Import during the measurement. Otherwise all definitions would count as unreached.
+    from totora.sim.simulation import Plan, WorkloadName, simulate
+
+    failed = 0
+    for seed, workload in zip(range(runs), cycle(get_args(WorkloadName))):
+        report = simulate(Plan(seed=seed, workload=workload))
+        if report.violation is not None:
+            failed += 1
+            print(f"seed {seed}, workload {workload}: {report.violation}")
+    return failed
+
+
+def main(runs: int) -> int:
+    """Print the branch coverage of each layer. Returns 1 if a run failed."""
+    coverage = Coverage(data_file=None, source=[PACKAGE + layer for layer in LAYERS], source_pkgs=[])
+    with coverage.collect():
+        failed = play(runs)
+    coverage.json_report(outfile=str(REPORT))
+    files: dict[str, Any] = json.loads(REPORT.read_text())["files"]
+    for layer in LAYERS:
+        sums = [file["summary"] for path, file in files.items() if path.startswith(f"{PACKAGE}{layer}/")]
+        taken, total = (sum(each[name] for each in sums) for name in ("covered_branches", "num_branches"))
+        print(f"  {layer:<11} {100 * taken / total:5.1f} %  ({taken} of {total} branches)")
+    GAPS.write_text("\n".join(gaps(files)) + "\n")
+    print(f"unreached lines and branches: {GAPS}")
+    return int(failed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main(int(sys.argv[1])))
