@@ -35,9 +35,7 @@ def migration(version: int) -> Callable[[F], F]:
     require_version(version, "@migration")
 
     def mark(function: F) -> F:
-        deferred = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
-        is_plain = inspect.isfunction(function) and not function.__code__.co_flags & deferred
-        if not is_plain or len(inspect.signature(function).parameters) != 1:
+        if not _is_plain_method(function):
             raise ConfigurationError(
                 f"the migration {function.__name__} must be a plain method that takes only self"
             )
@@ -45,6 +43,13 @@ def migration(version: int) -> Callable[[F], F]:
         return function
 
     return mark
+
+
+def _is_plain_method(function: object) -> bool:
+    deferred = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
+    if not inspect.isfunction(function) or function.__code__.co_flags & deferred:
+        return False
+    return len(inspect.signature(function).parameters) == 1
 
 
 def migrations_of(kind: type) -> dict[str, int]:
