@@ -17,7 +17,7 @@ from totora.etcd.server import events, services, watches
 from totora.etcd.store import Store
 from totora.etcd.wire import kv, transcoding
 from totora.etcd.wire.gateway_json import plain
-from totora.etcd.wire.protobuf import decode
+from totora.etcd.wire.protobuf import decode, encode
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 
@@ -157,7 +157,10 @@ def test_refused_write_raises_the_alarm_on_all_members():
 def test_json_in_portions_is_the_same(monkeypatch):
     monkeypatch.setattr(transcoding, "WHOLE_BYTES_MAX", 0)
     store = Store()
+    store.put.direct(encode(kv.PutRequest(key=b"b", value=bytes(300))))
+    read = kv.RequestOp(request_range=kv.RangeRequest(**ALL))
     answers = [store.txn.direct(encoded_request(request)) for request in islice(recorded(1), 600)]
+    answers.append(store.txn.direct(encode(kv.TxnRequest(success=[read] * 9))))
     bodies = [answer.body for answer in answers if not answer.code]
     assert max(map(len, bodies)) > 100
     for body in bodies:

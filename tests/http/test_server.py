@@ -355,7 +355,7 @@ def test_a_process_without_descriptors_accepts_connections_later(caplog: pytest.
 
 
 def test_new_connection_replaces_an_idle_one(monkeypatch):
-    monkeypatch.setattr(server, "has_spare", lambda: False)
+    monkeypatch.setattr(server, "has_spare", lambda count: False)
     monkeypatch.setattr(server, "CONNECTIONS_MIN", 2)
     monkeypatch.setattr(server, "REPLACE_AFTER_S", 0.0)
 

@@ -6,7 +6,6 @@ reading, or it is disconnected. Small ones never wait: beyond a higher limit, th
 
 from __future__ import annotations
 
-import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
 from operator import attrgetter
@@ -122,14 +121,6 @@ class Buffers:
     def cancel(self, drained: Callable[[], None]) -> None:
         """Undo `wait`."""
         self._waiting.pop(drained, None)
-
-    async def drain(self) -> None:
-        """Wait until there is memory for a large response."""
-        await asyncio.sleep(0)  # Responses that have just become complete are written first.
-        if self.is_full:
-            drained = asyncio.Event()
-            self.wait(drained.set)
-            await drained.wait()
 
     # -- slow clients
 

@@ -31,6 +31,9 @@ __all__ = ["HttpServer"]
 CONNECTIONS_MAX: Final = 16_384
 """Open connections. Further ones are closed at once."""
 
+SPARE_DESCRIPTORS: Final = 32
+"""The number of file descriptors that clients leave to the rest of the process."""
+
 CONNECTIONS_MIN: Final = 8
 """So many connections may use the spare file descriptors. So the clients of one port cannot block another port."""
 
@@ -140,7 +143,7 @@ class HttpServer:
     def _accept(self, sock: socket.socket) -> None:
         """Accept one connection. The event loop calls again for the next one, after its other work."""
         count = len(self._connections) + len(self._opening)
-        is_short = not refill() or (count >= CONNECTIONS_MIN and not has_spare())
+        is_short = not (refill() if count < CONNECTIONS_MIN else has_spare(SPARE_DESCRIPTORS))
         if is_short and self._free_descriptor(sock):
             return
         try:

@@ -30,8 +30,8 @@ KEPT: Final = 32
 FOR_FILES: Final = 8
 """The number of descriptors that connections leave to the files of the log and snapshots."""
 
-SPARE: Final = 32
-"""The number of descriptors that HTTP clients leave to the rest of the process, beside the reserved ones."""
+SPARE: Final = 8
+"""The number of descriptors that clients of a node leave to its other ports, beside the reserved ones."""
 
 LIMITS: Final = (65_536, 10_240)
 """The limits for open files to request. macOS refuses more than the second one, although it reports no limit."""
@@ -73,15 +73,17 @@ def refill() -> bool:
     return True
 
 
-def has_spare() -> bool:
-    """Whether more than about SPARE descriptors are free. The system always assigns the lowest free number."""
+def has_spare(count: int = SPARE) -> bool:
+    """Whether the reserve is complete, and about `count` more descriptors are free."""
+    if not refill():
+        return False
     try:
-        lowest = _open_null()
+        lowest = _open_null()  # The system assigns the lowest free number.
     except OSError:
         return False
     os.close(lowest)
     limit = os.sysconf("SC_OPEN_MAX")
-    return limit < 0 or lowest + SPARE < limit
+    return limit < 0 or lowest + count < limit
 
 
 def opened(open_it: Callable[[], T], *, leave: int = 0) -> T:

@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 from ...ports import Ports
 from ...types import Address, NodeId
 from .clock import LoopClock
-from .descriptors import refill
+from .descriptors import has_spare
 from .disk import RealDisk
 from .log_messages import log_event
 from .network import AsyncioNetwork
@@ -103,6 +103,6 @@ def real_ports(
         reader=ThreadWorker(loop, "totora-reader"),
         keeper=ThreadWorker(loop, "totora-keeper"),
         log=_log,
-        has_room=refill,
+        has_room=has_spare,
         missing_file=None if disk is None else disk.missing_file,
     )
