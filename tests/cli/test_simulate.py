@@ -18,7 +18,7 @@ from tests.cli.shell import Ended, started, totora
 from tests.cli.test_terminal import terminal
 from tests.cli.test_usage import invoke
 from tests.levels import by_level, level
-from tests.planted.example import BREAKS, BROKEN, planted_everywhere
+from tests.mutants.example import BREAKS, BROKEN, planted_everywhere
 from tests.processes.waiting import HANG_S, eventually_in_thread
 from totora.cli.simulate_view import replay_words
 from totora.sim.faults import FAULTS

@@ -69,6 +69,15 @@ def test_the_target_leads_after_a_few_messages(size: int, named: bool) -> None:
     c.check_logs()
 
 
+def test_transfer_waits_for_entries_in_flight():
+    c = led()
+    propose(c, 1)
+    ask(c, 2)
+    assert not c.under_way(TimeoutNow)
+    c.deliver()
+    assert c.leaders() == [2]
+
+
 def test_the_target_stands_at_once_and_says_with_whose_consent() -> None:
     """The target sends no pre-vote. Its term and vote are on disk before it requests votes."""
     c = led()

@@ -17,6 +17,7 @@ from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import MEMBERS_MAX, Change, Configuration, Member, Wanted
 from totora.core.membership import CHANGE_KEYS_MAX, PATIENCE_TIMEOUTS, ROUNDS_MAX
 from totora.core.messages import AppendAccepted, AppendEntries, TimeoutNow
+from totora.core.quorum import has_quorum
 from totora.core.roles import Follower, Leader
 
 from .cluster import Cluster, Envelope, chosen, founded, store_id
@@ -135,6 +136,21 @@ def test_6_a_learner_gets_the_log_and_has_no_vote() -> None:
     assert c.nodes[1].commit_index == before
 
 
+def test_6_no_transfer_to_a_learner():
+    c = led(1, joiners=1)
+    ask(c, [wanted(2, voter=False)])
+    c.advance(150)
+    for target in (2, None):
+        assert chosen(c.step(1, ev.TransferRequested(("test", 2), target)), fx.TransferRefused)
+
+
+def test_6_joint_election_needs_both_majorities():
+    joint = msgspec.structs.replace(founded(5), voters=frozenset((3, 4, 5)), voters_old=frozenset((1, 2, 3)))
+    assert not has_quorum(joint, {3, 4, 5}.__contains__)
+    assert not has_quorum(joint, {1, 2, 3}.__contains__)
+    assert has_quorum(joint, {2, 3, 4}.__contains__)
+
+
 def test_6_a_learner_never_stands() -> None:
     """This applies however long the learner receives no message."""
     c = led(joiners=1)
@@ -219,6 +235,7 @@ def test_4_2_1_a_round_that_takes_longer_than_an_election_timeout_is_followed_by
     c = led(joiners=1)
     behind(c, 4)
     leader = c.leader(1)
+    assert 4 in leader.catching_up, "it is no voter yet"
     assert leader.catching_up[4].round == 1
     c.propose(1, b"y")
     for _ in range(12):

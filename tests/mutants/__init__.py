@@ -1,0 +1,52 @@
+"""Seeded bugs: small mistakes that a Raft library can have, inserted into this one (docs/design/mutants.md).
+
+    with planted("log_not_compared"):
+        report = simulate(Plan(seed=13, seconds=20))
+
+Each bug replaces a few lines of source text. `BUGS` lists them.
+"""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from typing import Final
+
+from .bug import Bug
+from .bugs import (
+    dictionary,
+    elections,
+    holding,
+    leases,
+    machine_versions,
+    members,
+    reads,
+    replication,
+    sessions,
+    snapshots,
+    storage,
+    transfers,
+)
+
+__all__ = ["AREAS", "BUGS", "Bug", "planted"]
+
+AREAS: Final = {
+    "elections": elections.BUGS,
+    "transfers": transfers.BUGS,
+    "members": members.BUGS,
+    "replication": replication.BUGS,
+    "reads": reads.BUGS,
+    "leases": leases.BUGS,
+    "sessions": sessions.BUGS,
+    "snapshots": snapshots.BUGS,
+    "storage": storage.BUGS,
+    "dictionary": dictionary.BUGS,
+    "machine_versions": machine_versions.BUGS,
+    "holding": holding.BUGS,
+}
+
+BUGS: Final = {bug.name: bug for bugs in AREAS.values() for bug in bugs}
+
+
+def planted(name: str) -> AbstractContextManager[None]:
+    """Insert the bug into this process while the context is open."""
+    return BUGS[name].plant()

@@ -1,19 +1,15 @@
-"""Search for a seeded bug: random runs with one seed after the other, until a run fails.
-
-A run fails if a step breaks the specification, an answer contradicts the log, replicas differ, a node stops or does not start
-again, or the cluster does not recover in time.
-"""
+"""Searches for a seeded bug: random runs with one seed after the other, until one violates the property of the bug."""
 
 from __future__ import annotations
 
-import time
 import warnings
+from collections import Counter
 from collections.abc import Iterable
+from dataclasses import dataclass, field
+from functools import cache
 from typing import Final
 
-import msgspec
-
-from tests.planted import BUGS, planted
+from tests.mutants import BUGS
 from totora.sim.simulation import Plan, simulate
 
 __all__ = ["SEEDS_MAX", "Catch", "hunt", "plan_of"]
@@ -21,20 +17,19 @@ __all__ = ["SEEDS_MAX", "Catch", "hunt", "plan_of"]
 SEEDS_MAX: Final = 500
 
 
-class Catch(msgspec.Struct, frozen=True, kw_only=True):
+@dataclass
+class Catch:
     """The result of a search.
 
     seed: the first seed that finds the bug; None if none does.
-    seeds: number of runs, including the last one.
-    broken: the property that the failed run violated.
+    runs: the number of runs, including the last one.
+    violated: the number of runs that violated each property.
     """
 
     name: str
-    seed: int | None
-    seeds: int
-    simulated_s: float
-    real_s: float = 0.0
-    broken: str | None
+    seed: int | None = None
+    runs: int = 0
+    violated: Counter[str] = field(default_factory=Counter)
 
 
 def plan_of(name: str, seed: int) -> Plan:
@@ -43,27 +38,24 @@ def plan_of(name: str, seed: int) -> Plan:
 
 
 def hunt(name: str, seeds: Iterable[int] = range(SEEDS_MAX)) -> Catch:
-    """Play until the first catch, a run that ends well without the bug; fit for any `concurrent.futures.Executor`."""
-    began_s = time.perf_counter()
-    simulated_s, count = 0.0, 0
-    caught: int | None = None
-    broken: str | None = None
-    # A run that is ended in the middle leaves coroutines that nobody awaits any more.
+    """Find a run that fails only with the bug. If the bug names no property, any counts. Raises InvalidPatch."""
+    bug, catch = BUGS[name], Catch(name)
+    # A run that ends at a violation leaves coroutines that are never awaited.
     warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
     for seed in seeds:
-        with planted(name):
-            report = simulate(plan_of(name, seed))
-        simulated_s += report.simulated_s
-        count += 1
-        # A run that does not end well without the bug either says nothing about it.
-        if report.broken is not None and simulate(plan_of(name, seed)).broken is None:
-            caught, broken = seed, report.broken
+        plan = plan_of(name, seed)
+        with bug.plant():
+            broken = simulate(plan).broken
+        catch.runs += 1
+        if broken is None:
+            continue
+        catch.violated[broken] += 1
+        if bug.violates in ("", broken) and _passes(plan):
+            catch.seed = seed
             break
-    return Catch(
-        name=name,
-        seed=caught,
-        seeds=count,
-        simulated_s=round(simulated_s, 1),
-        real_s=round(time.perf_counter() - began_s, 1),
-        broken=broken,
-    )
+    return catch
+
+
+@cache
+def _passes(plan: Plan) -> bool:
+    return simulate(plan).broken is None

@@ -1,20 +1,22 @@
-"""Random runs find the seeded bugs, and the same runs pass without them."""
+"""Each seeded bug breaks the property and the tests that it names."""
 
 from __future__ import annotations
 
 import re
-import statistics
-from pathlib import Path
-from typing import Final
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 
 from tests.levels import by_level
-from tests.mutants.catalogue import AREAS, known, listing
-from tests.mutants.hunt import SEEDS_MAX, Catch, hunt, plan_of
-from tests.planted import BUGS, LIKELY
-from tests.seeds import starting_with
-from totora.sim.simulation import simulate
+from tests.mutants import AREAS, BUGS, Bug
+from tests.mutants.bug import InvalidPatch
+from tests.mutants.hunt import SEEDS_MAX, hunt
+from tests.mutants.named_tests import ROOT, locations
+from totora.core import quorum
 
 # A run that ends at a violation leaves coroutines that are never awaited.
 pytestmark = [
@@ -22,50 +24,67 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-PAGE_FILE: Final = Path(__file__).parents[2] / "docs/design/mutants.md"
-KNOWN: Final = {catch.name: catch for catch in known()}
-CAUGHT: Final = sorted((c for c in KNOWN.values() if c.seed is not None), key=lambda catch: catch.simulated_s)
-HUNTED: Final = CAUGHT[: by_level(quick=6, ci=24)]
-"""The bugs that were found fastest; `make mutants` tries all."""
-HUNT_MAX_S: Final = 6 * SEEDS_MAX
-"""A run takes one to three seconds; only a bug that is never found needs them all."""
+LIKELY = [bug.name for bug in BUGS.values() if bug.violates and not bug.unlikely]
+SEARCHES = by_level(quick=1, ci=8)
 
 
-@pytest.mark.timeout(HUNT_MAX_S)
-@pytest.mark.parametrize("catch", HUNTED, ids=lambda catch: catch.name)
-def test_a_planted_bug_is_caught_by_random_runs(catch: Catch) -> None:
-    """A change of a node or of the simulator changes the runs of all seeds, so another seed may find the bug now.
+def rotation():
+    """A number that increases with each commit, or with each day if the history is not available."""
+    with suppress(OSError, subprocess.CalledProcessError):
+        commits = int(subprocess.check_output(["git", "rev-list", "--count", "HEAD"], cwd=ROOT))
+        if commits > 1:
+            return commits
+    return int(time.time()) // 86_400
 
-    A bug that one run in 50 finds escapes `SEEDS_MAX` runs in one of 24,000 cases.
-    """
-    assert hunt(catch.name, starting_with(catch.seed or 0, SEEDS_MAX)).seed is not None
 
-
-@pytest.mark.ci
-def test_a_hunt_that_catches_nothing_says_so() -> None:
-    """Nodes have no priorities in random runs, so the preference for a learner has no effect."""
-    assert hunt("learner_preferred", range(1)).seed is None
+@pytest.mark.timeout(6 * SEEDS_MAX)
+@pytest.mark.parametrize("number", range(SEARCHES))
+def test_random_runs_find_bug(number):
+    """No seed is stored, because any change alters the runs. A few are enough, and `SEEDS_MAX` are allowed."""
+    catch = hunt(LIKELY[(rotation() + number * len(LIKELY) // SEARCHES) % len(LIKELY)])
+    assert catch.seed is not None, catch
 
 
 @pytest.mark.ci
-def test_the_seeds_that_catch_show_nothing_without_a_bug() -> None:
-    for plan in {plan_of(catch.name, catch.seed) for catch in HUNTED if catch.seed is not None}:
-        assert simulate(plan).violation is None
+@pytest.mark.parametrize("area", [area for area, bugs in AREAS.items() if any(bug.tests for bug in bugs)])
+def test_named_tests_fail(area):
+    command = [sys.executable, "-m", "tests.mutants", "--tests", *(bug.name for bug in AREAS[area])]
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    assert ended.stdout.count("detects it") == sum(len(bug.tests) for bug in AREAS[area])
 
 
-def test_all_bugs_are_known_to_be_caught() -> None:
-    assert [catch.name for catch in known()] == list(LIKELY)
-    assert len(CAUGHT) == len(LIKELY) >= 30
-    counts = [catch.seeds for catch in CAUGHT]
-    assert max(counts) <= 500
-    assert statistics.median(counts) < 50
+@pytest.mark.parametrize("bug", BUGS.values(), ids=list(BUGS))
+def test_patch_applies_and_is_checked(bug):
+    assert bug.tests or bug.name in LIKELY
+    assert set(bug.tests) <= locations().keys()
+    before = {function: function.__code__ for function in bug.sources()}
+    with bug.plant():
+        assert all(function.__code__ is not code for function, code in before.items())
+    assert all(function.__code__ is code for function, code in before.items())
 
 
-def test_the_list_has_every_bug() -> None:
-    text = "\n".join(listing())
-    assert [name for name in BUGS if f"  {name}: " not in text] == []
+def test_missing_text_is_refused():
+    with pytest.raises(InvalidPatch, match="contains 'goto' 0 times"):
+        Bug("none", "", "", [(quorum._majority, "goto", "")]).sources()
 
 
-def test_the_page_counts_the_bugs_of_each_area() -> None:
-    rows = re.findall(r"^\| `(\w+)` \| (\d+) \|", PAGE_FILE.read_text(), re.MULTILINE)
+@pytest.mark.parametrize("wrong", ["unknown", "voters.unknown", "len()", "voters[9]"])
+def test_crash_of_a_patch_does_not_count(wrong):
+    bug = Bug("crash", "", "", [(quorum._majority, "len(voters)", wrong)])
+    with pytest.raises(InvalidPatch, match="crashed"), bug.plant(), suppress(Exception):
+        quorum._majority([1])
+
+
+def test_other_property_does_not_count(monkeypatch):
+    name = "vote_not_persisted"
+    monkeypatch.setitem(BUGS, name, replace(BUGS[name], violates="Lease"))
+    catch = hunt(name, range(3))
+    assert catch.violated
+    assert catch.seed is None
+
+
+def test_page_counts_the_bugs():
+    rows = re.findall(r"^\| `(\w+)` \| (\d+) \|", (ROOT / "docs/design/mutants.md").read_text(), re.MULTILINE)
     assert {area: int(count) for area, count in rows} == {area: len(bugs) for area, bugs in AREAS.items()}
+    assert len(BUGS) == sum(map(len, AREAS.values())), "names are unique"

@@ -6,7 +6,7 @@ import json
 import re
 from typing import Any, Final
 
-from tests.planted.example import BREAKS, planted
+from tests.mutants.example import BREAKS, planted
 from totora.sim.simulation import Simulation
 from totora.sim.trace import Record, dump_record
 

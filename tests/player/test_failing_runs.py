@@ -10,7 +10,7 @@ import pytest
 
 from tests.cli.test_simulate import AGAIN, SEED, InThreads
 from tests.cli.test_usage import invoke
-from tests.planted.example import BROKEN, planted
+from tests.mutants.example import BROKEN, planted
 from tests.player.runs import data_of
 from tests.sim.test_pytest_plugin import Run, printed, run
 from totora.sim.trace_check import check_trace

@@ -318,6 +318,13 @@ def test_what_was_refused_until_its_time_was_over_is_certainly_without_effect(
     assert bench.one("b").session != proposal.session
 
 
+def test_refusal_after_appending_is_unknown():
+    bench = Bench()
+    bench.reject(bench.one("a", deadline_ns=10), "not_leader", appended=True)
+    bench.proposals.expire(10, str)
+    assert isinstance(bench.outcomes["a"], OutcomeUnknown)
+
+
 def test_an_attempt_without_an_answer_leaves_it_unknown() -> None:
     """The second attempt was refused, but a leader that crashed may have appended the first."""
     bench = Bench()

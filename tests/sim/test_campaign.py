@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from tests.levels import by_level
-from tests.planted.example import BREAKS, BROKEN, planted
+from tests.mutants.example import BREAKS, BROKEN, planted
 from tests.processes.waiting import eventually_in_thread
 from totora.sim import campaign as campaigns
 from totora.sim.campaign import Campaign, Result, Run, Summary, play

@@ -207,6 +207,22 @@ def test_what_is_done_under_a_lock_ends_with_it(cluster: Cluster) -> None:
     assert token == 2
 
 
+def test_lease_counts_from_the_request(cluster):
+    """The response is late, and the holder cannot know how long the lease has existed by then."""
+    leader = cluster.leader()
+    holder = min(cluster.others(leader))
+    locks = cluster.attach(Locks())
+    cluster.advance(1).pause(leader)
+    acquiring = cluster.spawn(lambda _: locks.lock("x", ttl_s=TTL_S).acquire(), at=holder)
+    requested = cluster.now
+    cluster.advance(0.5).resume(leader)
+    held = acquiring.result()
+    cluster.partition({holder}, cluster.others(holder))
+    assert held.is_held
+    cluster.advance(requested + 0.8 * TTL_S + SLACK_S - cluster.now)
+    assert not held.is_held
+
+
 def test_a_body_that_does_not_let_go_learns_of_it_in_the_end(cluster: Cluster) -> None:
     """The process was blocked, so its timers could not cancel the body. The error is raised at the end of the body."""
     holder = min(cluster.others(cluster.leader()))

@@ -71,3 +71,21 @@ def test_lost_node_rejoins(how, was_recorded, snapshot_bytes, restarts, monkeypa
         assert status.cluster_id == cluster_id
 
     World(1, settings=Settings(segment_bytes=4_096, snapshot_bytes=snapshot_bytes)).run(scenario)
+
+
+@pytest.mark.parametrize("id", [1, 2])
+def test_forgotten_peer_connects_again(id):
+    """A configuration without a peer is followed by one with it. The peer must notice that it needs new connections."""
+
+    async def scenario(world):
+        await world.start_all()
+        await world.elected()
+        await world.sleep(1)
+        runtime = world.hosts[id].running._started()
+        accepted = list(runtime._links._accepted)
+        runtime._links.set_peers({})
+        assert all(end.closed for end in accepted)
+        runtime._neighbours.link()
+        await write(world.hosts[id])
+
+    World(1, size=2).run(scenario)

@@ -8,9 +8,10 @@ from typing import Any, TypeVar
 
 import pytest
 
-from totora import Settings
+from totora import Replicated, Settings, command
 from totora.core.messages import ChunkAccepted
 from totora.errors import Compacted, OutcomeUnknown, RaftError
+from totora.sim import Cluster
 from totora.sim.key_value import Command, Get, KeyValue, Put, Value
 from totora.sim.world import Host, World
 from totora.types import Entry
@@ -417,3 +418,23 @@ async def settled_but(world: World, away: Host) -> None:
     await world.until(
         lambda: all(h.running.status().snapshot_index > 0 for h in world.hosts.values() if h is not away)
     )
+
+
+class Journal(Replicated):
+    lines: list[int]
+
+    @command
+    def add(self, line: int) -> None:
+        self.lines.append(line)
+
+
+def test_no_command_is_repeated_after_a_snapshot():
+    with Cluster(3, machine=Journal, settings=Settings(snapshot_bytes=1_000, segment_bytes=4_096)) as cluster:
+        leader = cluster.start().settle().leader()
+        lagging = min(cluster.others(leader))
+        journal = cluster.attach(Journal())
+        cluster.stop(lagging)
+        for line in range(40):
+            cluster.call(lambda _, line=line: journal.add(line), at=leader)
+        cluster.start(lagging).advance(10)
+        assert cluster.machine(lagging).objects["Journal"].lines == list(range(40))

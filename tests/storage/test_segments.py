@@ -340,3 +340,12 @@ def test_there_is_always_room_for_the_mark() -> None:
         writer.write(size)
         opened.close()
     assert segments_of(disk) == [name_of(1), name_of(2)]
+
+
+def test_term_is_written_before_its_entries():
+    disk = WatchedDisk()
+    Writer(open_node(disk).log).write(10, term=2, hard_state=HardState(2))
+    assert [record.type for record in places(files_of(disk)[name_of(1)])] == [
+        RecordType.HARD_STATE,
+        RecordType.BATCH,
+    ]

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.aio.server.applier import Applier
 from totora.core import replication, versions
 from totora.core.raft import Raft
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -26,8 +25,8 @@ BUGS: Final = (
                 "for member in state.configuration.members if member.id in state.configuration.voters",
             )
         ],
+        tests=["test_a_learner_counts"],
         unlikely=ONE,
-        by="test_a_learner_counts",
     ),
     Bug(
         "version_forgotten_by_the_next_leader",
@@ -40,16 +39,16 @@ BUGS: Final = (
                 "common_version(state)",
             )
         ],
+        tests=["test_a_version_never_falls"],
         unlikely=ONE,
-        by="test_a_version_never_falls",
     ),
     Bug(
         "version_of_who_is_gone_counted",
         "A member that is not connected counts with the version that it had.",
         "design/machine-versions.md",
         [(Raft._dispatch, "state.machine_versions.pop(event.peer, None)", "pass")],
+        tests=["test_who_cannot_be_reached_may_come_back_as_it_was"],
         unlikely=ONE,
-        by="test_who_cannot_be_reached_may_come_back_as_it_was",
     ),
     Bug(
         "later_versions_taken",
@@ -62,15 +61,15 @@ BUGS: Final = (
                 "pass",
             )
         ],
+        tests=["test_who_knows_an_older_machine_takes_nothing_of_a_later_one"],
         unlikely=ONE,
-        by="test_who_knows_an_older_machine_takes_nothing_of_a_later_one",
     ),
     Bug(
         "commands_of_a_later_version_carried_out",
         "Commands of a version that is not yet in use have no effect on any replica.",
         "design/machine-versions.md",
         [(Applier._know_version, "self._codec.of_version(version)", "self._codec")],
+        tests=["test_a_command_that_comes_too_early_is_none_for_anybody"],
         unlikely=ONE,
-        by="test_a_command_that_comes_too_early_is_none_for_anybody",
     ),
 )

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from totora.core import election, quorum, transitions
+from tests.mutants.bug import Bug
+from totora.core import election, quorum, replication, transitions
 from totora.core.state import State
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -17,6 +16,8 @@ BUGS: Final = (
         "A vote is on stable storage before it is sent; otherwise a restarted server could vote again.",
         "PySyncObj#84",
         [(State.promise, "staged.hard_state = self.hard_state", "staged.hard_state = HardState(term, None)")],
+        violates="Persist",
+        tests=["test_crash_before_vote_persisted", "test_all_properties_hold_in_random_runs"],
     ),
     Bug(
         "vote_leaves_before_it_is_durable",
@@ -29,12 +30,20 @@ BUGS: Final = (
                 "state.send(sender, VoteAccepted",
             )
         ],
+        violates="Durability",
+        tests=["test_crash_before_vote_persisted"],
     ),
     Bug(
         "vote_for_everyone_who_asks",
         "A server votes for at most one candidate per term.",
         "paper 5.2",
         [(election.on_request_vote, "and state.hard_state.voted_for in (None, call.candidate_id)", "")],
+        violates="VoteAccepted",
+        tests=[
+            "test_5_2_receiver_2_one_vote_per_term",
+            "test_5_2_at_most_one_leader_per_term",
+            "test_all_properties_hold_in_random_runs",
+        ],
     ),
     Bug(
         "log_not_compared",
@@ -46,6 +55,11 @@ BUGS: Final = (
                 "return (last_log_term, last_log_index) >= (state.log.last_term, state.log.last_index)",
                 "return True",
             )
+        ],
+        violates="HandleRequestVoteRequest",
+        tests=[
+            "test_5_4_1_only_a_server_that_holds_all_committed_entries_is_elected",
+            "test_all_properties_hold_in_random_runs",
         ],
     ),
     Bug(
@@ -59,6 +73,9 @@ BUGS: Final = (
                 "return last_log_index >= state.log.last_index",
             )
         ],
+        violates="HandleRequestVoteRequest",
+        tests=["test_5_4_1_a_vote_goes_only_to_a_log_at_least_as_up_to_date"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "log_compared_by_its_term_alone",
@@ -71,12 +88,15 @@ BUGS: Final = (
                 "return last_log_term >= state.log.last_term",
             )
         ],
+        violates="HandleRequestVoteRequest",
     ),
     Bug(
         "half_is_a_majority",
         "In a cluster with an even number of voters a majority is more than half.",
         "paper 5.2",
         [(quorum._majority, "len(voters) // 2 + 1", "(len(voters) + 1) // 2")],
+        violates="BecomeLeader",
+        tests=["test_5_2_an_even_cluster_needs_more_than_half", "test_all_properties_hold_in_random_runs"],
     ),
     Bug(
         "vote_counted_twice",
@@ -94,12 +114,18 @@ BUGS: Final = (
                 ),
             )
         ],
+        violates="BecomeLeader",
+        tests=["test_duplicate_vote_response"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "vote_of_an_earlier_term_counted",
         "A vote counts only in the term in which it was granted.",
         "paper 5.2",
         [(election.on_vote_accepted, "and response.term == state.current_term", "")],
+        violates="BecomeLeader",
+        tests=["test_5_1_an_answer_of_a_stale_term_changes_nothing"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "pre_vote_counted_as_vote",
@@ -117,6 +143,7 @@ BUGS: Final = (
                 ),
             )
         ],
+        violates="BecomeLeader",
     ),
     Bug(
         "own_vote_counted_before_it_is_durable",
@@ -133,6 +160,8 @@ BUGS: Final = (
                 ),
             )
         ],
+        violates="BecomeLeader",
+        tests=["test_5_2_a_candidates_own_vote_counts_once_durable"],
     ),
     Bug(
         "leader_stays_at_a_higher_term",
@@ -149,6 +178,7 @@ BUGS: Final = (
                 ),
             )
         ],
+        violates="BecomeLeader",
     ),
     Bug(
         "vote_asked_for_with_the_committed_log",
@@ -161,14 +191,15 @@ BUGS: Final = (
                 "state.commit_index",
             )
         ],
+        violates="RequestVote",
     ),
     Bug(
         "refused_pre_vote_teaches_no_term",
         "A candidate whose pre-vote is refused because of its old term adopts the newer term. Otherwise it can never win.",
         "etcd#8501",
         [(election.on_pre_vote_rejected, "response.term > state.current_term", "False")],
+        tests=["test_prevote_deadlock"],
         unlikely="Another server usually tells it the term, unless a third server is lost at that moment.",
-        by="test_prevote_deadlock",
     ),
     Bug(
         "stands_only_once",
@@ -178,8 +209,64 @@ BUGS: Final = (
             (
                 election.election_timeout,
                 "if not state.may_stand:",
-                "if not isinstance(role, Follower):",
+                "if not state.may_stand or not isinstance(role, Follower):",
             )
         ],
+        violates="not within N virtual seconds",
+        tests=["test_5_2_a_candidate_whose_election_ends_without_a_leader_stands_again"],
+        unlikely="It needs a rare sequence of faults.",
+    ),
+    Bug(
+        "pre_vote_request_counts_as_a_leader",
+        "A request for a pre-vote is not a message from a leader.",
+        "thesis 9.6",
+        [
+            (
+                election.on_request_pre_vote,
+                "_check_sender(sender, call)",
+                "if isinstance(state.role, Follower): state.role.heard_ns = state.now",
+            )
+        ],
+        tests=["test_9_6_a_pre_vote_is_given_to_any_number_and_changes_nothing"],
+    ),
+    Bug(
+        "pre_vote_request_restarts_the_timer",
+        "A request for a pre-vote does not restart the election timer.",
+        "thesis 9.6",
+        [
+            (
+                election.on_request_pre_vote,
+                "_check_sender(sender, call)",
+                "state.role.deadline_ns = state.election_deadline()",
+            )
+        ],
+        tests=["test_9_6_being_asked_is_no_sign_of_a_leader"],
+    ),
+    Bug(
+        "vote_while_a_leader_is_heard",
+        "A server that hears from a leader grants no vote.",
+        "thesis 4.2.3",
+        [(election.hears_leader, "state.now - heard_ns < state.settings.election_min_ns", "False")],
+        tests=["test_5_2_no_vote_is_given_while_a_leader_is_heard"],
+    ),
+    Bug(
+        "higher_term_ignored",
+        "A server adopts every higher term.",
+        "paper 5.1",
+        [(transitions.follow, "if term > state.current_term:", "if term > state.current_term + 100:")],
+        tests=["test_5_1_a_server_that_hears_of_a_higher_term_in_a_call_follows"],
+    ),
+    Bug(
+        "leader_stays_without_a_majority",
+        "A leader steps down if no majority responds.",
+        "thesis 6.2",
+        [
+            (
+                replication.check_quorum,
+                "if not has_quorum(state.configuration, lambda voter: answers(state, leader, voter)):",
+                "if False:",
+            )
+        ],
+        tests=["test_a_leader_that_no_majority_answers_gives_way"],
     ),
 )

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from totora.core import replication
+from tests.mutants.bug import Bug
+from totora.core import heartbeat, replication
 from totora.core.log import RaftLog
+from totora.core.progress import Progress
 from totora.core.roles import Candidate
 from totora.core.state import State
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -19,6 +19,8 @@ BUGS: Final = (
         "A leader counts replicas only for entries of its own term.",
         "paper 5.4.2, logcabin#44",
         [(replication.advance_commit, "and state.log.term_at(index) == state.current_term", "")],
+        violates="AdvanceCommitIndex",
+        tests=["test_5_4_2_replica_count_never_commits_an_older_term", "test_older_term_majority"],
     ),
     Bug(
         "every_append_truncates",
@@ -31,6 +33,8 @@ BUGS: Final = (
                 "batch.last_index <= state.log.base_index",
             )
         ],
+        violates="HandleAppendEntriesRequest",
+        tests=["test_duplicate_append", "test_all_properties_hold_in_random_runs"],
     ),
     Bug(
         "conflict_kept",
@@ -43,6 +47,7 @@ BUGS: Final = (
                 "batch.last_index <= state.log.last_index",
             )
         ],
+        violates="AppendAccepted",
     ),
     Bug(
         "previous_entry_not_compared",
@@ -55,12 +60,17 @@ BUGS: Final = (
                 "call.prev_log_index > state.log.last_index",
             )
         ],
+        violates="HandleAppendEntriesRequest",
+        tests=["test_5_3_receiver_2_a_log_with_another_term_at_the_previous_entry_refuses"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "stale_leader_heard",
         "An AppendEntries message of an earlier term is refused.",
         "paper 5.1",
         [(replication.on_append_entries, "if call.term < state.current_term:", "if False:")],
+        violates="HandleAppendEntriesRequest",
+        tests=["test_5_3_receiver_1_a_stale_term_is_refused"],
     ),
     Bug(
         "committed_beyond_what_was_verified",
@@ -73,12 +83,17 @@ BUGS: Final = (
                 "min(follower.leader_commit, state.log.last_index)",
             )
         ],
+        violates="HandleAppendEntriesRequest",
+        tests=["test_follower_commit_bound"],
     ),
     Bug(
         "stale_ack_counted",
         "An acknowledgement of an earlier term does not count.",
         "PySyncObj",
         [(replication.on_append_accepted, "or response.term != state.current_term", "")],
+        violates="ReadIndex",
+        tests=["test_stale_ack"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "whole_log_acknowledged",
@@ -91,30 +106,47 @@ BUGS: Final = (
                 "sender, state.log.last_index, call.round, state.awaited_commits > 0",
             )
         ],
+        violates="AppendAccepted",
+        tests=["test_5_3_an_empty_append_acknowledges_what_it_verified_not_what_the_log_holds"],
     ),
     Bug(
         "acknowledged_before_the_sync",
         "A follower acknowledges entries after they are on stable storage.",
         "paper 5.2, Figure 2",
         [(replication.on_append_entries, "up_to=verified", "up_to=0")],
+        violates="Durability",
     ),
     Bug(
         "heartbeat_answered_before_its_term_is_durable",
         "A server sends a response after its term is on stable storage.",
         "paper 5.1, Figure 2",
         [(State.answer, "and self.hard_state_durable", "")],
+        violates="Durability",
+        tests=[
+            "test_5_3_a_heartbeat_of_a_new_term_is_answered_once_the_term_is_durable",
+            "test_all_properties_hold_in_random_runs",
+        ],
     ),
     Bug(
         "leader_counts_itself_before_its_sync",
         "A leader counts itself only for entries that are on its stable storage.",
         "etcd#14370",
         [(replication.advance_commit, "state.log.durable_index", "state.log.last_index")],
+        violates="AdvanceCommitIndex",
+        tests=[
+            "test_single_node_ack",
+            "test_5_3_a_leader_counts_itself_only_up_to_what_is_durable",
+            "test_all_properties_hold_in_random_runs",
+        ],
     ),
     Bug(
         "durable_beyond_a_truncation",
         "Entries that replace truncated ones are not durable until they are written.",
         "etcd raft, `newStorageAppendRespMsg`",
         [(RaftLog.truncate_after, "self.durable_index = min(self.durable_index, index)", "pass")],
+        violates="Durability",
+        tests=["test_a_log_under_random_appends_truncations_and_trims_is_like_a_list"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "match_index_not_reset",
@@ -127,6 +159,8 @@ BUGS: Final = (
                 "Progress(next_index=first_index, match_index=first_index - 1, contact_ns=now)",
             )
         ],
+        violates="Unavailable: unavailable",
+        tests=["test_5_2_a_new_leaders_index_of_what_to_send_starts_after_its_own_last_entry"],
     ),
     Bug(
         "match_index_of_what_was_sent",
@@ -139,6 +173,7 @@ BUGS: Final = (
                 "progress.matched(max(response.match_index, progress.next_index - 1), state.now)",
             )
         ],
+        violates="AdvanceCommitIndex",
     ),
     Bug(
         "next_index_never_goes_back",
@@ -151,11 +186,55 @@ BUGS: Final = (
                 "progress.probe(progress.next_index)",
             )
         ],
+        violates="N steps",
     ),
     Bug(
         "no_op_left_out",
         "A new leader appends an empty entry of its term at once.",
         "paper 8",
         [(replication.lead, 'append_own(state, leader, Kind.NOOP, b"")', "pass")],
+        violates="Unavailable: unavailable",
+        tests=[
+            "test_5_4_2_a_new_leader_appends_an_entry_of_its_term_at_once",
+            "test_all_properties_hold_in_random_runs",
+        ],
+    ),
+    Bug(
+        "response_sent_before_the_sync",
+        "The persistent state is on stable storage before a server responds.",
+        "paper, Figure 2",
+        [(State.answer, "self.unpersisted", "None")],
+        tests=[
+            "test_crash_before_vote_persisted",
+            "test_5_1_a_term_that_grew_is_on_disk_before_it_is_answered",
+            "test_all_properties_hold_in_random_runs",
+        ],
+    ),
+    Bug(
+        "old_write_covers_new_entries",
+        "A write does not count for entries that have replaced its own.",
+        "etcd raft, `newStorageAppendRespMsg`",
+        [(State.truncate_after, "write.last_index = min(write.last_index, index)", "pass")],
+        tests=["test_append_aba"],
+    ),
+    Bug(
+        "match_index_decreases",
+        "A late response does not lower the match index.",
+        "paper, Figure 2",
+        [(Progress.matched, "if match_index > self.match_index:", "if True:")],
+        tests=["test_match_index_never_falls_and_next_index_stays_above_it"],
+    ),
+    Bug(
+        "heartbeat_after_entries_in_flight",
+        "A heartbeat refers to an entry that the follower is known to have.",
+        "thesis 10.2.2",
+        [
+            (
+                heartbeat.send_heartbeat,
+                "leader.progress[peer].match_index",
+                "leader.progress[peer].next_index - 1",
+            )
+        ],
+        tests=["test_6_4_a_heartbeat_carries_what_the_follower_is_known_to_hold"],
     ),
 )

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.core import election, leases, transfer
 from totora.core.state import State
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -23,8 +22,11 @@ BUGS: Final = (
                 "lease.since_ns = lease.rounds.popleft() and state.now",
             )
         ],
+        tests=[
+            "test_6_4_1_a_lease_counts_from_when_the_round_left",
+            "test_lease_under_pause_of_clocks_that_drift",
+        ],
         unlikely="The responses must be slow and a successor must be elected in that moment.",
-        by="test_6_4_1_a_lease_counts_from_when_the_round_left",
     ),
     Bug(
         "lease_that_never_ends",
@@ -37,36 +39,45 @@ BUGS: Final = (
                 "whole > used",
             )
         ],
+        violates="Lease",
+        tests=["test_lease_under_pause"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "lease_used_up",
         "A leader uses only part of its lease, because clocks drift.",
         "thesis 6.4.1",
         [(leases.holds_lease, "lease.length_ns * used // whole", "lease.length_ns * used // used")],
+        tests=[
+            "test_6_4_1_a_part_of_the_lease_is_left_to_clocks_that_drift",
+            "test_lease_under_pause_of_clocks_that_drift",
+        ],
         unlikely="The leader's clock must be slow, its voters' clocks fast, and a read must arrive in that moment.",
-        by="test_6_4_1_a_part_of_the_lease_is_left_to_clocks_that_drift",
     ),
     Bug(
         "lease_without_a_majority",
         "A lease needs the consent of a majority.",
         "thesis 6.4.1",
         [(leases._is_granted, "progress.acked_round >= asked_round", "asked_round")],
+        violates="Lease",
+        tests=["test_6_4_1_a_majority_grants_it"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "lease_before_the_no_op",
         "A new leader answers no read by its lease before an entry of its term is committed.",
         "etcd#7331",
         [(leases.holds_lease, " or state.commit_index < leader.first_index", "")],
+        tests=["test_6_4_1_no_lease_before_an_entry_of_the_term_is_committed"],
         unlikely="A majority must grant the lease without the empty entry, and the previous leader must have committed more.",
-        by="test_6_4_1_no_lease_before_an_entry_of_the_term_is_committed",
     ),
     Bug(
         "lease_of_an_entry_that_is_not_committed",
         "Leases are used only after the entry that enables them is committed.",
         "paper 6",
         [(leases._leasehold, "min(", "max(")],
+        tests=["test_6_4_1_a_lease_counts_once_its_entry_is_committed"],
         unlikely="A voter must restart between its consent and the commit.",
-        by="test_6_4_1_a_lease_counts_once_its_entry_is_committed",
     ),
     Bug(
         "vote_within_a_lease",
@@ -79,24 +90,30 @@ BUGS: Final = (
                 "granted.until_ns >= 0",
             )
         ],
+        tests=[
+            "test_6_4_1_who_granted_a_lease_votes_for_nobody_before_it_is_over",
+            "test_lease_under_pause_of_an_order_to_stand",
+        ],
         unlikely="Candidates wait for leases that they granted themselves, which end at about the same time.",
-        by="test_6_4_1_who_granted_a_lease_votes_for_nobody_before_it_is_over",
     ),
     Bug(
         "own_vote_within_a_lease",
         "A voter that granted a lease does not start an election until the lease has ended.",
         "thesis 6.4.1",
         [(election.election_timeout, "if free_ns(state) > state.now:", "if free_ns(state) < 0:")],
+        tests=["test_6_4_1_nor_does_it_stand_itself"],
         unlikely="Voters that wait refuse the candidate, so it must have lost its connections long before them.",
-        by="test_6_4_1_nor_does_it_stand_itself",
     ),
     Bug(
         "lease_forgotten_at_a_restart",
         "A restarted voter waits until any lease that it may have granted has ended.",
         "raft-rs#234",
         [(State.__init__, "unknown_until_ns=now + longest_ns", "unknown_until_ns=now")],
+        tests=[
+            "test_6_4_1_a_server_that_starts_anew_waits_for_what_it_may_have_granted",
+            "test_lease_under_pause_of_voters_that_start_anew",
+        ],
         unlikely="A majority must restart within one lease.",
-        by="test_6_4_1_a_server_that_starts_anew_waits_for_what_it_may_have_granted",
     ),
     Bug(
         "lease_kept_over_a_transfer",
@@ -106,23 +123,26 @@ BUGS: Final = (
             (transfer._ask, "give_up(leader)", "_ = give_up"),
             (leases.asked_ns, "0 if transfer is not None and transfer.asked else ", ""),
         ],
+        tests=["test_6_4_1_a_leader_gives_its_lease_up_before_it_tells_another_to_stand"],
         unlikely="The old leader must not hear of its successor for a while.",
-        by="test_6_4_1_a_leader_gives_its_lease_up_before_it_tells_another_to_stand",
     ),
     Bug(
         "consent_to_later_leases",
         "After a failed transfer, the leases granted since then count.",
         "raft-rs#234",
         [(leases.may_vote, "consent >= granted.to", "consent[0] >= granted.to[0]")],
+        tests=[
+            "test_6_4_1_a_late_consent_is_none_to_later_leases",
+            "test_lease_under_pause_of_an_order_to_stand",
+        ],
         unlikely="TimeoutNow must arrive after the transfer was abandoned, and the leader must have a lease again.",
-        by="test_6_4_1_a_late_consent_is_none_to_later_leases",
     ),
     Bug(
         "lease_of_who_lacks_the_entry",
         "A voter's consent counts only after its log contains the entry that enables leases.",
         "thesis 6.4.1",
         [(leases._is_granted, "progress.match_index >= lease.index", "lease.index >= 0")],
+        tests=["test_6_4_1_a_voter_that_lacks_the_entry_does_not_count"],
         unlikely="One of the few voters that granted a lease must lack the entry and restart before it receives it.",
-        by="test_6_4_1_a_voter_that_lacks_the_entry_does_not_count",
     ),
 )

@@ -31,7 +31,7 @@ def planted_everywhere(folder: Path) -> dict[str, str]:
     (folder / "sitecustomize.py").write_text(
         "import sys\n"
         f"sys.path.append({str(ROOT)!r})\n"
-        "from tests.planted import planted\n"
+        "from tests.mutants import planted\n"
         f"for_good = planted({NAME!r})\n"
         "for_good.__enter__()\n"
     )

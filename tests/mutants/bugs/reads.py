@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.aio.api.watching import Watch
 from totora.aio.server.applier import Applier
 from totora.aio.server.calls import Calls
 from totora.aio.server.requests import Requests
 from totora.core import heartbeat, reads
 from totora.session.reads import ReadIndexes
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -21,6 +20,9 @@ BUGS: Final = (
         "A read with a maximum age returns no older state.",
         "design/reads.md",
         [(ReadIndexes.proven, "self._proven[0] >= since_ns", "True")],
+        violates="the history is not linearizable",
+        tests=["test_what_was_confirmed_counts_from_when_it_was_asked"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "age_counted_from_a_later_copy",
@@ -33,14 +35,16 @@ BUGS: Final = (
                 "self._proven = request.asked_ns, read_index",
             )
         ],
+        tests=["test_a_question_that_was_asked_again_counts_from_the_first_time"],
         unlikely="The response to the first copy must arrive after the second was sent, with a commit in between.",
-        by="test_a_question_that_was_asked_again_counts_from_the_first_time",
     ),
     Bug(
         "read_before_the_no_op",
         "A new leader confirms no read before an entry of its term is committed.",
         "etcd#7331",
         [(reads.advance_reads, "and state.commit_index >= leader.first_index", "")],
+        violates="ReadIndex",
+        tests=["test_read_before_noop"],
     ),
     Bug(
         "read_without_a_majority",
@@ -53,12 +57,16 @@ BUGS: Final = (
                 "return True",
             )
         ],
+        violates="ReadIndex",
+        tests=["test_6_4_a_leader_that_was_cut_off_answers_no_read"],
     ),
     Bug(
         "read_confirmed_by_an_earlier_round",
         "Only responses to heartbeats sent after a read arrived confirm it.",
         "etcd#20418",
         [(heartbeat.is_confirmed, ">= asked_round", ">= asked_round - 1")],
+        violates="ReadIndex",
+        tests=["test_6_4_answers_to_earlier_heartbeats_do_not_confirm"],
     ),
     Bug(
         "read_joins_the_round_under_way",
@@ -71,12 +79,14 @@ BUGS: Final = (
                 "(leader.reads_pending[-1].keys if leader.reads_pending else leader.reads_waiting).append(key)",
             )
         ],
+        violates="ReadIndex",
     ),
     Bug(
         "read_before_it_is_committed_here",
         "A follower answers a read after it has committed up to the read index.",
         "thesis 6.4",
         [(ReadIndexes.accepted, "self.committed(commit_index)", "self.committed(read_index)")],
+        violates="a stale read",
     ),
     Bug(
         "query_of_the_local_state",
@@ -89,28 +99,32 @@ BUGS: Final = (
                 "confirmed(self._engine.raft.commit_index)",
             )
         ],
+        violates="a stale read",
     ),
     Bug(
         "query_before_what_it_must_see_is_applied",
         "A query waits until the state machine has applied its read index.",
         "etcd 3.5 post-mortem",
         [(Applier.query, "if index <= self.applied_index and", "if index and")],
+        violates="the history is not linearizable",
+        tests=["test_a_query_sees_what_was_acknowledged_before_it_through_another_node"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "end_of_a_page_not_watched",
         "A watch returns every entry.",
         "the guide, guarantees",
         [(Watch._entries, "if index > end:", "if index >= end:")],
+        tests=["test_whoever_watches_sees_every_entry_once_in_order"],
         unlikely="No client watches in random runs.",
-        by="test_whoever_watches_sees_every_entry_once_in_order",
     ),
     Bug(
         "no_more_said_by_a_node_that_is_cut_off",
         "A client that watches leaves a node that has lost contact with the cluster.",
         "thesis 6.4",
         [(Requests.tell_commit, "self.confirm_read(CONFIRM_S, resolve)", "resolve(commit_index)")],
+        tests=["test_a_client_leaves_a_node_that_hears_of_nothing"],
         unlikely="No client watches in random runs.",
-        by="test_a_client_leaves_a_node_that_hears_of_nothing",
     ),
     Bug(
         "applied_before_it_is_committed",
@@ -123,6 +137,7 @@ BUGS: Final = (
                 "(batches)",
             )
         ],
+        violates="all machines are in the state that the log leads to",
     ),
     Bug(
         "applied_twice_after_it_was_read_from_the_disk",
@@ -135,6 +150,7 @@ BUGS: Final = (
                 "if (self._take(batches) and self._take(batches)) or",
             )
         ],
+        violates="each entry is applied once, in the order of the log",
     ),
     Bug(
         "result_of_the_next_command",
@@ -147,13 +163,14 @@ BUGS: Final = (
                 "(*outcomes[1:], outcomes[0])[start : start + call.count] if",
             )
         ],
+        violates="the history is not linearizable",
     ),
     Bug(
         "pause_of_reads_forgotten",
         "A read that is made during a pause is sent at its end.",
         "totora 23565f5",
         [(ReadIndexes.deadline, "if self._paused_until_ns:", "if self._paused_until_ns and self.waiting:")],
+        tests=["test_cached_deadline_is_never_late"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_cached_deadline_is_never_late",
     ),
 )

@@ -1,27 +1,22 @@
-"""Bugs in what is held for a time: leases, and the locks, queues and barriers that stand on them.
-
-They need clients that hold something, so they are no part of the catalogue that all runs hunt: see
-`tests/sim/test_holding_workload.py`.
-"""
+"""Bugs in what is held for a time: leases, and the locks, queues and barriers that stand on them."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.machines.barriers import Barriers
 from totora.machines.leases import Leases
 from totora.machines.locks import Locks
 from totora.machines.queues import Queue
 from totora.objects.holding import Held, Keeper
 
-from .bug import Bug
-
 __all__ = ["BUGS"]
 
 BUGS: Final = (
     Bug(
         "lease_ends_early_after_a_snapshot",
-        "a lease ends at one place of the log on all replicas",
+        "A lease ends at one place of the log on all replicas.",
         "design/log-time.md",
         [
             (
@@ -33,66 +28,86 @@ BUGS: Final = (
                 ),
             )
         ],
+        tests=["test_a_replica_from_a_snapshot_goes_on_alike"],
+        workload="holding",
     ),
     Bug(
         "sign_of_life_not_heard",
-        "a lease lasts for as long as its owner is heard of",
+        "A lease lasts for as long as its owner is heard of.",
         "Gray and Cheriton 1989",
         [(Leases.keep.function, "self._deadlines.put(lease, self.log_age_ns + ttl_ns)", "pass")],
+        tests=["test_a_lease_ends_when_its_owner_was_not_heard_of_for_so_long"],
+        workload="holding",
     ),
     Bug(
         "lease_counted_from_the_answer",
-        "who holds a lease counts it from before it asked",
+        "Who holds a lease counts it from before it asked.",
         "Gray and Cheriton 1989",
         [
             (
                 Keeper._get,
-                "self._hold(clock, lease, ttl_ns, since_ns)",
-                "self._hold(clock, lease, ttl_ns, clock.now_ns())",
+                "self._hold(clock, lease, ttl_ns, since_ns, what)",
+                "self._hold(clock, lease, ttl_ns, clock.now_ns(), what)",
             ),
             (Keeper._renew, "held.renewed(now_ns)", "held.renewed(held._clock.now_ns())"),
         ],
+        tests=["test_lease_counts_from_the_request"],
+        workload="holding",
     ),
     Bug(
         "lease_counted_twice_as_long",
-        "who holds a lease knows that it is over before anybody else has what it held",
+        "Who holds a lease knows that it is over before anybody else has what it held.",
         "Gray and Cheriton 1989",
         [(Held.renewed, "self.ttl_ns * 4 // 5", "self.ttl_ns * 2")],
+        tests=["test_lease_counts_from_the_request"],
+        workload="holding",
     ),
     Bug(
         "last_one_first",
-        "a lock goes to whoever came first, so that tokens rise",
+        "A lock goes to whoever came first, so that tokens rise.",
         "fencing tokens",
         [(Locks.lease_ended, "next(iter(room.waiting))", "next(reversed(room.waiting))")],
+        tests=["test_a_lock_goes_to_whoever_came_first"],
+        workload="holding",
     ),
     Bug(
         "one_place_too_many",
-        "so many are inside at a time, and no more",
+        "So many are inside at a time, and no more.",
         "design/holding.md",
         [(Locks.lease_ended, "len(room.inside) < room.limit", "len(room.inside) <= room.limit")],
+        tests=["test_a_lock_goes_to_whoever_came_first"],
+        workload="holding",
     ),
     Bug(
         "job_given_to_all_who_wait",
-        "a job is given to one worker at a time",
+        "A job is given to one worker at a time.",
         "design/holding.md",
         [(Queue._deal, "del jobs[job], self.workers[lease]", "del self.workers[lease]")],
+        tests=["test_jobs_go_out_in_their_order_to_those_who_came_first"],
+        workload="holding",
     ),
     Bug(
         "job_dies_with_its_worker",
-        "a job ends by being done alone",
+        "A job ends by being done alone.",
         "design/holding.md",
         [(Queue.lease_ended, "self.returned[job] = None", "del self.jobs[job]")],
+        tests=["test_a_job_whose_worker_is_gone_is_the_next"],
+        workload="holding",
     ),
     Bug(
         "job_done_by_whoever_had_it",
-        "a worker whose lease has ended has not done the job",
+        "A worker whose lease has ended has not done the job.",
         "design/holding.md",
         [(Queue.lease_ended, "job = self.taken.pop(lease, None)", "job = self.taken.get(lease)")],
+        tests=["test_holders_of_one_machine_share_their_leases"],
+        workload="holding",
     ),
     Bug(
         "barrier_opens_for_all_but_one",
-        "no participant passes the barrier before all have arrived",
+        "No participant passes the barrier before all have arrived.",
         "design/holding.md",
         [(Barriers.arrive.function, "if len(gate.arrived) < size:", "if len(gate.arrived) < size - 1:")],
+        tests=["test_a_barrier_opens_for_those_who_are_there"],
+        workload="holding",
     ),
 )

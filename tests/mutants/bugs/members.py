@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.aio.links.tcp import Links
 from totora.core import election, membership, quorum, transfer
 from totora.core.configuration import Configuration
@@ -11,8 +12,6 @@ from totora.core.raft import Raft
 from totora.core.state import State
 from totora.core.summary import LogSummary
 from totora.wire import handshake
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -22,24 +21,30 @@ BUGS: Final = (
         "A leader changes the members only after it has committed an entry of its own term.",
         "raft-dev 2015",
         [(membership._may_step, "max(latest_index, leader.first_index)", "latest_index")],
+        violates="Configuration",
+        tests=["test_config_needs_current_term"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "change_before_the_last_one_is_committed",
         "A configuration is committed before the next one is appended.",
         "thesis 4.1",
         [(membership._may_step, "max(latest_index, leader.first_index)", "leader.first_index")],
+        violates="Configuration",
     ),
     Bug(
         "joint_consensus_left_out",
         "The set of voters changes through a joint configuration of the old and the new set.",
         "paper 6",
         [(Configuration.joint, "voters_old=self.voters", "voters_old=frozenset()")],
+        violates="Configuration",
     ),
     Bug(
         "joint_consensus_of_the_new_set_twice",
         "A joint configuration contains the old voters, not the new ones twice.",
         "paper 6",
         [(Configuration.joint, "voters_old=self.voters", "voters_old=voters")],
+        violates="Configuration",
     ),
     Bug(
         "old_majority_not_asked_for_a_commit",
@@ -52,6 +57,7 @@ BUGS: Final = (
                 "return index",
             )
         ],
+        violates="AdvanceCommitIndex",
     ),
     Bug(
         "new_majority_not_asked_for_a_commit",
@@ -64,12 +70,16 @@ BUGS: Final = (
                 "return _majority_holds(old, match_index) if old else index",
             )
         ],
+        violates="AdvanceCommitIndex",
     ),
     Bug(
         "old_majority_not_asked_for_a_vote",
         "During joint consensus an election and a read need a majority of each set.",
         "paper 6",
         [(quorum.has_quorum, "(configuration.voters, configuration.voters_old)", "(configuration.voters,)")],
+        violates="ReadIndex",
+        tests=["test_6_joint_election_needs_both_majorities"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "acknowledgements_of_learners_counted",
@@ -82,12 +92,16 @@ BUGS: Final = (
                 "index = _majority_holds([m.id for m in configuration.members], match_index)",
             )
         ],
+        violates="AdvanceCommitIndex",
     ),
     Bug(
         "learners_stand_for_election",
         "Learners and removed servers do not start elections.",
         "thesis 4.2.1",
         [(election.election_timeout, "if not state.may_stand:", "if False:")],
+        violates="Timeout",
+        tests=["test_6_a_learner_never_stands"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "truncated_configuration_stays_in_force",
@@ -97,15 +111,19 @@ BUGS: Final = (
             (
                 LogSummary.truncate_after,
                 "self.configurations.pop()",
-                "self.configurations.pop(); continue",
+                "continue",
             )
         ],
+        violates="Configuration",
+        tests=["test_config_rolled_back"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "joint_consensus_never_left",
         "A leader appends the new configuration after the joint one is committed.",
         "paper 6",
         [(membership.advance_change, "_append(state, leader, configuration.settled())", "return")],
+        violates="not within N virtual seconds",
     ),
     Bug(
         "change_of_an_earlier_leader_dropped",
@@ -118,12 +136,16 @@ BUGS: Final = (
                 "if configuration.voters_old and changing:",
             )
         ],
+        violates="not within N virtual seconds",
     ),
     Bug(
         "removed_leader_stays",
         "A leader that removed itself steps down once the change is committed.",
         "thesis 4.2.2",
         [(membership._settle, "transfer.retire(state, leader)", "pass")],
+        violates="node N stopped by itself",
+        tests=["test_6_a_leader_that_removes_itself_hands_over_after_the_commit"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "learner_told_to_lead",
@@ -137,6 +159,9 @@ BUGS: Final = (
                 "",
             ),
         ],
+        violates="TimeoutNow",
+        tests=["test_6_no_transfer_to_a_learner"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "strangers_refused",
@@ -149,20 +174,24 @@ BUGS: Final = (
                 "if False:",
             )
         ],
+        violates="not within N virtual seconds",
     ),
     Bug(
         "streams_of_a_former_member_kept",
         "A member that is added again starts with a new connection.",
         "design/members.md",
         [(Links._forget, "end.abort()", "pass")],
+        violates="not within N virtual seconds",
+        tests=["test_forgotten_peer_connects_again"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "directory_of_a_former_member_remembered",
         "The leader records the current data directory of each member.",
         "design/members.md",
         [(Raft._dispatch, "state.store_ids.pop(event.peer, None)", "pass")],
+        tests=["test_a_node_that_lost_its_disk_is_removed_and_added_anew"],
         unlikely="A member must lose its disk, be removed and be added again with the same ID under one leader.",
-        by="test_a_node_that_lost_its_disk_is_removed_and_added_anew",
     ),
     Bug(
         "acknowledgements_of_another_directory_counted",
@@ -175,15 +204,36 @@ BUGS: Final = (
                 "return known is None",
             )
         ],
+        tests=["test_what_another_data_directory_acknowledged_counts_for_nobody"],
         unlikely="A message of the former node must arrive between two steps of the change.",
-        by="test_what_another_data_directory_acknowledged_counts_for_nobody",
     ),
     Bug(
         "earlier_member_taken_for_itself",
         "A configuration names an added node only if it contains its data directory.",
         "totora 23565f5",
         [(State._is_member, "if member is None:\n        return False", "return member is not None")],
+        violates="Rejoin",
+        tests=["test_lost_node_rejoins"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_lost_node_rejoins",
+    ),
+    Bug(
+        "learner_gives_no_vote",
+        "A server votes even if its own log does not list it as a voter.",
+        "thesis 4.1",
+        [
+            (
+                election.on_request_vote,
+                "and _is_up_to_date(",
+                "and state.configuration.is_voter(state.id) and _is_up_to_date(",
+            )
+        ],
+        tests=["test_promoted_learner_votes"],
+    ),
+    Bug(
+        "promoted_before_catching_up",
+        "A new server becomes a voter after it has caught up.",
+        "thesis 4.2.1",
+        [(membership._end_rounds, "and leader.progress[joiner].match_index >= catch_up.target_index", "")],
+        tests=["test_4_2_1_a_round_that_takes_longer_than_an_election_timeout_is_followed_by_another"],
     ),
 )

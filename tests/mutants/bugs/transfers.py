@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.core import election, proposals, transfer
 from totora.core.roles import PreCandidate
 from totora.core.state import State
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -18,8 +17,8 @@ BUGS: Final = (
         "The leadership is transferred to voters only, whatever the priorities are.",
         "thesis 3.10",
         [(transfer.prefer, "and peer in state.configuration.voters", "")],
+        tests=["test_a_learner_is_preferred_to_nobody"],
         unlikely="Nodes have no priorities in random runs, except in one test.",
-        by="test_a_learner_is_preferred_to_nobody",
     ),
     Bug(
         "preference_without_end",
@@ -32,22 +31,25 @@ BUGS: Final = (
                 "leader.prefer_after_ns = state.now + 0",
             )
         ],
+        tests=["test_a_preferred_server_that_does_not_stand_is_asked_seldom"],
         unlikely="Nodes have no priorities in random runs, except in one test.",
-        by="test_a_preferred_server_that_does_not_stand_is_asked_seldom",
     ),
     Bug(
         "transfer_to_whoever_lacks_entries",
         "A leader sends all entries to its successor before it transfers the leadership.",
         "thesis 3.10",
         [(transfer.advance_transfer, "progress.match_index == state.log.last_index", "True")],
+        violates="TimeoutNow",
+        tests=["test_transfer_waits_for_entries_in_flight"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "order_of_an_earlier_term_obeyed",
         "A TimeoutNow message counts only in the term in which it was sent.",
         "thesis 3.10",
         [(election.on_timeout_now, "and call.term == state.current_term\n        and role", "and role")],
+        tests=["test_an_order_of_nobody_who_leads_is_passed_over"],
         unlikely="The node must follow the same leader again in a later term before the message arrives.",
-        by="test_an_order_of_nobody_who_leads_is_passed_over",
     ),
     Bug(
         "consent_claimed_without_it",
@@ -60,6 +62,7 @@ BUGS: Final = (
                 "Candidate(deadline_ns=deadline_ns, transfer=True)",
             )
         ],
+        violates="RequestVote",
     ),
     Bug(
         "consent_replaces_the_log",
@@ -72,8 +75,8 @@ BUGS: Final = (
                 "and (call.transfer or _is_up_to_date(state, call.last_log_index, call.last_log_term))",
             )
         ],
+        tests=["test_consent_replaces_neither_a_log_nor_a_vote"],
         unlikely="The message must arrive after the leader has abandoned the transfer and appended more entries.",
-        by="test_consent_replaces_neither_a_log_nor_a_vote",
     ),
     Bug(
         "entries_taken_while_handing_over",
@@ -86,8 +89,8 @@ BUGS: Final = (
                 "if False:",
             )
         ],
+        tests=["test_what_stands_in_the_log_is_answered_while_it_hands_over"],
         unlikely="The bug costs the successor its election, but loses no entry.",
-        by="test_what_stands_in_the_log_is_answered_while_it_hands_over",
     ),
     Bug(
         "stalled_leader_keeps_its_office",
@@ -100,7 +103,7 @@ BUGS: Final = (
                 "return 0",
             )
         ],
+        tests=["test_stalled_disk_leader"],
         unlikely="The other nodes commit without its disk, so no answer shows which node led.",
-        by="test_stalled_disk_leader",
     ),
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.core import proposals, reads
 from totora.core.batch import LogClock
 from totora.core.summary import LogSummary, SessionTable
@@ -11,8 +12,6 @@ from totora.session.engine import Engine
 from totora.session.groups import Proposal
 from totora.session.proposals import Proposals
 from totora.session.scheduler import Scheduler
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -22,38 +21,44 @@ BUGS: Final = (
         "A retry of a request that is in the log returns its position and appends nothing.",
         "paper 8, jraft#1053",
         [(proposals._is_next, "if event.sequence == next_sequence:", "if event.sequence <= next_sequence:")],
+        violates="nothing is applied twice",
+        tests=[
+            "test_retry_across_leaders",
+            "test_a_duplicate_is_answered_at_its_place_and_not_appended_again",
+            "test_all_properties_hold_in_random_runs",
+        ],
     ),
     Bug(
         "gap_not_noticed",
         "The appends of a session are in the order in which they were sent.",
         "thesis 6.3",
         [(proposals._is_next, "if event.sequence == next_sequence:", "if event.sequence >= next_sequence:")],
+        tests=["test_a_gap_is_refused_with_the_number_that_is_expected"],
         unlikely="The missing requests are refused afterwards, so their outcome is unknown, but no answer is wrong.",
-        by="test_a_gap_is_refused_with_the_number_that_is_expected",
     ),
     Bug(
         "late_copy_of_an_earlier_session_taken",
         "After a client has appended in a new session, its earlier sessions are closed.",
         "thesis 6.3",
         [(Proposals._form, "if not self._holder or self._epoch == EPOCHS_MAX:", "if True:")],
+        tests=["test_8_what_comes_after_a_later_append_of_its_sender_comes_too_late"],
         unlikely="A copy must be delayed until its sender has abandoned it and continued, and a leader must then accept it.",
-        by="test_8_what_comes_after_a_later_append_of_its_sender_comes_too_late",
     ),
     Bug(
         "session_table_not_rolled_back",
         "If entries are truncated, their requests count as not appended.",
         "thesis 6.3",
         [(SessionTable._take_back_run, "known.runs.pop()", "return")],
+        tests=["test_the_table_is_rolled_back_with_the_log"],
         unlikely="The outcome of a request is unknown without need, but no answer is wrong.",
-        by="test_the_table_is_rolled_back_with_the_log",
     ),
     Bug(
         "clocks_of_two_leaders_compared",
         "The time of the log does not depend on the difference between the clocks of two hosts.",
         "the guide, guarantees",
         [(LogClock.advance, "if term != self.term or not self.time_ns:", "if not self.time_ns:")],
+        tests=["test_a_new_leader_whose_clock_is_ahead_ages_nothing"],
         unlikely="A session that expires too early makes outcomes unknown, but no answer is wrong.",
-        by="test_a_new_leader_whose_clock_is_ahead_ages_nothing",
     ),
     Bug(
         "sessions_lost_at_a_restart",
@@ -66,8 +71,8 @@ BUGS: Final = (
                 "()",
             )
         ],
+        tests=["test_retry_across_leaders"],
         unlikely="The client's next append opens its session again before the loss matters.",
-        by="test_retry_across_leaders",
     ),
     Bug(
         "retry_in_a_new_session",
@@ -84,6 +89,8 @@ BUGS: Final = (
                 ),
             )
         ],
+        violates="nothing is applied twice",
+        tests=["test_retry_across_leaders"],
     ),
     Bug(
         "unknown_outcome_told_as_failed",
@@ -96,12 +103,16 @@ BUGS: Final = (
                 "return not waited_for and proposal.refusal is not None",
             )
         ],
+        violates="it was said to be without effect, and is in the log",
     ),
     Bug(
         "refusal_after_appending_taken_for_certain",
         "If a leader steps down after it appended a request, the outcome is unknown.",
         "paper 8",
         [(Proposals.rejected, "proposal.unanswered -= not response.appended", "proposal.unanswered -= 1")],
+        violates="it was said to be without effect, and is in the log",
+        tests=["test_refusal_after_appending_is_unknown"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "leader_that_gives_way_says_nothing_was_appended",
@@ -114,6 +125,9 @@ BUGS: Final = (
                 'self._responses.refuse(key, "not_leader")',
             )
         ],
+        violates="it was said to be without effect, and is in the log",
+        tests=["test_who_loses_the_office_says_that_it_does_not_know"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "answers_whatever_comes_to_stand_there",
@@ -124,18 +138,21 @@ BUGS: Final = (
             (Engine._became, "if not isinstance(self.raft.role, Leader):", "if False:"),
             (Proposal.hand_over_again, "self.handed, self.request_id = False, 0", "self.handed = False"),
         ],
+        violates="told before it is committed",
     ),
     Bug(
         "place_of_a_joined_request",
         "Requests that are sent together get consecutive positions.",
         "paper 8",
         [(Proposals._appended, "first_index += len(request.payloads)", "first_index += 1")],
+        violates="what was acknowledged is lost",
     ),
     Bug(
         "condition_not_checked",
         "A conditional append succeeds only if the named entry is the last one.",
         "the guide, guarantees",
         [(proposals.proposed, "if event.condition is not None and", "if False and")],
+        violates="a condition (N, N) did not hold at N",
     ),
     Bug(
         "mismatch_told_without_a_majority",
@@ -148,18 +165,24 @@ BUGS: Final = (
                 "leader.conditions.append(condition)\n    _answer_conditions(state, leader)",
             )
         ],
+        violates="a stale mismatch names N, N was there",
+        tests=["test_a_mismatch_with_a_committed_entry_still_waits_for_leadership"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "mismatch_told_before_it_is_certain",
         "The entry that a failed condition names is committed.",
         "the guide, guarantees",
         [(reads._answer_conditions, "condition.last_index <= state.commit_index", "True")],
+        violates="told before it is committed",
+        tests=["test_a_mismatch_is_told_only_once_it_is_certain"],
     ),
     Bug(
         "messages_leave_when_their_write_begins",
         "A message is sent after the write that it depends on is complete.",
         "paper 5.2, openraft io_ordering",
         [(Scheduler.may_leave, "send.after <= self._durable", "send.after <= self._writing")],
+        violates="Durability",
     ),
     Bug(
         "one_write_releases_all_messages",
@@ -172,6 +195,7 @@ BUGS: Final = (
                 "while self._held:",
             )
         ],
+        violates="Durability",
     ),
     Bug(
         "pause_of_proposals_forgotten",
@@ -184,7 +208,7 @@ BUGS: Final = (
                 "if self._paused_until_ns and (self.in_flight or self.waiting):",
             )
         ],
+        tests=["test_cached_deadline_is_never_late"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_cached_deadline_is_never_late",
     ),
 )

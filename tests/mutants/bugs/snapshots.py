@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.aio.server.applier import Applier
 from totora.core import snapshots
 from totora.core.log import RaftLog
@@ -15,8 +16,6 @@ from totora.session.snapshots import Fetching
 from totora.storage.snapshots import _Unfinished
 from totora.storage.wal import WriteAheadLog
 
-from .bug import Bug
-
 __all__ = ["BUGS"]
 
 BUGS: Final = (
@@ -25,8 +24,8 @@ BUGS: Final = (
         "A snapshot of entries that are committed on this node removes nothing.",
         "redisraft#43, rqlite#2747",
         [(snapshots.snapshot_fetched, "if index <= state.commit_index:", "if False:")],
+        tests=["test_7_an_older_snapshot_removes_nothing"],
         unlikely="A follower that fetches a snapshot rarely gets the same entries from another node meanwhile.",
-        by="test_7_an_older_snapshot_removes_nothing",
     ),
     Bug(
         "conflict_kept_behind_a_snapshot",
@@ -39,16 +38,16 @@ BUGS: Final = (
                 "if state.log.last_index < index:",
             )
         ],
+        tests=["test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows"],
         unlikely="The follower's uncommitted entries must reach as far as the snapshot.",
-        by="test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows",
     ),
     Bug(
         "what_follows_a_snapshot_removed",
         "If the log contains the last entry of an installed snapshot, the entries after it are kept.",
         "paper 7, receiver rule 6",
         [(snapshots.snapshot_fetched, "if state.log.term_at(index) != term:", "if True:")],
+        tests=["test_7_what_follows_a_snapshot_in_the_log_is_kept"],
         unlikely="A follower that has the entry is rarely offered the snapshot.",
-        by="test_7_what_follows_a_snapshot_in_the_log_is_kept",
     ),
     Bug(
         "snapshot_acknowledged_too_soon",
@@ -61,12 +60,14 @@ BUGS: Final = (
                 "state.send(leader_id, AppendAccepted(state.current_term, leader_id, index, 0))",
             )
         ],
+        violates="Durability",
     ),
     Bug(
         "log_not_begun_anew_on_disk",
         "The engine requests writes that match its state, including the start of the log.",
         "etcd#1763",
         [(State.reset_to_snapshot, "self._stage().base = base", "self._stage()")],
+        violates="Persist",
     ),
     Bug(
         "snapshot_taken_too_late",
@@ -87,36 +88,42 @@ BUGS: Final = (
                 ),
             )
         ],
+        violates="the history is not linearizable",
+        tests=["test_no_command_is_repeated_after_a_snapshot"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "snapshot_of_a_state_that_goes_on",
         "Commands that are applied while a snapshot is taken are not part of it.",
         "camunda#6269",
         [(Buckets._own, "if self._shared[number]:", "if False:")],
+        tests=["test_what_is_frozen_stays_as_it_was"],
         unlikely="The small state of random runs is copied in one turn of the event loop.",
-        by="test_what_is_frozen_stays_as_it_was",
     ),
     Bug(
         "applied_again_after_a_snapshot",
         "A snapshot contains the applied index together with the state.",
         "etcd 3.5",
         [(Applier.restored, "self._first_index, self._outcomes = index + 1, []", "pass")],
+        violates="not within N virtual seconds",
+        tests=["test_no_command_is_repeated_after_a_snapshot"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "summary_of_the_whole_log",
         "A snapshot contains no configuration or session of an uncommitted entry.",
         "canonical/raft#250",
         [(LogSummary.upto, "twin.truncate_after(index)", "pass")],
+        tests=["test_7_a_configuration_that_is_not_committed_is_in_no_snapshot"],
         unlikely="Such a configuration is nearly always committed in the end.",
-        by="test_7_a_configuration_that_is_not_committed_is_in_no_snapshot",
     ),
     Bug(
         "old_writes_vouch_for_a_new_log",
         "A write that completes after a snapshot was installed does not make the new log durable.",
         "etcd raft, `newStorageAppendRespMsg`",
         [(State.reset_to_snapshot, "write.last_index = min(write.last_index, base.index)", "pass")],
+        tests=["test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows"],
         unlikely="A write must be in progress exactly when a snapshot is installed.",
-        by="test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows",
     ),
     Bug(
         "log_compacted_under_a_transfer",
@@ -129,8 +136,8 @@ BUGS: Final = (
                 "pass",
             )
         ],
+        tests=["test_7_the_log_is_kept_for_a_follower_that_receives_a_snapshot"],
         unlikely="The bug costs time only: the follower gets another snapshot.",
-        by="test_7_the_log_is_kept_for_a_follower_that_receives_a_snapshot",
     ),
     Bug(
         "terms_of_a_compacted_log_off_by_one",
@@ -143,6 +150,7 @@ BUGS: Final = (
                 "drop = bisect_right(self._starts, index + 1)",
             )
         ],
+        violates="node N stopped by itself",
     ),
     Bug(
         "resumed_at_a_wrong_place",
@@ -155,43 +163,50 @@ BUGS: Final = (
                 "for offset in range(0, end, self._chunk_bytes):",
             )
         ],
+        tests=["test_after_a_broken_link_it_goes_on_where_it_was"],
         unlikely="The bug costs time only: the part is sent again.",
-        by="test_after_a_broken_link_it_goes_on_where_it_was",
     ),
     Bug(
         "snapshot_renamed_before_it_is_synced",
         "A snapshot gets its final name after all its data is on stable storage.",
         "paper 7",
         [(_Unfinished._sync, "self._open.sync()", "pass")],
+        violates="node N does not start, and its disk is sound",
+        tests=["test_snapshot_install_crash"],
     ),
     Bug(
         "base_not_written",
         "When a log starts after a snapshot, the new start is written to disk.",
         "paper 7",
         [(WriteAheadLog._write, "if write.base is not None:", "if False:")],
+        violates="Restart",
+        tests=["test_snapshot_install_crash"],
     ),
     Bug(
         "session_forgotten_without_a_horizon",
         "A session that has expired is not opened again.",
         "thesis 6.3",
         [(SessionTable._forget, "self.horizon = max(self.horizon, first_index + count - 1)", "pass")],
+        tests=[
+            "test_sessions_that_are_idle_for_an_hour_of_the_log_are_forgotten",
+            "test_retry_across_leaders_after_the_session_is_forgotten",
+        ],
         unlikely="This takes an hour of log time, or thousands of sessions.",
-        by="test_sessions_that_are_idle_for_an_hour_of_the_log_are_forgotten",
     ),
     Bug(
         "damaged_snapshot_offered_again",
         "A leader replaces a damaged snapshot.",
         "totora 23565f5",
         [(Engine.snapshot_lost, "self._step(ev.SnapshotLost(snapshot))", "pass")],
+        tests=["test_damaged_snapshot_is_replaced"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_damaged_snapshot_is_replaced",
     ),
     Bug(
         "batch_continued_during_a_snapshot",
         "No command is executed while a snapshot is installed.",
         "totora 23565f5",
         [(Applier._slice, "if self._suspended:", "if False:")],
+        tests=["test_snapshot_arrives_within_a_batch"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_snapshot_arrives_within_a_batch",
     ),
 )

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.mutants.bug import Bug
 from totora.core import skipping
 from totora.core.batch import Batch
 from totora.storage import identity, record, recovery, restoring, snapshots
 from totora.storage.wal import WriteAheadLog
 from totora.wire import handshake
-
-from .bug import Bug
 
 __all__ = ["BUGS"]
 
@@ -20,6 +19,8 @@ BUGS: Final = (
         "A write is synced before it is reported as complete.",
         "etcd#14370",
         [(WriteAheadLog._flush, ", sync=True)", ")")],
+        violates="node N does not start, and its disk is sound",
+        tests=["test_single_node_ack"],
     ),
     Bug(
         "failed_sync_tried_again",
@@ -37,36 +38,40 @@ BUGS: Final = (
                 ),
             )
         ],
+        violates="node N does not start, and its disk is sound",
+        tests=["test_fsync_eio"],
     ),
     Bug(
         "segment_renamed_without_a_directory_sync",
         "The name of a file is durable after its directory is synced.",
         "etcd#6368",
         [(WriteAheadLog._begin_segment, "self._disk.sync_dir()", "pass")],
+        violates="node N does not start, and its disk is sound",
+        tests=["test_lost_unsynced_writes"],
     ),
     Bug(
         "identity_renamed_without_a_directory_sync",
         "The name of a file is durable after its directory is synced.",
         "etcd#6368",
         [(identity._write, "disk.sync_dir()", "pass")],
+        tests=["test_a_disk_that_fails_in_the_first_start_is_said_so"],
         unlikely="The first segment is created directly afterwards, and its sync includes this one.",
-        by="test_a_disk_that_fails_in_the_first_start_is_said_so",
     ),
     Bug(
         "snapshot_renamed_without_a_directory_sync",
         "A snapshot is durable before the log that it replaces is deleted.",
         "etcd#6368",
         [(snapshots._Unfinished._publish, "disk.sync_dir()", "pass")],
+        tests=["test_a_crash_at_any_operation_of_a_snapshot_loses_nothing"],
         unlikely="The power must fail before the directory is synced for another reason.",
-        by="test_a_crash_at_any_operation_of_a_snapshot_loses_nothing",
     ),
     Bug(
         "snapshot_taken_before_its_bytes_are_durable",
         "A snapshot gets its final name after it is on stable storage.",
         "etcd#10219",
         [(snapshots._Unfinished._sync, "self._open.sync()", "pass")],
+        tests=["test_a_crash_at_any_operation_of_a_snapshot_loses_nothing"],
         unlikely="The power must fail directly after a snapshot.",
-        by="test_a_crash_at_any_operation_of_a_snapshot_loses_nothing",
     ),
     Bug(
         "received_snapshot_not_verified",
@@ -79,38 +84,41 @@ BUGS: Final = (
                 "in ():",
             )
         ],
+        tests=["test_any_bit_that_turned_over_on_the_way_is_found"],
         unlikely="The simulated network does not corrupt data.",
-        by="test_any_bit_that_turned_over_on_the_way_is_found",
     ),
     Bug(
         "log_stays_though_the_snapshot_is_ahead",
         "A log that ends before its snapshot, or conflicts with it, is discarded at the start.",
         "paper 7, receiver rule 7",
         [(recovery._compare, "if held == term:", "if True:")],
+        tests=["test_a_log_that_went_another_way_begins_anew_at_the_start"],
         unlikely="The power must fail between the renaming of a snapshot and the new start of the log.",
-        by="test_a_log_that_went_another_way_begins_anew_at_the_start",
     ),
     Bug(
         "log_that_agrees_begins_anew_all_the_same",
         "Entries after a snapshot are kept at the start.",
         "paper 7, receiver rule 6",
         [(recovery._compare, "if held == term:", "if False:")],
+        tests=["test_an_older_snapshot_never_truncates"],
         unlikely="This needs a snapshot and a restart.",
-        by="test_an_older_snapshot_never_truncates",
     ),
     Bug(
         "compacted_beyond_its_snapshot",
         "Entries after the snapshot are not deleted.",
         "paper 7",
         [(WriteAheadLog.compact, "if successor.first_index - 1 > base_index:", "if False:")],
+        tests=["test_whole_segments_in_front_are_dropped"],
         unlikely="This needs a snapshot and several segments after it.",
-        by="test_whole_segments_in_front_are_dropped",
     ),
     Bug(
         "truncation_not_written",
         "Truncated entries do not return after a restart.",
         "paper 5.3",
         [(WriteAheadLog._truncate_after, "self._put(RecordType.TRUNCATION, encode_index(index))", "pass")],
+        violates="Restart",
+        tests=["test_a_truncation_within_the_newest_segment_is_a_record"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "vote_lost_in_a_new_segment",
@@ -123,6 +131,8 @@ BUGS: Final = (
                 "HardState(self._hard_state.current_term),",
             )
         ],
+        violates="Restart",
+        tests=["test_restart_all"],
     ),
     Bug(
         "term_written_after_the_entries",
@@ -136,8 +146,8 @@ BUGS: Final = (
             ),
             (WriteAheadLog._write, "for batch in write.batches:", "for batch in ():"),
         ],
+        tests=["test_term_is_written_before_its_entries"],
         unlikely="One write must contain both and be interrupted between them.",
-        by="test_any_flip_after_a_crash_is_harmless_or_found_but_in_the_last_group",
     ),
     Bug(
         "unsynced_tail_believed",
@@ -150,6 +160,8 @@ BUGS: Final = (
                 "pass",
             )
         ],
+        violates="node N does not start, and its disk is sound",
+        tests=["test_lost_unsynced_writes_of_a_killed_process"],
     ),
     Bug(
         "tail_of_a_failed_sync_not_written_again",
@@ -162,6 +174,7 @@ BUGS: Final = (
                 "pass",
             )
         ],
+        violates="node N does not start, and its disk is sound",
     ),
     Bug(
         "torn_tail_not_erased",
@@ -174,28 +187,31 @@ BUGS: Final = (
                 "self._writable.pwrite([tail.data], tail.start)",
             )
         ],
+        tests=["test_a_torn_tail_is_erased_before_anything_is_written_behind_it"],
         unlikely="This needs two crashes, and a record that ends exactly where the incomplete one did.",
-        by="test_a_torn_tail_is_erased_before_anything_is_written_behind_it",
     ),
     Bug(
         "damage_cut_as_a_torn_tail",
         "Damage before the last synced position is reported, not truncated like an incomplete write.",
         "Protocol-Aware Recovery, FAST '18",
         [(recovery._scan_newest, "if behind.synced > end:", "if False:")],
+        violates="Restart",
+        tests=["test_midlog_corruption"],
     ),
     Bug(
         "damaged_segment_read_as_far_as_it_goes",
         "A complete segment is read completely or reported as damaged.",
         "Protocol-Aware Recovery, FAST '18",
         [(recovery._scan_older, "if end < successor.predecessor_end:", "if False:")],
+        tests=["test_a_flip_in_a_sealed_segment_that_may_still_change_is_found_when_the_log_is_opened"],
         unlikely="The damage must be in the few segments that may still be truncated.",
-        by="test_a_flip_in_a_sealed_segment_that_may_still_change_is_found_when_the_log_is_opened",
     ),
     Bug(
         "checksum_of_a_batch_not_checked",
         "The checksum of each batch is verified.",
         "Protocol-Aware Recovery, FAST '18",
         [(Batch.parse, "if zlib.crc32(memoryview(data)[4:]) != checksum:", "if False:")],
+        violates="not within N virtual seconds",
     ),
     Bug(
         "checksum_of_a_record_not_checked",
@@ -208,6 +224,9 @@ BUGS: Final = (
                 "if False:",
             )
         ],
+        violates="Restart",
+        tests=["test_midlog_corruption"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "record_of_an_earlier_use_of_the_file",
@@ -218,22 +237,8 @@ BUGS: Final = (
             (record.encode_record, ".pack(segment, offset, length,", ".pack(0, offset, length,"),
             (record.read_record, "_PLACE.pack(segment, offset)", "_PLACE.pack(0, offset)"),
         ],
+        tests=["test_records_of_an_earlier_use_are_never_read_as_new"],
         unlikely="New files contain only zeros. Only the reserve file of an older release can contain old records.",
-        by="test_records_of_an_earlier_use_are_never_read_as_new",
-    ),
-    Bug(
-        "recovered_commit_index_beyond_the_log",
-        "The recovered commit index is not beyond the end of the log.",
-        "etcd 3.5 post-mortem",
-        [
-            (
-                recovery._fold,
-                "commit_index = min(commit_index, extents[-1].last_index)",
-                "pass",
-            )
-        ],
-        unlikely="In nearly all runs a leader sends the missing entries first.",
-        by="test_a_lower_bound_above_the_end_is_brought_down_to_it",
     ),
     Bug(
         "another_disk_under_the_same_id",
@@ -251,6 +256,9 @@ BUGS: Final = (
                 "and False",
             ),
         ],
+        violates="Election Safety",
+        tests=["test_wiped_node_returns"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "commit_index_stored_too_early",
@@ -273,16 +281,17 @@ BUGS: Final = (
             ),
             (recovery._commit_index, "min(record.commit_index, last_index)", "record.commit_index"),
         ],
+        violates="Stored Commit Index",
+        tests=["test_derived_values_equal_recomputation"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_derived_values_equal_recomputation",
     ),
     Bug(
         "early_commit_index_believed",
         "A commit index that an earlier release stored before its entries does not cover them.",
         "totora 23565f5",
         [(recovery._commit_index, "min(record.commit_index, last_index)", "record.commit_index")],
+        tests=["test_early_commit_index_of_old_release_is_limited"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_early_commit_index_of_old_release_is_limited",
     ),
     Bug(
         "summary_settled_before_truncation",
@@ -295,8 +304,9 @@ BUGS: Final = (
                 "self._summarize().settle(write.commit_index)\n        self._truncate_after(write.truncate_after)",
             )
         ],
+        violates="Log Summary",
+        tests=["test_derived_values_equal_recomputation"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_derived_values_equal_recomputation",
     ),
     Bug(
         "no_mark_after_a_new_segment",
@@ -309,32 +319,33 @@ BUGS: Final = (
                 "if kind == RecordType.MARK or self._offset == FIRST_RECORD else",
             )
         ],
+        violates="Clean Stop",
+        tests=["test_derived_values_equal_recomputation"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_derived_values_equal_recomputation",
     ),
     Bug(
         "commit_index_lost_at_a_clean_stop",
         "A clean stop stores the commit index, also if nothing was written since the start.",
         "totora 23565f5",
         [(WriteAheadLog._mark_stop, "self._marked_index < self._commit_index", "False")],
+        tests=["test_derived_values_equal_recomputation"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_derived_values_equal_recomputation",
     ),
     Bug(
         "footer_only_synced_again",
         "After a failed sync the footer is written again.",
         "totora 23565f5",
         [(WriteAheadLog._go_on, "self._write_footer(full, file, sealed[0])", "file.sync()")],
+        tests=["test_derived_values_equal_recomputation"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_derived_values_equal_recomputation",
     ),
     Bug(
         "footer_needs_free_space",
         "On a full disk the log continues in its prepared segment.",
         "totora 23565f5",
         [(WriteAheadLog._grow, "return False", "raise")],
+        tests=["test_reserve_is_used_on_a_full_disk"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_reserve_is_used_on_a_full_disk",
     ),
     Bug(
         "restored_with_rules_0",
@@ -345,7 +356,8 @@ BUGS: Final = (
             (restoring.beginning, "rules=rules", "rules=0"),
             (skipping.skip, "rules=rules", "rules=0"),
         ],
+        violates="Restored State",
+        tests=["test_copies_have_the_original_state"],
         unlikely="It needs a rare sequence of faults.",
-        by="test_copies_have_the_original_state",
     ),
 )

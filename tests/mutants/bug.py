@@ -1,0 +1,111 @@
+"""`Bug`: a small change of a function's source, inserted for a while and removed again."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import textwrap
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from types import CodeType, FunctionType, TracebackType
+from typing import Any, Final, TypeAlias
+
+from totora.sim.simulation import WorkloadName
+
+__all__ = ["Bug", "InvalidPatch", "Mistake"]
+
+Mistake: TypeAlias = tuple[Callable[..., Any], str, str]
+"""A function, text that it contains exactly once, and the text that replaces it."""
+
+_WATCH: Final = "_crash_watch"
+"""The global name by which a patched function finds its `_CrashWatch`."""
+
+
+class InvalidPatch(Exception):
+    """The patch does not apply, or it crashed. So it shows nothing about the tests."""
+
+
+@dataclass(frozen=True)
+class Bug:
+    """A seeded bug. It names a property of random runs that must fail, or tests, or both.
+
+    breaks: the rule that the bug breaks, in words.
+    source: the document that states the rule, or a project that had this bug.
+    violates: the property that random runs report, as in `Report.broken`.
+    tests: the names of tests that must fail, each of them.
+    unlikely: why random runs rarely find the bug. CI then relies on `tests`.
+    workload: what the clients do in the random runs. Default: the seed chooses.
+    """
+
+    name: str
+    breaks: str
+    source: str
+    mistakes: Sequence[Mistake]
+    violates: str = ""
+    tests: Sequence[str] = ()
+    unlikely: str = ""
+    workload: WorkloadName | None = None
+
+    @contextmanager
+    def plant(self) -> Generator[None]:
+        """Insert the bug into this process while the context is open, also for existing references to the functions.
+
+        Raises InvalidPatch at the end if a patched function crashed, even if its caller has handled the error.
+        """
+        watch = _CrashWatch()
+        with ExitStack() as undo:
+            undo.callback(watch.check, self.name)
+            for function, source in self.sources().items():
+                undo.callback(setattr, function, "__code__", function.__code__)
+                undo.callback(function.__globals__.pop, _WATCH, None)
+                function.__globals__[_WATCH] = watch
+                function.__code__ = _compile(source, self.name)
+            yield
+
+    def sources(self) -> dict[FunctionType, str]:
+        """The patched functions with their new source. Raises InvalidPatch."""
+        sources: dict[FunctionType, str] = {}
+        for wrapped, right, wrong in self.mistakes:
+            function = _unwrap(wrapped)
+            source = sources.get(function) or textwrap.dedent(inspect.getsource(function))
+            if (count := source.count(right)) != 1:
+                raise InvalidPatch(f"{self.name}: {function.__qualname__} contains {right!r} {count} times")
+            sources[function] = source.replace(right, wrong)
+        return sources
+
+
+class _CrashWatch:
+    """A context around the body of a patched function. It records programming errors."""
+
+    def __init__(self) -> None:
+        self._crash: BaseException | None = None
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
+        is_raised_here = traceback is not None and traceback.tb_next is None
+        if isinstance(error, (NameError, AttributeError, TypeError)) or (
+            is_raised_here and kind in (KeyError, IndexError, ValueError, ZeroDivisionError)
+        ):
+            self._crash = error
+
+    def check(self, name: str) -> None:
+        if self._crash is not None:
+            raise InvalidPatch(f"{name}: the patch crashed with {self._crash!r}") from self._crash
+
+
+def _compile(source: str, name: str) -> CodeType:
+    """Compile a function, with its body inside the crash watch."""
+    module = ast.parse(source)
+    (function,) = module.body
+    function.body = [ast.With([ast.withitem(ast.Name(_WATCH, ast.Load()))], function.body)]
+    constants = compile(ast.fix_missing_locations(module), f"<{name}>", "exec").co_consts
+    return next(each for each in constants if isinstance(each, CodeType) and each.co_name == function.name)
+
+
+def _unwrap(function: Any) -> FunctionType:
+    # The decorators of replicated objects keep the function in an attribute.
+    function = getattr(function, "function", function)
+    return inspect.unwrap(getattr(function, "__func__", function))
