@@ -258,3 +258,15 @@ def test_6_4_1_what_was_read_by_a_lease_proves_nothing_later() -> None:
     bench.reads.accepted(leased, 7, 7)
     assert bench.outcomes == {"a": 7}
     assert bench.reads.proven(0) is None
+
+
+def test_proof_stays_until_the_next_is_committed():
+    """A node that is cut off between a response and its entries can still answer stale reads."""
+    bench = Bench()
+    for now, index in (100, 7), (200, 9):
+        bench.submit(str(now))
+        (request_id,) = bench.out(now)
+        bench.reads.accepted(request_id, index, 7)
+    assert (bench.reads.proven(100), bench.reads.proven(200)) == (7, None)
+    bench.reads.committed(9)
+    assert bench.reads.proven(200) == 9

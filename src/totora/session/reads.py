@@ -36,6 +36,8 @@ class _Read:
     deadline_ns: int = field(compare=False)
     resolve: Resolve = field(compare=False)
     leased: bool = field(default=False, compare=False)
+    proof: tuple[int, LogIndex] | None = field(default=None, compare=False)
+    """When its request was sent, and the read index. Reads with a maximum age may use it, once it is committed here."""
 
 
 _index_of: Final = attrgetter("read_index")
@@ -125,7 +127,7 @@ class ReadIndexes:
         return calls
 
     def proven(self, since_ns: int) -> LogIndex | None:
-        """An index that was the commit index at some time since `since_ns`; None: none is known."""
+        """An index that was the commit index at some time since `since_ns`, and is committed here; None: none is known."""
         return self._proven[1] if self._proven is not None and self._proven[0] >= since_ns else None
 
     def accepted(self, request_id: int, read_index: LogIndex, commit_index: LogIndex) -> None:
@@ -133,12 +135,11 @@ class ReadIndexes:
         request = self._asked.pop(request_id, None)
         if request is None:
             return
-        # An index by lease depends on the clocks of other nodes too, so it is no proof for other reads.
-        if not request.leased and (self._proven is None or request.first_ns > self._proven[0]):
-            self._proven = request.first_ns, read_index
         reads = request.reads
         for read in reads:
             read.read_index = read_index
+            # An index by lease depends on the clocks of other nodes too, so it is no proof for other reads.
+            read.proof = None if request.leased else (request.first_ns, read_index)
         is_in_order = not self.confirmed or self.confirmed[-1] < reads[0]
         self.confirmed += reads
         if not is_in_order:  # The answer to an earlier request came later.
@@ -152,6 +153,8 @@ class ReadIndexes:
         count = bisect_right(confirmed, commit_index, key=_index_of)
         self.confirmed = confirmed[count:]
         for read in confirmed[:count]:
+            if read.proof is not None and (self._proven is None or read.proof > self._proven):
+                self._proven = read.proof
             self._finish(read, read.read_index)
 
     def rejected(self, request_id: int, now: int) -> None:

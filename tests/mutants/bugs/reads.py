@@ -31,8 +31,8 @@ BUGS: Final = (
         [
             (
                 ReadIndexes.accepted,
-                "self._proven = request.first_ns, read_index",
-                "self._proven = request.asked_ns, read_index",
+                "request.first_ns, read_index",
+                "request.asked_ns, read_index",
             )
         ],
         tests=["test_a_question_that_was_asked_again_counts_from_the_first_time"],
