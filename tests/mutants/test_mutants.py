@@ -11,7 +11,6 @@ from dataclasses import replace
 
 import pytest
 
-from tests.levels import by_level
 from tests.mutants import AREAS, BUGS, Bug
 from tests.mutants.bug import InvalidPatch
 from tests.mutants.hunt import SEEDS_MAX, hunt
@@ -25,7 +24,7 @@ pytestmark = [
 ]
 
 LIKELY = [bug.name for bug in BUGS.values() if bug.violates and not bug.unlikely]
-SEARCHES = by_level(quick=1, ci=8)
+SEARCHES = 8
 
 
 def rotation():
@@ -37,6 +36,7 @@ def rotation():
     return int(time.time()) // 86_400
 
 
+@pytest.mark.ci
 @pytest.mark.timeout(6 * SEEDS_MAX)
 @pytest.mark.parametrize("number", range(SEARCHES))
 def test_random_runs_find_bug(number):
