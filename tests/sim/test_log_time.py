@@ -187,10 +187,10 @@ def test_while_others_write_no_entry_is_made_for_the_time() -> None:
         leader = cluster.leader()
         cluster.apply(Take("x", "ann", 60))
         before = cluster.status(leader).last_index
-        for _ in range(30):
+        for _ in range(20):  # This ends before the checksums are due.
             cluster.advance(0.2)
             cluster.apply(Take("x", "bob"))
-        assert cluster.status(leader).last_index == before + 30
+        assert cluster.status(leader).last_index == before + 20
 
 
 def test_who_asks_for_a_time_that_is_over_gets_no_storm() -> None:

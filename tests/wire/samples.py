@@ -13,7 +13,7 @@ from totora.core import messages as m
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import Change, Wanted
 from totora.core.summary import Snapshot
-from totora.types import Membership, MemberStatus, NodeStatus, PeerStatus, SnapshotStatus
+from totora.types import Membership, MemberStatus, NodeStatus, PeerStatus, RepairStatus, SnapshotStatus
 from totora.wire import client as c
 from totora.wire import codec
 from totora.wire.codec import WireMessage
@@ -107,6 +107,7 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     m.ChangeRejected(4, 1, 92, "node 4 is too slow", True),
     m.ChunkAccepted(4, 1, 90, b"piece"),
     m.ChunkRejected(4, 1, 90),
+    m.StateReport((m.StateView(7, 3, False),), "entry 5 has another result", 9, wants_answer=True),
     c.ReadRanges(97, 5_000_000_000, (1, 10, 12, 12), 1_000_000_000, True),
     c.RangesRead(97, 9, 1, _BATCHES),
     c.RequestStatus(96),
@@ -127,6 +128,8 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
             lease_s=0.5,
         ),
     ),
+    c.RepairState(89, 2),
+    c.RepairReport(89, RepairStatus(source=2, index=9, copy="data/9.replaced")),
     c.TakeSnapshot(89, 5_000_000_000),
     c.SnapshotReport(89, SnapshotStatus(index=7, term=3, size_bytes=300_000, first_index=5)),
     c.BeginBackup(88, 5_000_000_000),

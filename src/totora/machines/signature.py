@@ -30,6 +30,7 @@ class Signature:
     since: the version that added a command, by type, if it is later than 1.
     troubles: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
     values: the encoded form of the values, by object, for objects that store values as bytes.
+    classes: the classes whose code executes the commands.
     result_types: a fingerprint of the result type, by command. Results are comparable while none differs.
     removed: the version that removed a command, by type.
     builtin: the names of the commands that belong to totora.
@@ -48,6 +49,7 @@ class Signature:
     troubles: Sequence[str] = ()
     values: Mapping[str, Form] = field(default_factory=dict)
     result_types: Mapping[str, int] = field(default_factory=dict)
+    classes: Sequence[type] = ()
     removed: Mapping[type, int] = field(default_factory=dict)
     builtin: frozenset[str] = frozenset()
     objects: Mapping[str, ObjectTypes] = field(default_factory=dict)
@@ -78,6 +80,7 @@ def signature_of(machine: object) -> Signature:
         frozenset((kind.__module__.partition(".")[0],)),
         version=max([_declared_version(command), *since.values(), *changed.values()]),
         since=since,
+        classes=(kind, *(each for each in get_args(command) or (command,) if isinstance(each, type))),
         result_types={"apply": fingerprint(result)},
     )
 

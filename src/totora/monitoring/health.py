@@ -21,7 +21,7 @@ class Readiness:
     """Whether a node has executed everything that the leader had committed when it last answered.
 
     A node stays ready during an election, and while it cannot reach the others. After a start, it becomes ready once a leader has
-    answered and the node has caught up.
+    answered and the node has caught up. It is not ready while its state is being verified, or differs from a majority.
     """
 
     def __init__(self, node: Node[Any, Any, Any, Any]) -> None:
@@ -40,10 +40,14 @@ class Readiness:
                 return f"no leader has answered since the start: {error}"
         assert self._index is not None
         for _ in range(round(ASK_S / LOOK_S)):  # An idle follower executes entries a little later.
-            if self._missing() <= 0:
+            if self._obstacle() is None:
                 return None
             await asyncio.sleep(LOOK_S)
-        return f"{self._missing():,} entries are not executed yet"
+        return self._obstacle()
 
-    def _missing(self) -> int:
-        return (self._index or 0) - self._node.status().applied_index
+    def _obstacle(self) -> str | None:
+        status = self._node.status()
+        if status.quarantined or status.verifying:
+            return status.diverged or "the state is being compared with that of the other members"
+        missing = (self._index or 0) - status.applied_index
+        return f"{missing:,} entries are not executed yet" if missing > 0 else None

@@ -8,7 +8,7 @@ from typing import Protocol
 from ..core import effects as fx
 from ..core.configuration import Configuration, Member
 from ..core.effects import Persist
-from ..core.messages import Message
+from ..core.messages import Message, StateReport
 from ..core.summary import Snapshot
 from ..types import LogIndex, NodeId, RoleName, Term
 from .forwarded import ClientKey
@@ -44,6 +44,10 @@ class EffectHandler(SnapshotOutlet, Protocol):
 
     def rolled_back(self, peer: NodeId, why: str) -> None:
         """A peer runs with an old copy of its data directory. why: the evidence."""
+        ...
+
+    def reported(self, peer: NodeId, report: StateReport) -> None:
+        """A peer has sent a report about its state machine."""
         ...
 
     def reconfigured(self, configuration: Configuration, neighbours: Sequence[Member]) -> None: ...

@@ -93,8 +93,9 @@ class Backup:
         self._file = file
         with self._reading():
             self.details, self._start = read_details(file)
-            snapshot = self.details.snapshot
-            self._log = self._start + (0 if snapshot is None else snapshot.size_bytes)
+            snapshot, checkpoint = self.details.snapshot, self.details.checkpoint
+            self._checkpoint = self._start + (0 if snapshot is None else snapshot.size_bytes)
+            self._log = self._checkpoint + (0 if checkpoint is None else checkpoint.size_bytes)
             self._end = require_end(file)
             if self._log > self._end:
                 raise Damage(self._start, "the file is cut off here")
@@ -114,6 +115,8 @@ class Backup:
         """Read the whole backup, and check that every part is valid and fits the other parts."""
         details = self.details
         summary = self._verify_snapshot()
+        for _ in self.checkpoint():
+            pass
         batches = entries = 0
         for batch in self.batches():
             batches += 1
@@ -162,6 +165,12 @@ class Backup:
     def _parts(self, within: _Within, snapshot: Snapshot) -> Iterator[bytes]:
         with self._reading(self._start):
             yield from parts_of(within, snapshot)
+
+    def checkpoint(self) -> Iterator[bytes]:
+        """The parts of the checkpoint with its label, each verified. There are none without a checkpoint."""
+        if (checkpoint := self.details.checkpoint) is not None:
+            with self._reading(self._checkpoint):
+                yield from parts_of(_Within(self._file, self._checkpoint, checkpoint.size_bytes), checkpoint)
 
     def batches(self) -> Iterator[Batch]:
         """The batches of the log after the snapshot, each verified. There are no gaps, and the last entry is `Details.index`."""

@@ -1,6 +1,7 @@
 """The format of a backup.
 
-It consists of a header, the unchanged file of a snapshot, if there is one, the batches of the log after it, and an end block:
+It consists of a header, the unchanged files of a snapshot and of a checkpoint, if there are any, the batches of the log after
+the snapshot, and an end block. The format version is 2 with a checkpoint, and otherwise 1.
 
     offset  size  field
     0       8     magic
@@ -51,7 +52,7 @@ __all__ = [
     "require_end",
 ]
 
-FORMAT_VERSION: Final = 1
+FORMAT_VERSION: Final = 2
 DETAILS_BYTES_MAX: Final = 1 << 20
 MAGIC: Final = b"TOTORABK"
 _END_MAGIC: Final = b"TOTORABE"
@@ -70,6 +71,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     fingerprint: the fingerprint of the entry type.
     index, term: the last entry.
     snapshot: the snapshot that replaces the beginning of the log; None: the log is complete.
+    checkpoint: the state near the end of the log, so that a restore need not execute the commands before it.
     made_ns: the time when the backup was begun, since 1970.
     schemas: the encoded `Catalog` of the node; empty: it ran an earlier release.
     """
@@ -82,6 +84,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
     snapshot: Snapshot | None
     made_ns: int
     schemas: bytes = b""
+    checkpoint: Snapshot | None = None
 
     @property
     def first_index(self) -> LogIndex:
@@ -110,7 +113,7 @@ _DECODER: Final = msgspec.msgpack.Decoder(Details)
 
 def encode_header(details: Details) -> bytes:
     encoded = _ENCODER.encode(details)
-    packed = _HEADER.pack(MAGIC, FORMAT_VERSION, len(encoded))
+    packed = _HEADER.pack(MAGIC, 1 if details.checkpoint is None else FORMAT_VERSION, len(encoded))
     return b"".join((packed, _CHECKSUM.pack(zlib.crc32(encoded, zlib.crc32(packed))), encoded))
 
 

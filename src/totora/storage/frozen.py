@@ -6,9 +6,10 @@ frozen(disk) -> Frozen: the identity, the state that a start would recover, all 
 from __future__ import annotations
 
 import errno
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from ..core.batch import Batch
@@ -17,6 +18,7 @@ from ..core.summary import Snapshot
 from ..errors import ConfigurationError, StorageError
 from ..ports import Disk, Lock
 from ..types import LogIndex, Random
+from .checkpoints import CheckpointFiles, state_of
 from .identity import IDENTITY, LOCK, Identity, read_identity, strangers_in
 from .segment import named
 from .snapshots import SnapshotFiles
@@ -38,6 +40,7 @@ class Frozen:
     _files: SnapshotFiles
     _damages: list[StorageError]
     _log: WriteAheadLog
+    _checkpoints: CheckpointFiles
 
     def batches(self, first_index: LogIndex, last_index: LogIndex) -> Generator[Batch]:
         """The batches in the log, from the one that contains `first_index` to the one that contains `last_index`.
@@ -62,8 +65,19 @@ class Frozen:
         """The parts of a snapshot, each verified. Raises StorageError."""
         return self._files.parts(snapshot)
 
+    def checkpoints(self) -> dict[LogIndex, Callable[[], Iterator[bytes]]]:
+        """For each intact checkpoint of this log, a function that reads its state like `parts`."""
+
+        def read(checkpoint: Snapshot) -> Iterator[bytes]:
+            return state_of(self._checkpoints.parts(checkpoint))
+
+        usable = self._checkpoints.usable(self.recovered, self._damages.append)
+        return {checkpoint.last_included_index: partial(read, checkpoint) for checkpoint, _ in usable}
+
     def damages(self) -> Generator[StorageError]:
         """Read everything and yield the first damage of each snapshot and segment."""
+        for checkpoint in self._checkpoints.found():
+            self._checkpoints.check(checkpoint, self._damages.append)
         yield from self._damages
         newest = self.recovered.snapshot
         for snapshot in self._files.found():
@@ -94,7 +108,9 @@ def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
             identity = read_identity(disk)
         files = SnapshotFiles(disk)
         files.look()
-        damages = list(files.damaged)
+        checkpoints = CheckpointFiles(disk)
+        checkpoints.look()
+        damages = [*files.damaged, *checkpoints.damaged]
         kept = files.newest(damages.append)
         log = WriteAheadLog(
             disk,
@@ -105,7 +121,7 @@ def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
             may_create=identity.incarnation == 0,
         )
         try:
-            yield Frozen(identity, log.look(kept), files, damages, log)
+            yield Frozen(identity, log.look(kept), files, damages, log, checkpoints)
         finally:
             log.close()
 

@@ -24,6 +24,7 @@ from ..errors import ConfigurationError
 from ..ports import Disk
 from ..types import Address, LogIndex, NodeId, Random, Term
 from .backup import Account, Backup
+from .checkpoints import CheckpointFiles
 from .identity import FORMAT_VERSION, IDENTITY, LOCK, Identity, _Member, _write
 from .segment import named
 from .snapshots import SnapshotFiles
@@ -98,6 +99,8 @@ def _fill(backup: Backup, wanted: Plan, disk: Disk, random: Random, segment_byte
     member = Member(wanted.node_id, host, port, store_id)
     alone = _alone(wanted.account.summary.configuration, member, cluster_id)
     base = _keep_snapshot(backup, disk, alone)
+    if details.checkpoint is not None:
+        CheckpointFiles(disk).copy(details.checkpoint, backup.checkpoint())
     log = WriteAheadLog(
         disk,
         random,

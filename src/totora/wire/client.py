@@ -22,11 +22,12 @@ from ..errors import (
     Overloaded,
     RaftError,
     RangeTooLarge,
+    RepairFailed,
     SnapshotFailed,
     TransferFailed,
     Unavailable,
 )
-from ..types import LogIndex, Membership, NodeId, NodeStatus, Number, SnapshotStatus, Term
+from ..types import LogIndex, Membership, NodeId, NodeStatus, Number, RepairStatus, SnapshotStatus, Term
 from .results import Results
 
 __all__ = [
@@ -48,6 +49,8 @@ __all__ = [
     "RangesRead",
     "ReadPiece",
     "ReadRanges",
+    "RepairReport",
+    "RepairState",
     "RequestFailed",
     "RequestMembers",
     "RequestStatus",
@@ -75,6 +78,7 @@ FailureKind: TypeAlias = Literal[
     "transfer",
     "change",
     "snapshot",
+    "repair",
     "not_yet",
     "configuration",
 ]
@@ -163,6 +167,18 @@ class SnapshotReport(msgspec.Struct, frozen=True, array_like=True, tag=44):
     status: SnapshotStatus
 
 
+class RepairState(msgspec.Struct, frozen=True, array_like=True, tag=60):
+    """Replace the state of this node with that of member `source`; None: of a member of the majority."""
+
+    request_id: int
+    source: NodeId | None
+
+
+class RepairReport(msgspec.Struct, frozen=True, array_like=True, tag=61):
+    request_id: int
+    status: RepairStatus
+
+
 class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
     """Start a backup. It will contain all entries that were acknowledged before this request.
 
@@ -189,6 +205,7 @@ class BackupBegun(msgspec.Struct, frozen=True, array_like=True, tag=46):
     term: Term
     snapshot: Snapshot | None
     schemas: bytes = b""
+    checkpoint: Snapshot | None = None
 
 
 class ReadPiece(msgspec.Struct, frozen=True, array_like=True, tag=47):
@@ -296,6 +313,8 @@ ClientMessage: TypeAlias = (
     | MembersReport
     | TakeSnapshot
     | SnapshotReport
+    | RepairState
+    | RepairReport
     | BeginBackup
     | BackupBegun
     | ReadPiece
@@ -336,6 +355,8 @@ def _described(error: RaftError) -> tuple[FailureKind, str, int, int]:
             return "transfer", error.why, 0, 0
         case SnapshotFailed():
             return "snapshot", error.why, 0, 0
+        case RepairFailed():
+            return "repair", error.why, 0, 0
         case ChangeFailed():
             return "change", error.why, 0, 0
         case NotYet():
@@ -367,6 +388,8 @@ def error_of(message: RequestFailed) -> RaftError:
             return TransferFailed(message.text)
         case "snapshot":
             return SnapshotFailed(message.text)
+        case "repair":
+            return RepairFailed(message.text)
         case "change":
             return ChangeFailed(message.text)
         case "not_yet":

@@ -7,7 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.aio.api.watching import Watch
 from totora.aio.server.applier import Applier
-from totora.aio.server.calls import Calls
+from totora.aio.server.calls import _Range
 from totora.aio.server.requests import Requests
 from totora.core import heartbeat, reads
 from totora.session.reads import ReadIndexes
@@ -158,9 +158,9 @@ BUGS: Final = (
         "paper 8",
         [
             (
-                Calls.applied,
-                "outcomes[start : start + call.count] if",
-                "(*outcomes[1:], outcomes[0])[start : start + call.count] if",
+                _Range.select,
+                "outcomes[start : start + self.count] if",
+                "(*outcomes[1:], outcomes[0])[start : start + self.count] if",
             )
         ],
         violates="the history is not linearizable",

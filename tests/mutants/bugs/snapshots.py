@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.aio.server.applier import Applier
+from totora.aio.server.snapshots import Snapshots
 from totora.core import snapshots
 from totora.core.log import RaftLog
 from totora.core.state import State
@@ -74,19 +75,8 @@ BUGS: Final = (
         "A snapshot contains exactly the entries up to its last index.",
         "paper 7",
         [
-            (
-                Applier._step,
-                (
-                    "if self._due is not None and self._due[0] < self._first_index:\n"
-                    "        (index, begin), self._due = self._due, None\n"
-                    "        if index == self.applied_index:"
-                ),
-                (
-                    "if self._due is not None and self._due[0] < self.applied_index:\n"
-                    "        (index, begin), self._due = self._due, None\n"
-                    "        if True:"
-                ),
-            )
+            (Applier._call_due, "due[0] <= self.applied_index", "due[0] < self.applied_index"),
+            (Snapshots._begin, "self._machine.applied_index != at.index", "False"),
         ],
         violates="the history is not linearizable",
         tests=["test_no_command_is_repeated_after_a_snapshot"],

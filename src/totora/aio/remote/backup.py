@@ -149,11 +149,12 @@ class _Copy:
             begun.snapshot,
             self._ports.clock.wall_ns(),
             begun.schemas,
+            checkpoint=begun.checkpoint,
         )
         writer = await on_worker(writer_of, lambda: self._begin(details))
         try:
-            if begun.snapshot is not None:
-                await self._copy_snapshot(begun.snapshot, writer)
+            for file in filter(None, (begun.snapshot, begun.checkpoint)):
+                await self._copy_snapshot(file, writer)
             await self._copy_log(details.first_index, begun.index, writer)
             return await on_worker(writer_of, writer.finish)
         except BaseException:

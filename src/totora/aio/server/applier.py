@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from inspect import isgeneratorfunction
 from itertools import chain, islice, takewhile
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeAlias, TypeVar, cast
 
+from ...config import Settings
 from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
-from ...core.version_numbers import includes, joined, library_version, program_of
+from ...core.version_numbers import joined, library_version, program_of
 from ...core.versions import KIND_RULES, known_here, require_known
 from ...errors import (
     CommandFailed,
@@ -27,26 +27,29 @@ from ...errors import (
     Overloaded,
     ProtocolError,
     RaftError,
+    Unavailable,
 )
 from ...machines.running import RUNNING
 from ...machines.signature import Signature
 from ...ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
-from ...types import LogIndex
+from ...types import NUMBER_MAX, LogIndex
 from ...wire.entries import EntryCodec
 from ...wire.results import encode_with_digests
 from ..api.backend import Deliver
 from ..api.execution import Run, marked
+from ..system.program import fingerprint_of
 from ..system.rate_limit import RateLimiter
 from .calls import Calls, KeptResults, Query
-from .divergence import Digests
-from .parts import Piece, parts_of, pieces_of
+from .local_failures import is_local
+from .notes import CHECKED_RULES, Digests
+from .parts import CustomCapture, StateParts, parts_of
 from .reading import LogReader
 from .timekeeping import MachineTime
 
 if TYPE_CHECKING:
     from ...machines.objects import Objects
 
-__all__ = ["PENDING_CALLS_MAX", "Applier"]
+__all__ = ["PENDING_CALLS_MAX", "AnyApplier", "Applier"]
 
 PENDING_CALLS_MAX: Final = 65_536
 """The maximum number of commands and queries that wait for the state machine. A group that has begun may exceed it."""
@@ -74,18 +77,50 @@ COMPLAIN_EVERY_NS: Final = 60_000_000_000
 T = TypeVar("T")
 
 
+class Listener(Protocol):
+    """Checks what the applier executes."""
+
+    def replaying(self) -> None:
+        """The next batch has commands that are older than this start of the node."""
+        ...
+
+    def cannot_execute(self, index: LogIndex) -> None:
+        """The program no longer has the code for the version of this entry."""
+        ...
+
+    def noted(self, batch: Batch) -> None:
+        """The state includes this entry of a leader, which may contain checksums."""
+        ...
+
+
 class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
-    """The state machine of one node. It starts empty or with a snapshot, and executes the log from there on."""
+    """The state machine of one node. It starts empty or with a snapshot, and executes the log from there on.
+
+    command_index: the last command that it has executed. changed_index: the last entry that may have changed the state.
+    replayed_index: the last command that it has executed although it is older than this start.
+    restored_index: the entry after which it has begun.
+    chunk: the batches that were loaded last. upcoming: those that it has not begun.
+    state_bytes: the size of the state in the last snapshot.
+    refusal: why calls are refused; None: they are not.
+    """
 
     def __init__(
         self,
         machine: StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co],
         codec: EntryCodec[T],
         signature: Signature,
+        settings: Settings | None = None,
     ) -> None:
+        settings = settings or Settings()
+        self._skipped = frozenset(settings.skip_entries)
+        self._slice_steps, self._whole_count, self._portion_count, self._chunk_bytes = map(
+            settings.threshold, (SLICE_STEPS_MAX, WHOLE_MAX, PORTION, CHUNK_BYTES)
+        )
         self.machine = machine
+        self.program: Final = fingerprint_of(signature.classes)
+        self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
         self._codec = codec
-        self._signature = signature
+        self.signature = signature
         self._commands = codec.of_version(1)
         """As the version in force knows them."""
         self._rules = 0
@@ -97,10 +132,16 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.digests = Digests()
         self.must_decode = False
         """Whether members and clients have other types than this node is not sure: an entry that it cannot decode stops it."""
-        self.diverged_index: LogIndex = 0
-        """The first entry that came to something else here than at the leader; 0: none did."""
+        self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
+        self.batch_count = self.state_bytes = 0
+        self.chunk: Sequence[Batch] = ()
+        self.refusal: str | None = None
+        self._listener: Listener | None = None
+        self._stored_index = self._started_ns = self._replay_end = 0
+        self._pauses = 0
+        self._is_held = self._is_in_batch = False
         self._commit_index: LogIndex = 0
-        self._batches: deque[Batch] = deque()
+        self.upcoming: deque[Batch] = deque()
         self._payloads: Iterator[memoryview] = iter(())
         self._first_index: LogIndex = 1
         """Of the batch under way, or of the next one; its entries with an outcome are applied."""
@@ -110,7 +151,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._loading = False
         self._suspended = 0
         """The number of snapshots that another thread has yet to restore."""
-        self._due: tuple[LogIndex, Callable[[], None]] | None = None
+        self._due: list[tuple[LogIndex, Callable[[], None]]] = []
         self._logged = RateLimiter(COMPLAIN_EVERY_NS)
         self._reader: LogReader
         self._run: Run
@@ -141,9 +182,22 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._turn = partial(guard, self._slice)
         self._rested, self._log = rested, log
         self._run, self._asking = Run(self._warn), Run()
-        self.time.start(clock, log, self._run if self._signature.has_objects else None)
+        self.time.start(clock, log, self._run if self.signature.has_objects else None)
         self._know_version()
-        self._first_index = applied_index + 1
+        self._first_index, self.restored_index = applied_index + 1, applied_index
+
+    def listen(self, listener: Listener, stored_index: LogIndex) -> None:
+        """stored_index: the end of the log at this start. Later entries are replayed if their time is before now."""
+        self._listener, self._stored_index = listener, stored_index
+        self._started_ns, self._replay_end = self._clock.wall_ns(), NUMBER_MAX
+
+    def end_replay(self, index: LogIndex) -> None:
+        """Entries after this one were committed after the start, whatever the clocks say."""
+        self._replay_end = min(self._replay_end, max(index, self._stored_index))
+
+    @property
+    def is_between_batches(self) -> bool:
+        return not self._is_in_batch and not self._suspended
 
     @property
     def applied_index(self) -> LogIndex:
@@ -152,46 +206,41 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     # -- snapshots
 
-    @property
-    def takes_snapshots(self) -> bool:
-        """Whether the state machine has `snapshot` and `restore`."""
-        return isinstance(self.machine, SnapshotMachine)
-
     def require_restorable(self, log: Callable[..., None], *, is_new: bool) -> None:
         """Warn about state that a snapshot may not restore.
 
         is_new: the directory has no entries. Then this raises ConfigurationError instead.
         """
-        for trouble in self._signature.troubles:
+        for trouble in self.signature.troubles:
             if is_new:
                 raise ConfigurationError(trouble)
             log("warning", "not_restorable", cause=trouble)
 
     def at(self, index: LogIndex, begin: Callable[[], None]) -> None:
-        """Call `begin` when exactly the entries up to `index`, the end of a batch, are executed. Never, if later ones are."""
-        self._due = index, begin
-        self._go_on()
+        """Call `begin` between two batches, as soon as the entries up to `index` are executed."""
+        self._due.append((index, begin))
+        self.wake()
 
-    def pieces(self) -> Iterator[Piece]:
-        """The current state in pieces, while commands continue. Raises the errors of the state machine."""
+    def pause(self) -> None:
+        """Begin no batch until `resume`. Queries continue."""
+        self._pauses += 1
+
+    def resume(self) -> None:
+        self._pauses -= 1
+        self.wake()
+
+    def capture(self) -> StateParts:
+        """Begin a snapshot of the current state. Raises the errors of the state machine."""
         machine = self.machine
         assert isinstance(machine, SnapshotMachine), "snapshots are asked of machines that take them"
-        parts = machine.snapshot()
-        if isgeneratorfunction(machine.snapshot):
-            # It has not even begun: each of its parts would tell of a later state.
-            parts = iter(list(parts))
-        if self._signature.has_objects and includes(self.time.version, program_of(self._signature.version)):
-            # Until then others may run an earlier program, whose objects have other attributes.
-            parts = self.digests.summed(self.applied_index, parts)
-        verify = cast("Objects", machine).verify if self._signature.has_objects else None
-        head = pieces_of(chain((self.time.part(),), self._kept.parts(), (_BETWEEN,)))
-        return chain(head, pieces_of(parts, verify))
+        capture = cast("Objects", machine).capture() if self.signature.has_objects else CustomCapture(machine)
+        return StateParts(chain((self.time.part(),), self._kept.parts(), (_BETWEEN,)), capture)
 
     def suspend(self) -> None:
         """Execute and answer nothing until `restored`, because another thread uses the state machine."""
         self._suspended += 1
-        self._due = None
-        self._batches.clear()
+        self.calls.drop_results()
+        self.upcoming.clear()
         self._payloads = iter(())
 
     def restore(self, pieces: Iterator[bytes]) -> None:
@@ -208,15 +257,20 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 "there is a snapshot of a log without a state machine: start the node without one"
             )
         self.time.restore(time)
-        require_known(self.time.version, known_here(program_of(self._signature.version)))
+        require_known(self.time.version, known_here(program_of(self.signature.version)))
         self._codec.types.require_executable("the snapshot", self.time.version)
         kept = KeptResults()
         kept.restore(takewhile(_BETWEEN.__ne__, parts))
-        if self._signature.has_objects and self._codec.stored is not None:
+        if self.signature.has_objects and self._codec.stored is not None:
             cast("Objects", machine).assume(self._codec.stored)
+        self.state_bytes = 0
         with marked():
-            machine.restore(parts)
+            machine.restore(map(self._count, parts))
         self._kept = kept
+
+    def _count(self, part: bytes) -> bytes:
+        self.state_bytes += len(part)
+        return part
 
     def restored(self, index: LogIndex) -> None:
         """The state contains the entries up to `index`."""
@@ -224,23 +278,25 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._suspended:
             return
         self._first_index, self._outcomes = index + 1, []
+        self.command_index = self.changed_index = self.replayed_index = 0
+        self.restored_index, self._is_in_batch = index, False
         self.digests.restart()
         self.time.begin()
         self._know_version()
-        self.calls.restored(index, self._remembered)
-        self._go_on()
+        self._release()
 
     # -- the log
 
     def committed(self, commit_index: LogIndex, *, is_urgent: bool = True) -> None:
         """is_urgent: callers on this node wait for these entries."""
         self._commit_index = commit_index
-        if is_urgent or self.calls.count or commit_index >= self._first_index + PORTION:
-            self._go_on()
+        if is_urgent or self.calls.count or commit_index >= self._first_index + self._portion_count:
+            self.wake()
         elif self._portion is None and not self._scheduled:
-            self._portion = self._clock.call_at(self._clock.now_ns() + PORTION_NS, self._go_on)
+            self._portion = self._clock.call_at(self._clock.now_ns() + PORTION_NS, self.wake)
 
-    def _go_on(self) -> None:
+    def wake(self) -> None:
+        """Run a slice soon."""
         if self._portion is not None:
             self._portion.cancel()
             self._portion = None
@@ -254,7 +310,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return
         # What raises here leaves it scheduled for good: an entry that was begun is neither passed over nor begun again.
         until_ns = self._clock.now_ns() + SLICE_NS
-        left, steps = SLICE_STEPS_MAX, 1
+        left, steps = self._slice_steps, 1
         while done := self._step(min(left, steps)):
             left -= done
             # The clock is looked at less and less often, unless an entry takes long.
@@ -265,8 +321,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self.calls.look()
         self._scheduled = False
         if done or self.calls.to_look:
-            self._go_on()
-        else:
+            self.wake()
+        elif not self._pauses:
             self._rested(self.applied_index)
 
     def _step(self, steps: int) -> int:
@@ -281,13 +337,27 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._outcomes:
             self._end_batch(self._outcomes)
             return 1
-        if self._due is not None and self._due[0] < self._first_index:
-            (index, begin), self._due = self._due, None
-            if index == self.applied_index:
-                begin()
-        if not self._batches and not self._refill():
+        if self._due and not self._pauses and self._call_due():
+            return 1
+        if self._pauses or not (self.upcoming or self._refill()):
             return 0
-        batch = self._batches.popleft()
+        batch = self.upcoming.popleft()
+        if batch.kind == Kind.ENTRIES:
+            self._begin_commands(batch)
+        else:
+            self._pass_own(batch)
+        return 1
+
+    def _call_due(self) -> bool:
+        """Call one of the functions that `at` has got, if its entry is reached."""
+        due = next((due for due in self._due if due[0] <= self.applied_index), None)
+        if due is not None:
+            self._due.remove(due)
+            due[1]()
+        return due is not None
+
+    def _enter(self, batch: Batch) -> None:
+        """Give the state machine the rules, the version and the time of a batch."""
         self._settle(batch)
         if batch.rules != self._run.rules:
             self._run.rules = batch.rules
@@ -297,19 +367,30 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._upgrade(batch)
         if self.time.follow(batch) and self.calls.parked:
             self.calls.look_again()
-        if batch.kind == Kind.ENTRIES:
-            self._payloads = _payloads_of(batch)
-        else:
-            # It holds nothing for the machine, but a query may wait to have seen it.
-            if batch.kind == Kind.NOOP:
-                if (end := skips_to(batch)) is None:
-                    self._compare(batch)
-                elif end == batch.last_index + 1:
-                    self.digests.restart()
-                    self.time.skip_numbers(end)
-            self._first_index = batch.last_index + 1
-            self.calls.reached(batch.last_index)
-        return 1
+
+    def _begin_commands(self, batch: Batch) -> None:
+        self._enter(batch)
+        self._payloads = iter(batch.payloads()) if batch.count <= self._whole_count else batch.each_payload()
+        self._is_in_batch = True
+        is_old = batch.leader_time_ns < self._started_ns or batch.first_index <= self._stored_index
+        if is_old and batch.first_index <= self._replay_end and self._listener is not None:
+            self.replayed_index = batch.last_index
+            self._listener.replaying()
+
+    def _pass_own(self, batch: Batch) -> None:
+        """Pass a batch of a leader. It has no commands, but something may expire, and a query may wait for it."""
+        deadline_ns = self.time.next_deadline()
+        self._enter(batch)
+        if deadline_ns is not None and deadline_ns <= self.time.age_ns:
+            self.changed_index = batch.last_index
+        self._first_index = batch.last_index + 1
+        if skips_to(batch) == self._first_index:
+            self.digests.restart()
+            self.time.skip_numbers(self._first_index)
+            self.changed_index = batch.last_index
+        if self._listener is not None:
+            self._listener.noted(batch)
+        self.calls.reached(batch.last_index)
 
     def _upgrade(self, batch: Batch) -> None:
         """From this batch on, every node uses another version of the state machine."""
@@ -317,13 +398,19 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if batch.machine_version > before:
             self.time.use_version(joined(before, batch.machine_version))
         self._rules = batch.rules
+        self._check_baseline(batch)
         self._know_version()
         if (version := program_of(self.time.version)) > program_of(before):
-            if self._signature.has_objects:
+            if self.signature.has_objects:
                 with marked(batch.rules):
                     cast("Objects", self.machine).migrate(before, self.time.version)
+            self.changed_index = batch.last_index
             self._log("info", "machine_version", version=version, index=batch.first_index)
         self.calls.look_again()
+
+    def _check_baseline(self, batch: Batch) -> None:
+        if self._listener is not None and program_of(self.time.version) < self.signature.baseline:
+            self._listener.cannot_execute(batch.first_index)
 
     def _know_version(self) -> None:
         """Commands of later versions are not valid yet, as on members that do not know them. Callers here get an error."""
@@ -333,22 +420,33 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _apply(self, payloads: Iterable[memoryview]) -> None:
         """The work for each entry. Everything that can be done once for a batch is done elsewhere."""
-        read, apply = self._commands.read, self.machine.apply
+        read, apply = self._commands.read, self._apply_unless_skipped if self._skipped else self.machine.apply
         done = self._outcomes.append
-        run = self._run if self._signature.has_objects else None
+        run = self._run if self.signature.has_objects else None
         if run is not None:
             RUNNING[run] = None
         try:
             for payload in payloads:
                 try:
                     done(apply(read(payload)))
-                except MemoryError:
-                    raise  # This process has a problem, not the command. The other nodes apply it, so this one must stop.
                 except Exception as error:
                     done(self._failed(payload, error))
         finally:
             if run is not None:
                 del RUNNING[run]
+
+    def _apply_unless_skipped(self, command: T) -> ResultT_co:
+        if self.applied_index + 1 in self._skipped:
+            self._log("warning", "command_skipped", index=self.applied_index + 1)
+            raise RuntimeError("the command was not executed, because it is in Settings.skip_entries")
+        return self.machine.apply(command)
+
+    def name_of(self, payload: memoryview) -> str:
+        """The name of a command, without its arguments."""
+        try:
+            return type(self._codec.decode(payload)).__name__
+        except (ValueError, MemoryError):
+            return "unknown command"
 
     def _warn(self, event: str, **fields: str) -> None:
         """Log a warning about the current command."""
@@ -356,7 +454,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._log("warning", event, **fields, index=self.applied_index + 1)
 
     def _failed(self, payload: memoryview, error: Exception) -> RaftError:
+        """The outcome of a command that has raised an error. Raises errors that other nodes may not get."""
         index = self.applied_index + 1
+        if is_local(error, self._rules):
+            name = self.name_of(payload)
+            self._log("error", "local_failure", index=index, command=name, cause=type(error).__name__)
+            error.add_note(f"in entry {index} ({name}); if it stops every node, see Settings.skip_entries")
+            raise error
         try:
             self._commands.decode(payload)
         except ValueError as wrong:
@@ -374,7 +478,12 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _end_batch(self, outcomes: list[object]) -> None:
         first_index = self._first_index
         self._first_index, self._outcomes = first_index + len(outcomes), []
-        results, digests = encode_with_digests(outcomes, has_arguments=self._rules < KIND_RULES)
+        self.command_index = self.changed_index = self._first_index - 1
+        self.batch_count += 1
+        self._is_in_batch = False
+        results, digests = encode_with_digests(
+            outcomes, has_arguments=self._rules < KIND_RULES, is_canonical=self._rules >= CHECKED_RULES
+        )
         self._kept.add(first_index, results)
         self.digests.applied(first_index, digests)
         if self._run.has_omitted_result:
@@ -385,19 +494,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self.calls.parked:
             self.calls.look_again()
 
-    def _compare(self, batch: Batch) -> None:
-        """Compare the results of this node with those that the leader has written to the log."""
-        note = next(batch.each_payload())
-        index = self.digests.compare(note) if note else None
-        if index is not None and not self.diverged_index:
-            self.diverged_index = index
-            self._log("error", "diverged", index=index, term=batch.term)
-
     def _refill(self) -> bool:
         start = self._first_index
         if self._loading or start > self._commit_index:
             return False
-        batches = self._reader.log.batches_from(start, CHUNK_BYTES)
+        batches = self._reader.log.batches_from(start, self._chunk_bytes)
         if batches is None:
             self._loading = True
             self._reader.load_stored(start, self._commit_index, self._loaded)
@@ -408,20 +509,38 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._loading = False
         # What cannot be read stops the node: the reader has seen to that.
         if not isinstance(batches, RaftError):
-            overtaken = bool(batches) and batches[0].first_index <= self.applied_index
+            overtaken = bool(batches) and batches[0].first_index != self._first_index
             if self._take(batches) or overtaken:
-                self._go_on()
+                self.wake()
 
     def _take(self, batches: list[Batch]) -> bool:
         if not self._suspended and batches and batches[0].first_index == self._first_index:
+            self.chunk = batches
             # What lies beyond may yet be replaced.
-            self._batches.extend(batch for batch in batches if batch.last_index <= self._commit_index)
-        return bool(self._batches)
+            self.upcoming.extend(batch for batch in batches if batch.last_index <= self._commit_index)
+        return bool(self.upcoming)
 
     # -- calls
 
+    def gate(self, *, refusal: str | None, is_held: bool) -> None:
+        """Refuse all calls for a reason, or let them wait, because the state is in doubt. Commands are still executed."""
+        self.refusal, self._is_held = refusal, is_held
+        if refusal is not None:
+            self.calls.refuse(refusal, lambda: Unavailable(refusal))
+        if is_held:
+            self.calls.hold()
+        elif self.calls.is_held:
+            self._release()
+
+    def _release(self) -> None:
+        if not self._is_held and not self._suspended:
+            self.calls.release(self._first_index - 1, self._remembered)
+        self.wake()
+
     def admit(self) -> None:
-        """Called before each command or query. Raises Overloaded."""
+        """Called before each command or query. Raises Overloaded, Unavailable."""
+        if self.refusal is not None:
+            raise Unavailable(self.refusal)
         if self.calls.count >= PENDING_CALLS_MAX:
             raise Overloaded(PENDING_CALLS_MAX, "commands and queries")
 
@@ -430,20 +549,22 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
         They belong to one batch. `deliver` is called once, possibly at once.
         """
-        if index < self._first_index:
+        if self.refusal is not None:
+            deliver(OutcomeUnknown(f"committed at {index}; {self.refusal}"))
+        elif index < self._first_index and not self.calls.is_held:
             deliver(self._remembered(index, count))
         else:
             self.calls.await_results(index, count, deadline_ns, deliver)
             self._hurry(index)
 
     def _remembered(self, index: LogIndex, count: int) -> Sequence[object] | RaftError:
-        found = self._kept.find(index, count, self._signature.packages)
+        found = self._kept.find(index, count, self.signature.packages)
         return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found
 
     def decode_query(self, query: bytes) -> Any:
         """Decode a query of a client. Raises InvalidRequest."""
         if self._queries is None:
-            self._queries = EntryCodec(self._signature.query, name="the machine's query type")
+            self._queries = EntryCodec(self.signature.query, name="the machine's query type")
         try:
             return self._queries.decode(query)
         except ValueError as error:
@@ -455,7 +576,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
 
         def ask() -> AnswerT_co:
-            if not self._signature.has_objects:
+            if not self.signature.has_objects:
                 return self.machine.query(query)
             RUNNING[self._asking] = None
             try:
@@ -463,7 +584,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             finally:
                 del RUNNING[self._asking]
 
-        if index <= self.applied_index and not self._suspended:
+        if self.refusal is not None:
+            respond(Unavailable(self.refusal))
+        elif index <= self.applied_index and not self._suspended and not self._is_held:
             self.calls.ask(Query(index, 0, deadline_ns, ask, respond))
         else:
             self.calls.await_index(index, deadline_ns, ask, respond)
@@ -472,7 +595,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _hurry(self, index: LogIndex) -> None:
         """A caller waits for this entry, so do not wait for more entries to execute together."""
         if self._portion is not None and index <= self._commit_index:
-            self._go_on()
+            self.wake()
 
     # -- time, and the end
 
@@ -487,5 +610,4 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.calls.stop(cause)
 
 
-def _payloads_of(batch: Batch) -> Iterator[memoryview]:
-    return iter(batch.payloads()) if batch.count <= WHOLE_MAX else batch.each_payload()
+AnyApplier: TypeAlias = Applier[Any, Any, Any, Any]

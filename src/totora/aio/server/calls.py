@@ -44,6 +44,11 @@ class _Range:
     count: int = field(compare=False)
     deadline_ns: int = field(compare=False)
     deliver: Deliver = field(compare=False)
+    held: Sequence[object] | None = field(default=None, compare=False)
+
+    def select(self, first_index: LogIndex, outcomes: Sequence[object]) -> Sequence[object]:
+        start = self.index - first_index
+        return outcomes[start : start + self.count] if self.count else outcomes
 
 
 @dataclass(slots=True, order=True)
@@ -114,7 +119,7 @@ class Calls:
     """The pending commands and queries of one state machine.
 
     count: their number. parked: queries that later commands may answer. to_look: how many of them to repeat now.
-    earliest_ns: when to call `expire`, if there are calls.
+    earliest_ns: when to call `expire`, if there are calls. is_held: no call gets an answer until `release`.
     """
 
     def __init__(self) -> None:
@@ -125,6 +130,7 @@ class Calls:
         self.to_look = 0
         self._number = 0
         self.earliest_ns = FAR_NS
+        self.is_held = False
 
     def _next(self, deadline_ns: int) -> int:
         self.earliest_ns = min(self.earliest_ns, deadline_ns)
@@ -142,11 +148,15 @@ class Calls:
         """A batch was executed. Return its results to the callers."""
         ranges = self._ranges
         end = first_index + len(outcomes)
+        if self.is_held:
+            for call in ranges:
+                if first_index <= call.index < end:
+                    call.held = call.select(first_index, outcomes)
+            return
         while ranges and ranges[0].index < end:
             call = heappop(ranges)
             self.count -= call.count or 1
-            start = call.index - first_index
-            call.deliver(outcomes[start : start + call.count] if call.count else outcomes)
+            call.deliver(call.select(first_index, outcomes))
 
     # -- queries
 
@@ -178,13 +188,13 @@ class Calls:
     def reached(self, index: LogIndex) -> None:
         """The entries up to `index` are executed. Ask the queries that waited for that."""
         queries = self._queries
-        while queries and queries[0].index <= index:
+        while queries and queries[0].index <= index and not self.is_held:
             self.count -= 1
             self.ask(heappop(queries))
 
     def look_again(self) -> None:
         """Commands were executed, so queries without an answer may have one now."""
-        self.to_look = len(self.parked)
+        self.to_look = 0 if self.is_held else len(self.parked)
 
     def look(self) -> None:
         """Repeat some of the queries that have no answer yet."""
@@ -200,6 +210,8 @@ class Calls:
         if not self.count or now < self.earliest_ns:
             return
         behind = f"this node has applied up to {applied_index}"
+        if self.is_held:
+            behind += " but is still verifying its state"
         for call in self._take_out(lambda deadline_ns: deadline_ns <= now):
             if isinstance(call, _Range):
                 call.deliver(
@@ -214,25 +226,34 @@ class Calls:
 
     def stop(self, cause: BaseException | None) -> None:
         """The node stops. Committed commands take effect on the other nodes, and here after a restart."""
+        self.refuse("the node stopped before its result was known", lambda: NodeStopped(cause))
+
+    def refuse(self, why: str, error: Callable[[], RaftError]) -> None:
+        """End all calls. why: commands have no result. error: makes the outcome of a query."""
         for call in self._take_out(lambda deadline_ns: True):
             if isinstance(call, _Range):
-                call.deliver(
-                    OutcomeUnknown(f"committed at {call.index}; the node stopped before its result was known")
-                )
+                call.deliver(OutcomeUnknown(f"committed at {call.index}; {why}"))
             else:
-                call.respond(NodeStopped(cause))
+                call.respond(error())
 
-    def restored(
-        self, index: LogIndex, kept: Callable[[LogIndex, int], Sequence[object] | RaftError]
-    ) -> None:
-        """The state was replaced with that after entry `index`. kept: the results of earlier commands that are known."""
+    def hold(self) -> None:
+        self.is_held, self.to_look = True, 0
+
+    def drop_results(self) -> None:
+        """The state is replaced, so the results that are held do not count."""
+        for call in self._ranges:
+            call.held = None
+
+    def release(self, index: LogIndex, kept: Callable[[LogIndex, int], Sequence[object] | RaftError]) -> None:
+        """Answer the calls that wait for the state after entry `index`. kept: the results of earlier commands."""
+        self.is_held = False
         ranges, self._ranges = self._ranges, []
         for call in ranges:
             if call.index > index:
                 heappush(self._ranges, call)
             else:
                 self.count -= call.count or 1
-                call.deliver(kept(call.index, call.count))
+                call.deliver(call.held or kept(call.index, call.count))
         self.reached(index)
         self.look_again()
 

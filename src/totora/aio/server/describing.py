@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+
+import msgspec
 
 from ...core.roles import Leader
 from ...session.engine import Engine
 from ...session.explain import explain
 from ...types import NodeId, NodeStatus, PeerStatus, format_address
 from ..api.members import lease_s_of, role_of
-from .applier import Applier
 from .opening import Opened
+from .replica import Replica
 
 __all__ = ["describe"]
 
@@ -21,7 +22,7 @@ def describe(
     opened: Opened,
     refusals: Mapping[NodeId, str],
     now: int,
-    applier: Applier[Any, Any, Any, Any] | None,
+    replica: Replica | None,
 ) -> NodeStatus:
     """The state of a node, for users and monitoring."""
     raft = engine.raft
@@ -42,7 +43,7 @@ def describe(
             )
         )
     cluster_id = raft.cluster_id
-    return NodeStatus(
+    status = NodeStatus(
         id=raft.id,
         role=raft.role_name,
         term=raft.current_term,
@@ -50,24 +51,29 @@ def describe(
         first_index=raft.log.first_index,
         last_index=raft.log.last_index,
         commit_index=raft.commit_index,
-        applied_index=raft.commit_index if applier is None else applier.applied_index,
+        applied_index=raft.commit_index,
         durable_index=raft.log.durable_index,
         cluster_id=None if cluster_id is None else cluster_id.hex(),
         store_id=opened.store_id.hex(),
         incarnation=opened.incarnation,
         volatile=opened.volatile,
         peers=tuple(peers),
-        why=_diverged(applier) or explain(raft, engine.linked, now),
+        why=explain(raft, engine.linked, now),
         member=role_of(configuration, raft.id),
         snapshot_index=0 if raft.snapshot is None else raft.snapshot.last_included_index,
         lease_s=lease_s_of(configuration),
     )
+    return status if replica is None else _with_state(status, replica)
 
 
-def _diverged(applier: Applier[Any, Any, Any, Any] | None) -> str | None:
-    if applier is None or not applier.diverged_index:
-        return None
-    return (
-        f"the state machines of this node and of a leader differ from entry {applier.diverged_index:,} on: one decided by "
-        "more than its state and the command"
+def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
+    auditor = replica.auditor
+    return msgspec.structs.replace(
+        status,
+        applied_index=replica.context.applier.applied_index,
+        snapshot_index=replica.checkpoints.index,
+        why=auditor.diverged or status.why or replica.context.taker.loss,
+        diverged=auditor.diverged,
+        quarantined=auditor.quarantine is not None,
+        verifying=auditor.is_verifying,
     )

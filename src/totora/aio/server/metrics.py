@@ -73,6 +73,16 @@ def collect(
     yield _gauge("totora_has_leader", "Whether the node knows a leader.", status.leader is not None)
     yield _gauge("totora_term", "The current term.", status.term)
     yield _counter("totora_leader_changes", "Changes of the leader since the start.", measures.leader_changes)
+    yield _gauge(
+        "totora_diverged",
+        "Whether the node knows of a difference between replicas.",
+        status.diverged is not None,
+    )
+    yield _gauge(
+        "totora_quarantined",
+        "Whether the node differs from a majority, and answers no calls.",
+        status.quarantined,
+    )
     yield from _log(status)
     yield histogram(
         "totora_write_duration_seconds",

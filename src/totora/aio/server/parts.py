@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from inspect import isgeneratorfunction
+from itertools import chain
+from typing import Any, Final, NamedTuple
 
-__all__ = ["Piece", "parts_of", "pieces_of"]
+from ...machines.capture import Capture
+from ...ports import SnapshotMachine
+
+__all__ = ["CustomCapture", "Piece", "StateParts", "parts_of", "pieces_of"]
 
 PIECE_BYTES: Final = (1 << 20) - 1
 _GOES_ON: Final = b"\1"
@@ -18,6 +24,48 @@ class Piece(NamedTuple):
 
     data: bytes
     verify: Callable[[], None] | None = None
+
+
+class CustomCapture:
+    """The snapshot of a custom state machine, with the interface of `Capture`."""
+
+    losses: Sequence[str] = ()
+
+    def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
+        parts = machine.snapshot()
+        # A generator has not even begun: each of its parts would belong to a later state.
+        self._parts = iter(list(parts)) if isgeneratorfunction(machine.snapshot) else parts
+        self.checksums = {"its snapshot": 0}
+
+    def step(self) -> bool:
+        return False
+
+    def parts(self) -> Iterator[bytes]:
+        return self._parts
+
+    def verify(self, part: bytes) -> None:
+        self.checksums["its snapshot"] = zlib.crc32(part, self.checksums["its snapshot"])
+
+
+class StateParts:
+    """The state after one entry: the parts of the applier in `head`, then those of the state machine.
+
+    size_bytes: the size of the latter so far.
+    """
+
+    def __init__(self, head: Iterable[bytes], capture: Capture | CustomCapture) -> None:
+        self._head = head
+        self.capture = capture
+        self.size_bytes = 0
+
+    def pieces(self) -> Iterator[Piece]:
+        return chain(
+            pieces_of(self._head), pieces_of(map(self._count, self.capture.parts()), self.capture.verify)
+        )
+
+    def _count(self, part: bytes) -> bytes:
+        self.size_bytes += len(part)
+        return part
 
 
 def pieces_of(parts: Iterable[bytes], verify: Callable[[bytes], None] | None = None) -> Iterator[Piece]:

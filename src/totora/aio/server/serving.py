@@ -32,6 +32,8 @@ from ...wire.client import (
     RangesRead,
     ReadPiece,
     ReadRanges,
+    RepairReport,
+    RepairState,
     RequestMembers,
     RequestStatus,
     SnapshotReport,
@@ -64,6 +66,11 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
             answer = partial(PieceRead, message.request_id)
             resolve = _replying(node, client, message.request_id, answer)
             node.read_piece(message.snapshot, message.offset, message.size_bytes, resolve)
+        case RepairState(request_id, source):
+            try:
+                node.repair(source, _replying(node, client, request_id, partial(RepairReport, request_id)))
+            except RaftError as error:
+                node.reply(client, failure(request_id, error))
         case TakeSnapshot():
             _request(node, client, message, SnapshotReport, node.take_snapshot)
         case (

@@ -21,6 +21,7 @@ from ...ports import Clock, NumberingMachine, TimedMachine, Timer, VersionedMach
 from ...session.engine import Engine
 from ...types import LogIndex
 from ..system.rate_limit import RateLimiter
+from .local_failures import is_local
 
 __all__ = ["MachineTime", "Timekeeper", "wait_ns"]
 
@@ -69,6 +70,7 @@ class MachineTime:
         self._election_ns: int | None = None
         """The age of the log at the last change of the term; None: none was applied."""
         self.version = 1
+        self._rules = 0
         self._log_clock = LogClock()
         self._complained = RateLimiter(COMPLAIN_EVERY_NS)
         self._run: Running | None = None
@@ -102,9 +104,14 @@ class MachineTime:
         """The age of the log at the last batch."""
         return self._log_clock.age_ns
 
+    @property
+    def term(self) -> int:
+        """The term of the last batch."""
+        return self._log_clock.term
+
     def follow(self, batch: Batch) -> bool:
         """The state machine has reached this batch. Returns whether time has passed since the last one."""
-        before_ns = self._log_clock.age_ns
+        before_ns, self._rules = self._log_clock.age_ns, batch.rules
         if batch.term != self._log_clock.term and self._log_clock.term:
             self._election_ns = before_ns
             if self._begin_term is not None and batch.rules >= TERM_RULES:
@@ -136,9 +143,9 @@ class MachineTime:
             RUNNING[self._run] = None
         try:
             return method(*arguments)
-        except MemoryError:
-            raise  # This process has a problem, not the state machine.
         except Exception as error:
+            if is_local(error, self._rules):
+                raise
             if self._complained.allows(method.__name__, self._clock.now_ns()):
                 cause = f"{type(error).__name__}: {error}"
                 self._log("error", "machine_failed", method=method.__name__, age_ns=self.age_ns, cause=cause)

@@ -47,7 +47,16 @@ EVENTS: Final[Mapping[str, str]] = {
     "not_restorable": "may lose state at a restart: {cause}",
     "machine_version": "uses version {version} of the state machine from entry {index:,} on",
     "machine_failed": "got an error from {method} of the state machine: {cause}",
-    "diverged": "has another state than the leader from entry {index:,} on: a command depends on more than state and arguments",
+    "diverged": "found a difference at entry {index:,}: {why}",
+    "replay_accepted": "accepted a difference at entry {index:,} because of accept_replay: {why}",
+    "repaired": "took the state of node {peer} after entry {index:,}; its former state is in {copy}",
+    "repair_failed": "keeps its state: {cause}",
+    "checkpoint_failed": "could not save its state at entry {index:,}, so a restart executes earlier commands again: {cause}",
+    "local_failure": (
+        "got {cause} in entry {index} ({command}): free memory or disk space, and start it again. If this command stops "
+        "every node, start all with Settings(skip_entries=({index},))"
+    ),
+    "command_skipped": "did not execute entry {index:,} because of skip_entries",
     "shared_authority": "has etcd users, but also accepts their CA on its own port, where a certificate that names no user has "
     "full access: use another CA for etcd's clients (--etcd-cert, --etcd-key, --etcd-ca)",
     "quota_near": "has used {used_bytes:,} of {quota_bytes:,} bytes for etcd's clients: delete keys, or raise quota_bytes",

@@ -1,0 +1,193 @@
+"""`Checkpoints`: saves the state often, so that a later program does not execute the commands of this one.
+
+A checkpoint is taken at the leader's marks (`notes`), when none has come in time, after many batches, when the version
+rises, at a clean stop, and for a backup or a repair. It removes nothing from the log.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ...core.summary import Snapshot
+from ...core.version_numbers import program_of
+from ...storage.checkpoints import Label
+from ...types import FAR_NS, LogIndex
+from ..system.rate_limit import RateLimiter
+from .context import Context
+from .opening import Opened
+from .taking import Job, ignore
+
+__all__ = ["Checkpoints"]
+
+INTERVAL_NS: Final = 4_500_000_000
+BATCHES_MAX: Final = 20_000
+UNIT_BYTES: Final = 1 << 20
+"""A change is saved after this time or this many batches. Both grow with the state, in multiples of this size, so the
+share of processor time stays the same."""
+
+MARK_WAIT_NS: Final = 1_500_000_000
+"""How much longer a node waits for the leader's mark."""
+
+STOP_NS: Final = 15_000_000_000
+"""The checkpoint at a clean stop is given up after this time."""
+
+REQUESTS_MAX: Final = 16
+PIN_NS: Final = 60_000_000_000
+"""A checkpoint is kept for this time after a peer or a client has asked for it."""
+
+COMPLAIN_EVERY_NS: Final = 600_000_000_000
+
+
+class Checkpoints:
+    """The checkpoints of one node.
+
+    may_save: false while the state may be the wrong result of a replay, or is being replaced.
+    quarantine: see `Label`.
+    """
+
+    def __init__(self, context: Context, opened: Opened) -> None:
+        self._context, self._applier = context, context.applier
+        self.files = opened.checkpoints
+        self.is_enabled = context.applier.takes_snapshots and not opened.volatile
+        self.may_save: Callable[[], bool] = lambda: True
+        self.quarantine = self._saved_quarantine = None if opened.label is None else opened.label.quarantine
+        self.newest = opened.checkpoint
+        self._former = opened.former_checkpoint
+        self._pinned: dict[Snapshot, int] = {}
+        self._requests = deque[tuple[LogIndex, Callable[[Snapshot | None], None]]]()
+        self._changed_ns = FAR_NS
+        self._batches = 0
+        self._version = program_of(context.applier.time.version)
+        self._is_waiting = False
+        self._complained = RateLimiter(COMPLAIN_EVERY_NS)
+        self._lossy_index: LogIndex = 0
+        """The state after this entry could not be saved exactly, so it is not tried again."""
+
+    @property
+    def index(self) -> LogIndex:
+        """The last entry that a restart need not execute."""
+        return max(
+            self._context.snapshot_index, 0 if self.newest is None else self.newest.last_included_index
+        )
+
+    @property
+    def interval_ns(self) -> int:
+        return self._scaled(INTERVAL_NS)
+
+    def _scaled(self, limit: int) -> int:
+        return max(limit, limit * self._applier.state_bytes // UNIT_BYTES)
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether there is something to save."""
+        is_newer = self._applier.changed_index > max(self.index, self._lossy_index)
+        return self.is_enabled and (is_newer or self.quarantine != self._saved_quarantine)
+
+    # -- taking one
+
+    def tick(self) -> None:
+        """Take a checkpoint if one is due."""
+        if (self._requests or self._is_due()) and not self._is_waiting:
+            self._is_waiting = True
+            self._applier.at(self._requests[0][0] if self._requests else 0, self._take_due)
+
+    def _is_due(self) -> bool:
+        applier, now = self._applier, self._context.clock.now_ns()
+        if self.quarantine != self._saved_quarantine:
+            return self.is_enabled
+        if not self.is_enabled or applier.changed_index <= max(self.index, self._lossy_index):
+            self._changed_ns = FAR_NS
+            return False
+        self._changed_ns = min(self._changed_ns, now)
+        return (
+            now - self._changed_ns >= self.interval_ns + MARK_WAIT_NS
+            or applier.batch_count - self._batches >= self._scaled(BATCHES_MAX)
+            or program_of(applier.time.version) > self._version
+        )
+
+    def _take_due(self) -> None:
+        self._is_waiting = False
+        if self.may_save() and not self._context.taker.is_busy:
+            self.take(lambda job: None)
+
+    def take(self, done: Callable[[Job], None]) -> None:
+        """Compute the checksums of the state, and save it if that is allowed. Call this between two batches."""
+        context, applier = self._context, self._applier
+        index = applier.applied_index
+        if not (self.may_save() and (self.is_enabled or self._requests)):
+            context.taker.start(Job(None, done))
+            return
+
+        def taken(job: Job) -> None:
+            if not job.is_cancelled:
+                self._saved_quarantine = label.quarantine
+                self._taken(index, job)
+            done(job)
+
+        self._changed_ns, self._batches = FAR_NS, applier.batch_count
+        self._version = program_of(applier.time.version)
+        label = Label(context.program, self.quarantine)
+        create = partial(self.files.create, index, applier.time.term, label)
+        context.taker.start(Job(create, taken, must_be_exact=True))
+
+    def _taken(self, index: LogIndex, job: Job) -> None:
+        if job.snapshot is not None:
+            self.newest = job.snapshot
+            self._remove_older(job.snapshot)
+        elif job.failure is None:
+            self._lossy_index = index
+        elif self._complained.allows("failed", self._context.clock.now_ns()):
+            self._context.log("warning", "checkpoint_failed", index=index, cause=job.failure)
+        while self._requests and self._requests[0][0] <= index:
+            self._requests.popleft()[1](job.snapshot and self.pin(job.snapshot))
+
+    def _remove_older(self, newest: Snapshot) -> None:
+        context, now = self._context, self._context.clock.now_ns()
+        self._pinned = {each: until_ns for each, until_ns in self._pinned.items() if until_ns > now}
+        keep, durable_index = {newest, *self._pinned}, context.raft.log.durable_index
+        if self._former is not None and self._former.last_included_index >= context.snapshot_index:
+            keep.add(self._former)
+
+        def remove() -> None:
+            # After a crash, a checkpoint is only usable if the log has its last entry.
+            stored = [each for each in self.files.found() if each.last_included_index <= durable_index]
+            self.files.keep_only(keep.union(stored[:1]))
+
+        context.keeper.submit(remove, ignore)
+
+    async def take_last(self) -> None:
+        """Save the state of a node that has stopped between two batches."""
+        if self.has_changes and self.may_save():
+            await self._context.wait(self.take, STOP_NS)
+            if self._context.taker.is_busy:
+                cause = f"it took more than {STOP_NS / 1e9:.0f} s while the node was stopping"
+                self._context.log(
+                    "warning", "checkpoint_failed", index=self._applier.applied_index, cause=cause
+                )
+                self._context.taker.cancel()
+
+    # -- for backups and repairs
+
+    def request(self, index: LogIndex, resolve: Callable[[Snapshot | None], None]) -> None:
+        """Take a checkpoint that includes the committed entry `index`. None: this node cannot take one."""
+        if not self._applier.takes_snapshots or len(self._requests) >= REQUESTS_MAX:
+            resolve(None)
+        else:
+            self._requests.append((index, resolve))
+            self.tick()
+
+    def pin(self, checkpoint: Snapshot) -> Snapshot:
+        """Keep this file for a while, because somebody reads it."""
+        self._pinned[checkpoint] = self._context.clock.now_ns() + PIN_NS
+        return checkpoint
+
+    def is_pinned(self, checkpoint: Snapshot) -> bool:
+        return checkpoint in self._pinned
+
+    def replaced(self, checkpoint: Snapshot) -> None:
+        """The checkpoint of another member has replaced all of this node."""
+        self.newest, self._former, self._lossy_index = checkpoint, None, 0
+        self.quarantine = self._saved_quarantine = None

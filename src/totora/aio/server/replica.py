@@ -1,0 +1,191 @@
+"""`Replica`: runs the checkpoints, the notes and the auditor of a node, from its start to its stop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from ...core.batch import Batch
+from ...core.messages import Message, StateReport
+from ...core.summary import Snapshot
+from ...errors import NodeStopped, RaftError
+from ...ports import Timer
+from ...types import LogIndex, NodeId
+from ..system.program import LIBRARY_ONLY
+from .checkpoints import Checkpoints
+from .context import Context
+from .divergence import Auditor
+from .note_writer import NoteWriter
+from .notes import CHECKED_RULES, note_in
+from .opening import Opened
+
+__all__ = ["Replica"]
+
+TICK_NS: Final = 500_000_000
+BUSY_TICK_NS: Final = 50_000_000
+
+DRAIN_NS: Final = 3_000_000_000
+"""The limit for each wait of a stopping node: for its last note, for the commit index, and for its state machine."""
+
+
+class Replica:
+    """The protection of the state of one node. It is the `Listener` of the applier."""
+
+    def __init__(self, context: Context, opened: Opened, send: Callable[[NodeId, Message], object]) -> None:
+        self.context, self._applier = context, context.applier
+        self._opened = opened
+        self.checkpoints = Checkpoints(context, opened)
+        self.auditor = Auditor(
+            context, self.checkpoints, opened.label.program if opened.label else None, send
+        )
+        self.checkpoints.may_save = self.auditor.may_save
+        self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
+        self._timer: Timer | None = None
+        self._is_hurried = self._is_stopped = False
+
+    # -- the start
+
+    async def start(self) -> None:
+        """If another program has left notes about commands that must be replayed, wait until they are compared.
+
+        The node has failed afterwards if this program must not run.
+        """
+        context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
+        self._applier.listen(self, recovered.last_index)
+        self._arm()
+        if self.auditor.quarantine is not None:
+            context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
+        later = (batch for batch in recovered.tail if batch.first_index > self._applier.applied_index)
+        notes = {batch.first_index: note for batch in later if (note := note_in(batch)) is not None}
+        if not any(map(comparer.is_foreign, notes.values())):
+            return
+
+        def compare_rest() -> None:
+            # A note describes committed entries, even if it is not known to be committed itself.
+            for index, note in notes.items():
+                if index > context.raft.commit_index == self._applier.applied_index and not note.is_mark:
+                    comparer.compare(index, note)
+            notes.clear()
+
+        self._applier.at(recovered.commit_index, compare_rest)
+        while (notes or self.auditor.is_contradicted) and not self._is_stopped:
+            await context.wait(lambda _: None, BUSY_TICK_NS)
+
+    # -- events
+
+    def replaying(self) -> None:
+        self.auditor.replaying()
+        self.hurry()
+
+    def cannot_execute(self, index: LogIndex) -> None:
+        difference = f"entry {index:,} needs code from before the Baseline of this program"
+        self.auditor.contradicted(index, difference, is_fatal=True)
+        self.hurry()
+
+    def noted(self, batch: Batch) -> None:
+        note = note_in(batch)
+        if note is not None:
+            self.auditor.comparer.compare(batch.first_index, note)
+            self.hurry()
+
+    def applied(self, _: LogIndex) -> None:
+        """All committed entries are executed."""
+        if self._is_hurried:
+            self.auditor.review_check()
+        self._write_note()
+
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        self.auditor.received(peer, report)
+        if self.context.raft.role_name == "leader":
+            self._writer.request_mark(report.unconfirmed_index)
+            self._write_note()
+        self.hurry()
+
+    def _write_note(self) -> None:
+        if not self.auditor.is_wrong and not self._is_stopped:
+            self._writer.write()
+
+    def hurry(self) -> None:
+        """Tick more often if the auditor has begun to wait for something."""
+        if self.auditor.is_busy and not self._is_hurried:
+            self._arm()
+
+    def _arm(self) -> None:
+        clock = self.context.clock
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._is_stopped:
+            self._is_hurried = self.auditor.is_busy
+            when_ns = clock.now_ns() + (BUSY_TICK_NS if self._is_hurried else TICK_NS)
+            self._timer = clock.call_at(when_ns, partial(self.context.guard, self._tick))
+
+    def _tick(self) -> None:
+        self.auditor.tick()
+        self.checkpoints.tick()
+        self._writer.tick()
+        if self.context.raft.role_name == "leader":
+            self._writer.request_mark(self.auditor.unconfirmed_index)
+        self._write_note()
+        self._arm()
+
+    def checkpoint_for_backup(self, resolve: Callable[[Snapshot | None], None]) -> None:
+        """Provide the committed state, so that a later program can restore the backup. None: the log suffices.
+
+        Earlier releases cannot read a backup with a checkpoint, so there is none while one of them is a member.
+        """
+        context, raft = self.context, self.context.raft
+        is_needed = (
+            context.program != LIBRARY_ONLY and raft.log.summary.last_user_index > context.snapshot_index
+        )
+        if is_needed and raft.log.summary.rules >= CHECKED_RULES:
+            self.checkpoints.request(raft.commit_index, resolve)
+        else:
+            resolve(None)
+
+    # -- the stop
+
+    async def record_results(self) -> None:
+        """Write the last digests to the log if this node leads, and its next start must replay their commands."""
+        context, raft = self.context, self.context.raft
+        will_replay = not self._applier.takes_snapshots or context.taker.loss is not None
+        if will_replay and context.program != LIBRARY_ONLY and not self._opened.volatile:
+            last_index = raft.log.last_index
+            self._writer.request_results()
+            context.guard(self._write_note)
+            if raft.log.last_index > last_index and (context.engine.may_hand_over or not raft.neighbours):
+                await context.wait(partial(self._applier.at, raft.log.last_index), self._answer_ns)
+
+    @property
+    def _answer_ns(self) -> int:
+        return min(DRAIN_NS, self.context.settings.election_min_ns)
+
+    async def drain(self, read_index: Callable[[float, Callable[..., None]], None]) -> None:
+        """Execute what is committed, then pause the applier for the last checkpoint."""
+        context, raft = self.context, self.context.raft
+        if not self.checkpoints.is_enabled:
+            return
+        if raft.log.summary.last_user_index > raft.commit_index and raft.leader_id in context.engine.linked:
+            with suppress(RaftError):
+                await context.wait(partial(read_index, self._answer_ns / 1e9), self._answer_ns)
+
+        def pause(done: Callable[[], None]) -> None:
+            self._applier.pause()
+            done()
+
+        if not self._is_stopped:
+            await context.wait(
+                lambda done: self._applier.at(raft.commit_index, partial(pause, done)), DRAIN_NS
+            )
+
+    def stop(self) -> None:
+        """The node stops."""
+        self._is_stopped = True
+        self._arm()
+        self.auditor.end_request(NodeStopped(None))
+
+    async def save(self) -> None:
+        """Take the checkpoint of a node that has stopped without an error."""
+        if self._applier.is_between_batches:
+            await self.checkpoints.take_last()

@@ -1,0 +1,162 @@
+"""The fingerprint of the user's program: of its state machine, and of the code and constants that it refers to.
+
+An unchanged program must have the same fingerprint in every process, because only a changed one may be refused. So a
+value that a module computes, such as its start time, does not count. The source of that module counts instead.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import zlib
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from types import CodeType, FunctionType, ModuleType, NoneType
+from typing import Any, Final
+
+__all__ = ["LIBRARY_ONLY", "fingerprint_of"]
+
+LIBRARY_ONLY: Final = 1
+"""The fingerprint of a state machine without code of the user. The rules of totora keep its behaviour."""
+
+VISITED_MAX: Final = 20_000
+
+_LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
+_INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
+_CONSTANTS: Final = (NoneType, bool, int, float, str, bytes)
+_WRAPPED: Final = ("function", "__func__", "__wrapped__", "fget", "func")
+"""The attributes in which decorators keep their functions."""
+
+_IMPORT: Final = re.compile(rb"^\s*from\s+(\.*)([\w.]*)\s+import\b", re.MULTILINE)
+
+
+def fingerprint_of(classes: Iterable[type]) -> int:
+    """The fingerprint of a state machine that consists of these classes. Never 0."""
+    facts = _Walk(list(classes)).facts()
+    return zlib.crc32(ascii(sorted(facts)).encode()) | 1 << 31 if facts else LIBRARY_ONLY
+
+
+class _Walk:
+    """Follows the references of classes and functions within the user's code."""
+
+    def __init__(self, classes: list[type]) -> None:
+        self._packages = {kind.__module__.partition(".")[0] for kind in classes}
+        self._waiting: list[object] = [*classes]
+        self._facts: set[str] = set()
+        self._source_of, self._imports_of = cache(_source_of), cache(_imports_of)
+
+    def facts(self) -> set[str]:
+        visited: dict[int, object] = {}
+        while self._waiting and len(visited) < VISITED_MAX:
+            value = self._waiting.pop()
+            if id(value) not in visited:
+                visited[id(value)] = value
+                self._visit(value)
+        return self._facts
+
+    def _visit(self, value: Any) -> None:
+        kind: type = type(value)  # `isinstance` would make a lazy proxy load its target.
+        if kind is FunctionType:
+            self._visit_function(value)
+        elif issubclass(kind, type):
+            self._visit_class(value)
+        elif kind is ModuleType:
+            self._add_module(value.__name__)
+        else:
+            self._waiting.append(kind)
+            for name in _WRAPPED if hasattr(kind, "__get__") else ():
+                with suppress(AttributeError):
+                    self._waiting.append(object.__getattribute__(value, name))
+
+    def _visit_class(self, kind: type) -> None:
+        if self._add_module(kind.__module__):
+            self._waiting += (*kind.__bases__, *vars(kind).values())
+            public = {name: value for name, value in vars(kind).items() if not name.startswith("__")}
+            self._add_parameters(kind, public)
+
+    def _visit_function(self, function: FunctionType) -> None:
+        code, scope = function.__code__, function.__globals__
+        module = str(scope.get("__name__"))
+        self._waiting.append(vars(function).get("__wrapped__"))
+        if not self._add_module(module):
+            return
+        parameters: dict[str, Any] = {"": function.__defaults__, **(function.__kwdefaults__ or {})}
+        for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+            with suppress(ValueError):  # The cell is empty.
+                parameters[name] = cell.cell_contents
+        used = {name: scope[name] for name in _names_in(code) if name in scope}
+        self._facts.add(_describe(code))
+        self._add_parameters(function, parameters if self._source_of(module) else parameters | used)
+        self._waiting += (*parameters.values(), *used.values())
+        for name, value in used.items():
+            self._add_origins(module, name, value)
+            if type(value) is ModuleType and self._add_module(value.__name__):
+                self._waiting += map(vars(value).get, _names_in(code))
+
+    def _add_parameters(self, owner: type | FunctionType, values: Mapping[str, object]) -> None:
+        """Add the constants of a definition that a function or `exec` has made, because no source shows them."""
+        if "<locals>" in owner.__qualname__ or not self._source_of(owner.__module__):
+            described = ((name, _describe(value)) for name, value in values.items())
+            self._facts.update(f"{owner.__qualname__} {name} {text}" for name, text in described if text)
+
+    def _add_origins(self, module: str, name: str, value: object) -> None:
+        """Add the modules from which this one has imported a value."""
+        origins = [module]
+        for origin in origins:
+            for other in self._imports_of(origin, self._source_of(origin)):
+                has_it = _attribute(other, name) is value
+                if has_it and other not in origins and self._add_module(other):
+                    origins.append(other)
+
+    def _add_module(self, name: str) -> bool:
+        """Add the source of a module if it is one of the user. Returns whether it is."""
+        package = name.partition(".")[0]
+        is_installed = not _INSTALLED.isdisjoint(Path(_attribute(name, "__file__") or "").parts)
+        if package in _LIBRARIES or (is_installed and package not in self._packages):
+            return False
+        self._facts.add(str(zlib.crc32(self._source_of(name))))
+        return True
+
+
+def _attribute(module: str, name: str) -> Any:
+    return getattr(sys.modules.get(module), "__dict__", {}).get(name)
+
+
+def _source_of(module: str) -> bytes:
+    """The source of a module. Empty: it has no file."""
+    try:
+        return Path(_attribute(module, "__file__") or "").read_bytes()
+    except OSError:
+        return b""
+
+
+def _imports_of(module: str, source: bytes) -> list[str]:
+    """The modules that stand after `from` in the source of this one."""
+    package = (_attribute(module, "__package__") or "").split(".")
+    return [
+        ".".join([*package[: len(package) + 1 - len(dots) if dots else 0], name.decode()]).strip(".")
+        for dots, name in _IMPORT.findall(source)
+    ]
+
+
+def _names_in(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names_in(constant)
+
+
+def _describe(value: Any) -> str:
+    """Code or a constant as a text that is the same in every process. Empty for other values."""
+    kind: type = type(value)
+    if kind is CodeType:
+        return _describe((value.co_name, value.co_code, value.co_names, value.co_consts))
+    if kind is tuple:
+        return f"({','.join(map(_describe, value))})"
+    if kind is frozenset:
+        return ",".join(sorted(map(_describe, value)))
+    if kind is int:
+        return hex(value)  # `repr` limits the number of digits.
+    return repr(value) if kind in _CONSTANTS else ""
