@@ -5,7 +5,7 @@ import pytest
 from tests.aio.test_backup import copied, restored
 from tests.processes.waiting import QUICK, run
 from tests.released.release import programs, python
-from totora import ConfigurationError, Node
+from totora import Baseline, ConfigurationError, Node, state_at
 from totora.cli.demo_cluster import free_addresses
 from totora.objects import Dict
 
@@ -24,6 +24,8 @@ def test_backup_has_the_types_of_values(tmp_path):
             assert await limits.get("workers") == "5"
 
     run(scenario())
+    with pytest.raises(ConfigurationError, match=r"is at version 1 .* Baseline\(2\)"):
+        state_at(tmp_path / "1", [Dict(str), Baseline(2)], 1)
 
 
 PROGRAM = """

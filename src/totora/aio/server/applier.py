@@ -409,7 +409,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.calls.look_again()
 
     def _check_baseline(self, batch: Batch) -> None:
-        if self._listener is not None and program_of(self.time.version) < self.signature.baseline:
+        if self._listener is None:  # No member can supply the state.
+            self._codec.types.require_executable(f"entry {batch.first_index:,}", self.time.version)
+        elif program_of(self.time.version) < self.signature.baseline:
             self._listener.cannot_execute(batch.first_index)
 
     def _know_version(self) -> None:
