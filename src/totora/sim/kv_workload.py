@@ -54,7 +54,7 @@ UNKNOWN_WEIGHT: Final = 12
 """The additional weight of an operation with unknown outcome, which may take effect at any later time."""
 
 BURSTS: Final = 0.03
-BURST_MAX: Final = 60
+BURST_MAX: Final = 100
 """The share of the operations that come with a burst of puts in one batch, and their maximum number."""
 
 WATCH_NS: Final = 200_000_000

@@ -8,10 +8,16 @@ from functools import partial
 from typing import Final
 
 from ..aio.server.runtime import Runtime
+from ..core.state import SNAPSHOTS_KNOWN
+from .gate import Gate
 from .injector import MS, Injector, fault
-from .world import Host
+from .operator_faults import request_snapshot
+from .world import Host, World
 
 __all__: list[str] = []
+
+BUSY_CALLS: Final = 10
+"""A node is busy if this many calls wait for its state machine."""
 
 SLOW_COMMAND_NS: Final = 6 * MS
 """Longer than a slice of the applier, so that the node handles messages between the commands of a batch."""
@@ -53,36 +59,50 @@ def _reset_connections(host: Host) -> None:
         host.world.ether.reset(host.name, other.name)
 
 
-@fault("slow-commands", (3_000, 25_000), weight=2)
+@fault("slow-commands", (5_000, 30_000), weight=2)
 def _slow_commands(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
-    """The commands of a node take milliseconds. While callers wait, some block it for seconds."""
-    host = injector.any_up(chance)
-    if host is None or host.machine is None:
-        return None
-    gate, loop, applier = host.gate, injector.world.loop, host.running._applier
-    blocked_ns = int((1_000 + 4_000 * chance.random()) * MS)
+    """A command blocks a busy node while the leader compacts its log. Its next commands take milliseconds."""
+    world = injector.world
+    hosts = [host for host in injector.hosts() if host.up and host.machine is not None]
 
-    def command() -> None:
-        loop.spend(SLOW_COMMAND_NS)
-        if applier is not None and applier.calls.count and not gate.paused and chance.random() < 0.05:
-            gate.pause()
-            loop.call_at_ns(loop.now_ns, partial(_reset_connections, host))
-            loop.call_at_ns(loop.now_ns + blocked_ns, gate.resume)
+    def command(host: Host) -> None:
+        host.spend_command_time()
+        applier = host.running._applier if host.up else None
+        if applier is not None and applier.calls.count >= BUSY_CALLS and not host.gate.paused:
+            host.gate.on_command = partial(world.loop.spend, SLOW_COMMAND_NS)
+            host.gate.pause()
+            world.loop.call_at_ns(world.loop.now_ns, partial(fall_behind, host, host.gate))
+
+    def fall_behind(host: Host, gate: Gate) -> None:
+        _reset_connections(host)
+        world.task(_compact(world, chance)).add_done_callback(lambda _: gate.resume())
 
     def undo() -> None:
-        gate.on_command = host.spend_command_time
-        gate.resume()
+        for host in hosts:
+            host.gate.on_command = host.spend_command_time
 
-    gate.on_command = command
-    return undo
+    for host in hosts:
+        host.gate.on_command = partial(command, host)
+    return undo if hosts else None
 
 
-@fault("bad-snapshot", (3_000, 30_000))
+async def _compact(world: World, chance: random.Random) -> None:
+    """Let the leader take so many snapshots that it removes the entries which it has now."""
+    for _ in range(SNAPSHOTS_KNOWN + 1):
+        if (leader := world.leader()) is not None:
+            leader.gate.enter(partial(_append_noop, leader.running._started()))
+        await world.sleep(0.5 * chance.random())
+        if (leader := world.leader()) is not None:
+            request_snapshot(leader)
+
+
+@fault("bad-snapshot", (3_000, 30_000), weight=2)
 def _bad_snapshot(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
-    """A node is isolated. When it returns, the leader's newest snapshot is damaged, and nobody repairs it."""
+    """A node is isolated until it needs a snapshot. The leader's newest one is damaged, and nobody repairs it."""
     if len(injector.hosts()) < 3:
         return None
     heal = injector.isolate(injector.any_host(chance))
+    _ = injector.world.task(_compact(injector.world, chance))
 
     def undo() -> None:
         if (leader := injector.world.leader()) is not None:

@@ -22,7 +22,7 @@ from .new_cluster import DataCopy
 from .rules import Violation, require
 from .world import PORT, Host, World
 
-__all__ = ["check_new_address"]
+__all__ = ["check_new_address", "request_snapshot"]
 
 BACKUP: Final = "backup"
 TIMEOUT_S: Final = 5.0
@@ -85,11 +85,16 @@ def _snapshot(injector: Injector, chance: random.Random) -> Callable[[], object]
     host = injector.any_up(chance)
     if host is None:
         return None
+    request_snapshot(host)
+    return lambda: None
+
+
+def request_snapshot(host: Host) -> None:
+    """Ask a running node for a snapshot, and ignore the outcome."""
     node = host.running
     host.gate.enter(
         lambda: node.snapshot().add_done_callback(lambda done: done.cancelled() or done.exception())
     )
-    return lambda: None
 
 
 @fault("move", (500, 15_000))
