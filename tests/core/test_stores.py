@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from totora.core import effects as fx
 from totora.core import events as ev
-from totora.core.batch import Batch, Kind
+from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import Configuration, Member
+from totora.core.messages import AppendEntries
 
 from .cluster import CLUSTER_ID, Cluster, chosen, founding, store_id
 
@@ -149,3 +152,15 @@ def test_followers_record_nothing() -> None:
     c.disconnect(2, 3)
     c.connect(2, 3)
     assert c.log(2) == c.log(3) == []
+
+
+@pytest.mark.parametrize("earlier_store", [None, b"earlier"])
+def test_joining_server_ignores_its_predecessor(earlier_store):
+    """In the part of the log that has arrived, an earlier server with the same ID is the only voter."""
+    c = Cluster(1, joiners=1, absent=(1,))
+    old = Configuration((Member(2, "host", 2, earlier_store),), frozenset((2,)), cluster_id=CLUSTER_ID)
+    batch = Batch.build(Kind.CONFIGURATION, 1, 1, 1, join_payloads([old.encode()]))
+    node = c.nodes[2]
+    node.step(ev.Received(1, AppendEntries(5, 1, 0, 0, 9, 0, (batch,))), c.now)
+    node.step(ev.Tick(), node.deadline())
+    assert (node.commit_index, node.role_name, node.cluster_id) == (1, "follower", None)

@@ -211,9 +211,9 @@ BUGS: Final = (
         "earlier_member_taken_for_itself",
         "A configuration names an added node only if it contains its data directory.",
         "totora 23565f5",
-        [(State._is_member, "if member is None:\n        return False", "return member is not None")],
+        [(State._is_member, "member = configuration.member(self.id)", "return True")],
         violates="Rejoin",
-        tests=["test_lost_node_rejoins"],
+        tests=["test_lost_node_rejoins", "test_joining_server_ignores_its_predecessor"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
