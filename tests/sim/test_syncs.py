@@ -27,7 +27,7 @@ from totora.sim.world import World
 STORAGE = Path(totora.storage.__file__).parent
 KNOWN_LIVES = (0, 1, 9, 24, 81)
 """Seeds of random runs that detected a missing sync before. They make the search fast in most cases."""
-KNOWN_OPERATIONS = (0, 60)
+KNOWN_OPERATIONS = (0, 75)
 """Operations in the sequence of snapshots. A crash at one of them detected a missing sync before."""
 LIVES_BEFORE_STORIES = 200
 LIVES_MAX = 4_000

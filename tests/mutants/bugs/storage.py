@@ -225,7 +225,7 @@ BUGS: Final = (
             )
         ],
         violates="Restart",
-        tests=["test_midlog_corruption"],
+        tests=["test_no_flipped_record_reads_as_one"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
