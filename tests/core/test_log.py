@@ -164,3 +164,15 @@ def test_what_lies_behind_the_last_index_is_not_looked_at() -> None:
     assert log.batches_from(3, 1_000, 3) == batches[1:2]
     assert log.batches_from(1, 1_000, 9) == batches
     assert log.batches_from(3, 1_000, 1) == batches[1:2], "at least one"
+
+
+def test_number_of_batches_in_memory_is_limited(monkeypatch):
+    monkeypatch.setattr(log_module, "TAIL_BATCHES_MAX", 3)
+    log = log_of([])
+    for index in range(1, 8):
+        assert not log.needs_trim
+        log.append(entry(index, 1))
+    assert log.needs_trim
+    log.durable_index = 7
+    log.trim()
+    assert (log.batches_from(4, 1), log.batches_from(5, 1)) == (None, [entry(5, 1)])

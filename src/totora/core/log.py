@@ -24,6 +24,9 @@ TAIL_BYTES_MAX: Final = 16 << 20
 More are kept if they are not durable.
 """
 
+TAIL_BATCHES_MAX: Final = 16_384
+"""The same for their number. A small batch takes several times its size in memory."""
+
 _FIRST_INDEX: Final = attrgetter("first_index")
 
 
@@ -59,8 +62,6 @@ class RaftLog:
 
     durable_index: all entries up to this index are on stable storage of this node.
     tail_bytes: the size of the batches in memory.
-    trimmed_above_bytes: call `trim` if they are larger. Many batches are then removed at once, because this costs no more than
-        removing one.
     """
 
     def __init__(self, recovered: Recovered, threshold: Threshold = default_threshold) -> None:
@@ -75,7 +76,6 @@ class RaftLog:
         self._tail = list(recovered.tail)
         self.tail_bytes = sum(batch.size_bytes for batch in self._tail)
         self._tail_bytes_max = threshold(TAIL_BYTES_MAX)
-        self.trimmed_above_bytes = 2 * self._tail_bytes_max
 
     @property
     def first_index(self) -> LogIndex:
@@ -186,10 +186,17 @@ class RaftLog:
             batches.append(self._tail[following])
         return batches
 
+    @property
+    def needs_trim(self) -> bool:
+        """Whether twice the limit is in memory. Removing many batches at once costs no more than removing one."""
+        return self.tail_bytes > 2 * self._tail_bytes_max or len(self._tail) > 2 * TAIL_BATCHES_MAX
+
     def trim(self) -> None:
-        """Remove the oldest durable batches from memory, until the size of the rest is `TAIL_BYTES_MAX`."""
-        drop = 0
-        while self.tail_bytes > self._tail_bytes_max and self._tail[drop].last_index <= self.durable_index:
+        """Remove the oldest durable batches from memory, until the rest is within both limits."""
+        drop, excess = 0, len(self._tail) - TAIL_BATCHES_MAX
+        while (self.tail_bytes > self._tail_bytes_max or drop < excess) and self._tail[
+            drop
+        ].last_index <= self.durable_index:
             self.tail_bytes -= self._tail[drop].size_bytes
             drop += 1
         del self._tail[:drop]

@@ -25,6 +25,7 @@ from ..core.summary import LogSummary, Snapshot
 from ..errors import ConfigurationError, ProtocolError, StorageError
 from ..ports import Disk
 from ..types import LogIndex, Term
+from .closing import CLOSED, read_closed
 from .record import Record, RecordType, find_record, is_of_later_version
 from .segment import (
     FIRST_RECORD,
@@ -213,6 +214,40 @@ def recover(
     unused = [name_of(number) for number in numbers if number not in used]
     for name in unused:
         _require_own(disk, store_id, name)
+    closed = _as_closed(disk, extents, reach) if CLOSED in names else None
+    found, commit_index = closed or _read(disk, extents, configuration, kept, threshold)
+    _check_chain(disk, extents)
+    found.unused = unused
+    if kept is not None:
+        _compare(disk, found, kept, commit_index)
+    return found
+
+
+def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[Found, LogIndex] | None:
+    """Like `_read`, from the description of a clean stop (`closing`). None: it does not apply."""
+    *older, extent = extents
+    if not all(each.sealed for each in older) or (read := read_closed(disk, extent.header)) is None:
+        return None
+    closed, start, data = read
+    footer, (records, end) = closed.footer, sound_records(data, extent.header, start)
+    batches = [batch for _, batch in records if batch is not None]
+    if end != closed.end or batches[-1].last_index != footer.last_index or reach > footer.last_index:
+        return None
+    extent.last_index, extent.end, extent.largest_batch_bytes = (
+        footer.last_index,
+        end,
+        footer.largest_batch_bytes,
+    )
+    extent.runs, extent.sparse = footer.runs, footer.sparse
+    summary, index = LogSummary.decode(footer.summary), footer.commit_index
+    return Found(extents, closed.hard_state, index, summary, batches, Tail(end), index, None, []), index
+
+
+def _read(
+    disk: Disk, extents: list[Extent], configuration: Configuration, kept: Kept | None, threshold: Threshold
+) -> tuple[Found, LogIndex]:
+    """Read the records that no footer describes. Also returns the commit index that the log itself contains."""
+    reach = kept[0].last_included_index if kept else 0
     newest, tail = _scan_newest(disk, extents[-1])
     scans = {len(extents) - 1: newest}
     commit_index = _commit_index(extents, newest)
@@ -221,11 +256,8 @@ def recover(
         if at >= begin.at or not extents[at].sealed:
             scans[at] = _scan_older(disk, extents[at], extents[at + 1].header)
     found = _fold(extents, begin, scans, max(commit_index, reach), threshold)
-    _check_chain(disk, extents)
-    found.tail, found.unused = tail, unused
-    if kept is not None:
-        _compare(disk, found, kept, commit_index)
-    return found
+    found.tail = tail
+    return found, commit_index
 
 
 def _commit_index(extents: list[Extent], newest: Scan) -> LogIndex:
@@ -395,14 +427,14 @@ def _start_of_fold(
 # -- reading records
 
 
-def sound_records(data: bytes, header: SegmentHeader) -> tuple[Scan, int]:
+def sound_records(data: bytes, header: SegmentHeader, start: int = FIRST_RECORD) -> tuple[Scan, int]:
     """The valid records from the beginning, and the offset at which the next one should begin. Batches are verified and decoded.
 
-    data: the content of the segment, from its first record on.
+    data: the content of the segment, from the record at `start` on.
     """
     records: Scan = []
-    end = FIRST_RECORD
-    for record in records_of(data, header, FIRST_RECORD):
+    end = start
+    for record in records_of(data, header, start):
         batch = None
         if record.type == RecordType.BATCH:
             try:

@@ -107,8 +107,9 @@ class KeptResults:
     def restore(self, parts: Iterable[bytes]) -> None:
         """Add the results from a snapshot."""
         for part in parts:
-            for first_index, results in _DECODER.decode(part):
-                self.add(first_index, results)
+            self._batches += _DECODER.decode(part)
+        self._count = sum([results.count for _, results in self._batches])
+        self._size_bytes = sum([results.size_bytes for _, results in self._batches])
 
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
