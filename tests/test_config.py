@@ -68,6 +68,8 @@ def test_most_of_them_must_be_given(name: str) -> None:
         ({"snapshot_bytes": 0}, "snapshot_bytes is at least 1, or None, not 0"),
         ({"snapshot_s": 60.0}, "snapshot_s goes with snapshot_bytes"),
         ({"snapshot_rate_bytes": 1}, "snapshot_rate_bytes is at least 262,144, not 1"),
+        ({"accept_replay": True}, "accept_replay is the index of an entry"),
+        ({"skip_entries": 7}, "skip_entries is a tuple of indexes"),
         ({"entry_max_bytes": 0}, "entry_max_bytes is 1 to 1,048,576"),
         ({"entry_max_bytes": (1 << 20) + 1}, "entry_max_bytes is 1 to 1,048,576"),
         ({"batch_max_bytes": (1 << 20) - 1}, "batch_max_bytes lies between entry_max_bytes and 8,388,608"),

@@ -396,3 +396,11 @@ def test_a_learner_is_preferred_to_nobody() -> None:
     for _ in range(100):
         c.advance(100)
         assert c.leader(1).transfer is None
+
+
+def test_withdrawn_priority_does_not_count():
+    c = preferring({3: 9})
+    c.step(1, ev.PriorityChanged(3, 0))
+    for _ in range(100):
+        c.advance(100)
+    assert c.leaders() == [1]

@@ -1,0 +1,53 @@
+"""Tests that edits change the fingerprint of a program, and that nothing else does."""
+
+import importlib
+import sys
+
+import pytest
+
+from totora.aio.system.program import LIBRARY_ONLY, fingerprint_of
+from totora.sim.key_value import KeyValue
+
+FILES = {
+    "__init__": "",
+    "limits": "LIMIT = 10",
+    "config": "from .limits import LIMIT",
+    "rates": "def rate(): return 20",
+    "prices": "from .rates import rate\ndef price(): return rate()",
+    "views": "TITLE = 50",
+    "shop": """
+import uuid
+from totora import Replicated, command
+from . import prices, views
+from .config import LIMIT
+BOOT = uuid.uuid4().hex
+class Shop(Replicated):
+    stock: int = 30
+    @command
+    def sell(self, boot: str = BOOT) -> str:
+        return f"{BOOT} {LIMIT} {prices.price()} 40"
+""",
+}
+
+
+@pytest.mark.parametrize(
+    ("value", "matters"), [("10", True), ("20", True), ("30", True), ("40", True), ("50", False)]
+)
+def test_fingerprint_follows_the_code_in_use(value, matters, tmp_path, monkeypatch):
+    def load(new):
+        folder = tmp_path / new / "store_app"
+        folder.mkdir(parents=True)
+        for name, text in FILES.items():
+            (folder / f"{name}.py").write_text(text.replace(value, new))
+        monkeypatch.syspath_prepend(folder.parent)
+        try:
+            return fingerprint_of([importlib.import_module("store_app.shop").Shop])
+        finally:
+            for name in [name for name in sys.modules if name.startswith("store_app")]:
+                del sys.modules[name]
+
+    assert (load(value) != load("7")) == matters
+
+
+def test_code_of_totora_does_not_count():
+    assert fingerprint_of([KeyValue]) == LIBRARY_ONLY
