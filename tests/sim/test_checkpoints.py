@@ -158,6 +158,14 @@ def test_previous_release_continues_from_its_own_checkpoint():
         assert service.stop(1).deploy(release()).seats() == [[8, 1]]
 
 
+def test_previous_release_without_checkpoints_starts_again():
+    with Service(1) as service:
+        service.deploy(release(is_exact=False)).ask(1, "book", 1)
+        service.advance(8).stop(1).deploy(release(4, is_exact=False)).ask(1, "book", 8)
+        service.advance(8).stop(1).deploy(release(is_exact=False)).settle()
+        assert "Bookings.book" in service.status(1).diverged
+
+
 def test_damaged_checkpoint_is_not_used():
     with Service(1) as service:
         service.deploy(release()).ask(1, "book", 8)

@@ -32,7 +32,7 @@ from ...errors import (
 from ...machines.running import RUNNING
 from ...machines.signature import Signature
 from ...ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
-from ...types import NUMBER_MAX, LogIndex
+from ...types import LogIndex
 from ...wire.entries import EntryCodec
 from ...wire.results import encode_with_digests
 from ..api.backend import Deliver
@@ -79,6 +79,10 @@ T = TypeVar("T")
 
 class Listener(Protocol):
     """Checks what the applier executes."""
+
+    def is_old(self, batch: Batch) -> bool:
+        """Whether the batch is older than this start of the node. Not asked again after the first that is not."""
+        ...
 
     def replaying(self) -> None:
         """The next batch has commands that are older than this start of the node."""
@@ -136,8 +140,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.batch_count = self.state_bytes = 0
         self.chunk: Sequence[Batch] = ()
         self.refusal: str | None = None
-        self._listener: Listener | None = None
-        self._stored_index = self._started_ns = self._replay_end = 0
+        self.listener: Listener | None = None
+        self._is_replaying = True
         self._pauses = 0
         self._is_held = self._is_in_batch = False
         self._commit_index: LogIndex = 0
@@ -185,15 +189,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.time.start(clock, log, self._run if self.signature.has_objects else None)
         self._know_version()
         self._first_index, self.restored_index = applied_index + 1, applied_index
-
-    def listen(self, listener: Listener, stored_index: LogIndex) -> None:
-        """stored_index: the end of the log at this start. Later entries are replayed if their time is before now."""
-        self._listener, self._stored_index = listener, stored_index
-        self._started_ns, self._replay_end = self._clock.wall_ns(), NUMBER_MAX
-
-    def end_replay(self, index: LogIndex) -> None:
-        """Entries after this one were committed after the start, whatever the clocks say."""
-        self._replay_end = min(self._replay_end, max(index, self._stored_index))
 
     @property
     def is_between_batches(self) -> bool:
@@ -372,10 +367,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._enter(batch)
         self._payloads = iter(batch.payloads()) if batch.count <= self._whole_count else batch.each_payload()
         self._is_in_batch = True
-        is_old = batch.leader_time_ns < self._started_ns or batch.first_index <= self._stored_index
-        if is_old and batch.first_index <= self._replay_end and self._listener is not None:
-            self.replayed_index = batch.last_index
-            self._listener.replaying()
+        if self._is_replaying and self.listener is not None:
+            self._is_replaying = self.listener.is_old(batch)
+            if self._is_replaying:
+                self.replayed_index = batch.last_index
+                self.listener.replaying()
 
     def _pass_own(self, batch: Batch) -> None:
         """Pass a batch of a leader. It has no commands, but something may expire, and a query may wait for it."""
@@ -388,8 +384,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self.digests.restart()
             self.time.skip_numbers(self._first_index)
             self.changed_index = batch.last_index
-        if self._listener is not None:
-            self._listener.noted(batch)
+        if self.listener is not None:
+            self.listener.noted(batch)
         self.calls.reached(batch.last_index)
 
     def _upgrade(self, batch: Batch) -> None:
@@ -409,10 +405,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.calls.look_again()
 
     def _check_baseline(self, batch: Batch) -> None:
-        if self._listener is None:  # No member can supply the state.
+        if self.listener is None:  # No member can supply the state.
             self._codec.types.require_executable(f"entry {batch.first_index:,}", self.time.version)
         elif program_of(self.time.version) < self.signature.baseline:
-            self._listener.cannot_execute(batch.first_index)
+            self.listener.cannot_execute(batch.first_index)
 
     def _know_version(self) -> None:
         """Commands of later versions are not valid yet, as on members that do not know them. Callers here get an error."""

@@ -13,7 +13,7 @@ from typing import Final
 from ...core.summary import Snapshot
 from ...errors import RaftError, RepairFailed
 from ...storage.checkpoints import CheckpointFiles, Label, state_of
-from ...storage.snapshots import SnapshotWriter, snapshot_name
+from ...storage.snapshots import SnapshotWriter
 from ...types import LogIndex, NodeId, RepairStatus
 from .checkpoints import Checkpoints
 from .context import Context
@@ -47,11 +47,12 @@ class Repair:
         self.wanted_index: LogIndex = 0
         self.offers = deque[Snapshot](maxlen=OFFERS_MAX)
 
-    def start(self, source: NodeId) -> None:
+    def start(self, source: NodeId, *, was_served: bool) -> None:
+        """was_served: callers have seen the present state, so it is only replaced if its copy succeeds."""
         self.source = source
-        self._applier.at(0, self._save_copy)
+        self._applier.at(0, partial(self._save_copy, is_required=was_served))
 
-    def _save_copy(self) -> None:
+    def _save_copy(self, *, is_required: bool) -> None:
         files = CheckpointFiles(self._checkpoints.files.disk, "replaced")
         files.log_needs_bytes = self._checkpoints.files.log_needs_bytes
         index, term = self._applier.applied_index, self._applier.time.term
@@ -62,14 +63,16 @@ class Repair:
             return files.create(index, term, Label(self._context.program))
 
         def saved(job: Job) -> None:
-            if job.snapshot is None:
+            if job.snapshot is None and is_required:
                 self.give_up(
                     f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
                 )
             else:
+                self._copy = (
+                    "no file" if job.snapshot is None else f"{files.disk.path}/{files.name_of(job.snapshot)}"
+                )
                 self.wanted_index = index
 
-        self._copy = f"{files.disk.path}/{snapshot_name(index, files.suffix)}"
         self._context.taker.start(Job(create, saved))
 
     def give_up(self, why: str) -> None:

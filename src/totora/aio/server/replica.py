@@ -53,7 +53,7 @@ class Replica:
         The node has failed afterwards if this program must not run.
         """
         context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
-        self._applier.listen(self, recovered.last_index)
+        self._applier.listener = self
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
@@ -74,6 +74,9 @@ class Replica:
             await context.wait(lambda _: None, BUSY_TICK_NS)
 
     # -- events
+
+    def is_old(self, batch: Batch) -> bool:
+        return self.context.engine.is_old(batch)
 
     def replaying(self) -> None:
         self.auditor.replaying()
