@@ -59,6 +59,8 @@ def test_burst_of_large_results(monkeypatch):
         for call in client.start("KV/Txn", bodies * 4):
             assert (await call.status, len(call.data) > 4_800_000) == ("0", True)
         assert (await member.kv.get("count")).version == 4
+        status, answer = await ask(member.address, "/v3/kv/range", {"key": "AA==", "range_end": "AA=="})
+        assert (status, answer["count"], len(answer["kvs"])) == (200, "7", 7)
 
     served(scenario, quota_bytes=8 << 20)
 
@@ -164,5 +166,5 @@ def test_json_in_portions_is_the_same(monkeypatch):
     bodies = [answer.body for answer in answers if not answer.code]
     assert max(map(len, bodies)) > 100
     for body in bodies:
-        transcoding.append_json(out := bytearray(), kv.TxnResponse, body, b"\n\2\x18\7")
+        out = b"".join(transcoding.json_parts(kv.TxnResponse, body, b"\n\2\x18\7"))
         assert json.loads(out) == plain(decode(kv.TxnResponse, b"\n\2\x18\7" + body))

@@ -6,7 +6,6 @@ from collections import deque
 from typing import Final
 
 from .buffers import Account
-from .exchange import Body
 
 __all__ = ["Backlog"]
 
@@ -22,13 +21,13 @@ class Backlog:
 
     def __init__(self, account: Account) -> None:
         self._account = account
-        self._parts: deque[Body] = deque()
+        self._parts: deque[bytes] = deque()
         self._offset = self.size_bytes = 0
 
     def __bool__(self) -> bool:
         return bool(self._parts)
 
-    def add(self, data: Body) -> None:
+    def add(self, data: bytes) -> None:
         """Append data, without a copy."""
         self._parts.append(data)
         self.size_bytes += len(data)
@@ -51,6 +50,5 @@ class Backlog:
         self._parts.clear()
         self._offset = self.size_bytes = 0
 
-    def _cost(self, data: Body) -> int:
-        # One response of any size makes others wait, but does not end its connection.
-        return min(len(data) + PART_BYTES, self._account.buffers.size_bytes)
+    def _cost(self, data: bytes) -> int:
+        return self._account.buffers.cost(len(data) + PART_BYTES)

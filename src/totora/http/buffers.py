@@ -104,6 +104,10 @@ class Buffers:
         """Whether large responses must wait."""
         return self.response_bytes >= self.size_bytes
 
+    def cost(self, size_bytes: int) -> int:
+        """How much a response counts. One of any size makes others wait, but does not end its connection."""
+        return min(size_bytes, self.size_bytes)
+
     def add_responses(self, size_bytes: int) -> None:
         """Count memory for responses. The size is negative if it is freed."""
         self.response_bytes += size_bytes

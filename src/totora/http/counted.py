@@ -35,7 +35,7 @@ class CountedExchange(Exchange):
     def __init__(self, request: Request, account: Account) -> None:
         super().__init__(request)
         self.account = account
-        self._charged_bytes = 0
+        self._charged_bytes = self._unwritten_bytes = 0
         self.charge(EXCHANGE_BYTES + request.size_bytes)
 
     @property
@@ -47,6 +47,12 @@ class CountedExchange(Exchange):
         if not self.is_closed:
             self._charged_bytes += size_bytes
             self.account.add_requests(size_bytes)
+
+    def charge_response(self, size_bytes: int) -> None:
+        if not self.is_closed:
+            cost = self.account.buffers.cost
+            before, self._unwritten_bytes = self._unwritten_bytes, self._unwritten_bytes + size_bytes
+            self.account.add_responses(cost(self._unwritten_bytes) - cost(before))
 
     def keep(self, size_bytes: int) -> None:
         before = self.body_bytes
@@ -72,6 +78,8 @@ class CountedExchange(Exchange):
 
     def close(self) -> None:
         """The exchange is over."""
+        if self._unwritten_bytes:
+            self.charge_response(-self._unwritten_bytes)
         self.is_closed = True
         buffers = self.account.buffers
         self.account.add_requests(-self._charged_bytes)

@@ -7,10 +7,9 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-__all__ = ["Body", "Exchange", "Handler", "Headers", "Request"]
+__all__ = ["Exchange", "Handler", "Headers", "Request"]
 
 Headers = Iterable[tuple[str, str]]
-Body = bytes | bytearray
 
 HEADER_BYTES: Final = 150
 """The memory for a header, without its text."""
@@ -70,7 +69,7 @@ class Exchange(ABC):
         """Send the status and the headers of the response."""
 
     @abstractmethod
-    def write(self, data: Body) -> None:
+    def write(self, data: bytes) -> None:
         """Send a part of the response. Does nothing if the client has gone."""
 
     @abstractmethod
@@ -78,7 +77,7 @@ class Exchange(ABC):
         """End the response. HTTP/1.1 sends no trailers."""
 
     @abstractmethod
-    def reply(self, status: int, headers: Headers, data: Body, trailers: Headers = ()) -> None:
+    def reply(self, status: int, headers: Headers, data: bytes, trailers: Headers = ()) -> None:
         """Send a whole response. It has the effect of `begin`, `write` and `end`, and is faster."""
 
     @abstractmethod
@@ -88,6 +87,10 @@ class Exchange(ABC):
     @abstractmethod
     def charge(self, size_bytes: int) -> None:
         """Count other memory that the handler needs for this request. The size is negative if it is freed."""
+
+    @abstractmethod
+    def charge_response(self, size_bytes: int) -> None:
+        """The same for a part of the response that the handler has not written yet."""
 
     @abstractmethod
     def has_room(self, size_bytes: int) -> bool:

@@ -11,7 +11,7 @@ import h11
 from .backlog import Backlog
 from .buffers import Account
 from .counted import CountedExchange
-from .exchange import Body, Exchange, Headers, Request
+from .exchange import Exchange, Headers, Request
 from .protocol import (
     FULL_BYTES,
     HEADERS_BYTES_MAX,
@@ -51,7 +51,7 @@ class _Exchange(CountedExchange):
             assert not self.is_begun, "a response begins once"
             self.connection.send_head(self, status, tuple(headers))
 
-    def write(self, data: Body) -> None:
+    def write(self, data: bytes) -> None:
         if not self.is_closed and data:
             assert self.is_begun, "data follows the headers"
             self.connection.send_data(self, data)
@@ -61,7 +61,7 @@ class _Exchange(CountedExchange):
             assert self.is_begun, "a response ends after its beginning"
             self.connection.send_end(self)
 
-    def reply(self, status: int, headers: Headers, data: Body, trailers: Headers = ()) -> None:
+    def reply(self, status: int, headers: Headers, data: bytes, trailers: Headers = ()) -> None:
         if not self.is_closed:
             assert not self.is_begun, "a response begins once"
             fields = tuple(headers)
@@ -217,9 +217,9 @@ class Http1Connection(HttpConnection):
         exchange.has_body = exchange.has_body and status not in (204, 304)
         self._send(response)
 
-    def send_data(self, exchange: _Exchange, data: Body) -> None:
+    def send_data(self, exchange: _Exchange, data: bytes) -> None:
         if exchange.has_body:
-            self._send(h11.Data(data=cast(bytes, data)))
+            self._send(h11.Data(data=data))
 
     def send_end(self, exchange: _Exchange) -> None:
         self._send(h11.EndOfMessage())

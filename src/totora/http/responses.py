@@ -9,7 +9,7 @@ from typing import Final
 from .backlog import Backlog
 from .buffers import Account
 from .counted import CountedExchange
-from .exchange import Body, Headers, Request
+from .exchange import Headers, Request
 from .frames import (
     DATA,
     END_STREAM,
@@ -74,7 +74,7 @@ class Stream(CountedExchange):
             self.keep(0)
             self.responses.wake()
 
-    def write(self, data: Body) -> None:
+    def write(self, data: bytes) -> None:
         if not self.is_closed and data:
             assert self.is_begun, "data follows the headers"
             assert not self.is_ended, "nothing follows the end"
@@ -91,7 +91,7 @@ class Stream(CountedExchange):
             self.release()
             self.responses.wake()
 
-    def reply(self, status: int, headers: Headers, data: Body, trailers: Headers = ()) -> None:
+    def reply(self, status: int, headers: Headers, data: bytes, trailers: Headers = ()) -> None:
         if self.is_closed:
             return
         assert not self.is_begun, "a response begins once"
@@ -148,7 +148,7 @@ class Responses:
 
     def __init__(self, wake: Callable[[], None], account: Account) -> None:
         self.wake, self.account = wake, account
-        self.out: list[Body | memoryview] = []
+        self.out: list[bytes | memoryview] = []
         self.streams: dict[int, Stream] = {}
         self.window = self.initial_window = FIRST_WINDOW_BYTES
         self.frame_bytes_max = FRAME_BYTES_MAX
@@ -167,7 +167,7 @@ class Responses:
         if flags:
             self._finish(stream)
 
-    def send_data(self, stream: Stream, data: Body, flags: int = 0) -> None:
+    def send_data(self, stream: Stream, data: bytes, flags: int = 0) -> None:
         """Send data, or let it wait."""
         size = len(data)
         if (
@@ -188,7 +188,7 @@ class Responses:
                 stream.last = frame(DATA, flags, stream.id, b"")
             self._enqueue(stream)
 
-    def _send(self, stream: Stream, data: Body | memoryview, size: int, flags: int) -> None:
+    def _send(self, stream: Stream, data: bytes | memoryview, size: int, flags: int) -> None:
         stream.window -= size
         self.window -= size
         self._room -= size

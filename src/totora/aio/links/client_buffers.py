@@ -10,7 +10,7 @@ from .streams import Accepted
 
 __all__ = ["ClientBuffers"]
 
-CLIENT_BYTES_MAX: Final = 96 << 20
+CLIENT_BYTES_MAX: Final = 64 << 20
 """Beyond this total, clients are disconnected. They reconnect and send their requests again."""
 
 COUNT_EVERY_BYTES: Final = 4 << 20

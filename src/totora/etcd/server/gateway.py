@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Iterator
 from functools import partial
 from typing import Final, cast
 from urllib.parse import parse_qs
@@ -19,8 +19,9 @@ from ..wire.kv import WatchRequest, WatchResponse
 from ..wire.message import InvalidMessage, Message
 from ..wire.protobuf import encode
 from ..wire.status import HTTP_STATUS, Code, EtcdError
-from ..wire.transcoding import append_json
+from ..wire.transcoding import WHOLE_BYTES_MAX, json_parts
 from .cluster import STORAGE_VERSION, VERSION
+from .json_body import JsonBody
 from .methods import BY_JSON_PATH, Method
 from .metrics import process_metrics
 from .probes import Probe
@@ -35,6 +36,9 @@ BODY_BYTES_MAX: Final = 4 << 20
 
 CONTAINERS_MAX: Final = 100_000
 """Maximum number of objects and lists in a request. Decoded, each needs 60 times its size."""
+
+LINE_BYTES: Final = 5 << 20
+"""A response of a watch up to this size is one chunk of HTTP/1.1, because some clients decode each chunk."""
 
 _ENCODE: Final = msgspec.json.Encoder().encode
 _HEADERS: Final = (("content-type", "application/json"),)
@@ -99,11 +103,6 @@ def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -
         _refuse(exchange, EtcdError(Code.INVALID_ARGUMENT, str(error)))
         return
 
-    def respond(header: bytes, rest: bytes) -> None:
-        response = bytearray()
-        append_json(response, method.response, rest, header)
-        exchange.reply(200, _HEADERS, response)
-
     origin, line = exchange.request, partial(_line, method.response)
     if method.name == "Watch":
         _watch(services, exchange, cast("list[WatchRequest]", requests))
@@ -112,8 +111,20 @@ def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -
     elif method.name == "Observe":
         send_all(exchange, _HEADERS, services.observe(encode(requests[0]), origin), line, _refuse, _end)
     else:
+        respond = partial(_respond, exchange, method.response)
         pending = services.call(method.name, encode(requests[0]), origin, respond, partial(_refuse, exchange))
         cancel_on_close(exchange, pending)
+
+
+def _respond(exchange: Exchange, kind: type[Message], header: bytes, rest: bytes) -> None:
+    parts = json_parts(kind, rest, header)
+    if len(rest) <= WHOLE_BYTES_MAX:
+        exchange.reply(200, _HEADERS, b"".join(parts))
+        return
+    exchange.begin(200, _HEADERS)
+    body = JsonBody(exchange, WHOLE_BYTES_MAX)
+    body.write(parts, len(rest))
+    body.end()
 
 
 async def _renewals(services: Services, requests: list[Message], origin: Request) -> AsyncGenerator[bytes]:
@@ -138,7 +149,7 @@ def _refuse(exchange: Exchange, error: EtcdError) -> None:
 def _end(exchange: Exchange, error: EtcdError | None) -> None:
     """End a stream of responses. An error is its last line."""
     if error is not None:
-        exchange.write(_ENCODE({"error": {"code": int(error.code), "message": error.text}}) + b"\n")
+        exchange.write(_error_line(error))
     exchange.end()
 
 
@@ -146,21 +157,37 @@ def _watch(services: Services, exchange: Exchange, requests: list[WatchRequest])
     """Send the responses of watches until the client goes."""
 
     def send(response: bytes) -> None:
-        exchange.write(_line(WatchResponse, response))
+        body.write(_line_parts(WatchResponse, response), len(response))
+
+    def end(error: EtcdError) -> None:
+        body.write([_error_line(error)], 0)
+        body.end()
+
+    def close() -> None:
+        stream.close()
+        body.discard()
 
     exchange.begin(200, _HEADERS)
-    stream = services.open_watches(send, exchange, partial(_end, exchange))
-    exchange.on_drained, exchange.on_closed = stream.drained, stream.close
+    body = JsonBody(exchange, LINE_BYTES)
+    stream = services.open_watches(send, exchange, end)
+    body.on_drained, exchange.on_closed = stream.drained, close
     for request in requests:
         stream.receive(request)
 
 
-def _line(kind: type[Message], response: bytes) -> bytearray:
+def _line_parts(kind: type[Message], response: bytes) -> Iterator[bytes]:
     """One response of a stream."""
-    line = bytearray(b'{"result":')
-    append_json(line, kind, response)
-    line += b"}\n"
-    return line
+    yield b'{"result":'
+    yield from json_parts(kind, response)
+    yield b"}\n"
+
+
+def _line(kind: type[Message], response: bytes) -> bytes:
+    return b"".join(_line_parts(kind, response))
+
+
+def _error_line(error: EtcdError) -> bytes:
+    return _ENCODE({"error": {"code": int(error.code), "message": error.text}}) + b"\n"
 
 
 async def _send_report(probe: Probe, exchange: Exchange) -> None:

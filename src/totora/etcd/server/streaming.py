@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import Any
 
-from ...http.exchange import Body, Exchange, Headers
+from ...http.exchange import Exchange, Headers
 from ..wire.status import Code, EtcdError
 from .refusals import refusal_of
 
@@ -18,7 +18,7 @@ def send_all(
     exchange: Exchange,
     headers: Headers,
     responses: AsyncGenerator[bytes],
-    frame: Callable[[bytes], Body],
+    frame: Callable[[bytes], bytes],
     refuse: Callable[[Exchange, EtcdError], None],
     end: Callable[[Exchange, EtcdError | None], None],
 ) -> None:

@@ -14,6 +14,7 @@ from ..wire.status import Code, EtcdError
 from .answers import error
 
 __all__ = [
+    "OLD_RESULT_BYTES_MAX",
     "RESERVE_MORE",
     "RESULT_BYTES_MAX",
     "Limits",
@@ -27,8 +28,11 @@ __all__ = [
 LIMITS_RULES: Final = 4
 """The first rules by which a command fails if it exceeds a limit."""
 
-RESULT_BYTES_MAX: Final = 16 << 20
+RESULT_BYTES_MAX: Final = 8 << 20
 """Maximum size of the keys and values that a command returns. Every replica builds and keeps the result."""
+
+OLD_RESULT_BYTES_MAX: Final = 16 << 20
+"""With earlier rules, a command with a larger result takes effect, but the result is not built."""
 
 RESERVE_MORE: Final = -1
 """The code of an answer if the result is larger than its sender has reserved. Nothing has changed, and the text
@@ -106,7 +110,7 @@ class Limits:
         running = running_here() if size_bytes else None
         if running is None or running.rules >= LIMITS_RULES:
             self.check_result(size_bytes, RESULT_BYTES_MAX)
-        elif size_bytes > RESULT_BYTES_MAX:
+        elif size_bytes > OLD_RESULT_BYTES_MAX:
             running.omit_result()
             return False
         return True

@@ -1,43 +1,58 @@
-"""Converts encoded responses to JSON. A large one is decoded in portions, so only its JSON needs memory."""
+"""Converts encoded responses to JSON. A large one is decoded in portions, which need little memory."""
 
 from __future__ import annotations
 
+from base64 import b64encode
 from collections.abc import Iterator
 from typing import Final
 
 from .gateway_json import to_json
-from .message import Kind, Message, fields_of
+from .message import Field, Kind, Message, fields_of
 from .protobuf import decode, field_spans
 
-__all__ = ["append_json"]
+__all__ = ["WHOLE_BYTES_MAX", "json_parts"]
 
 WHOLE_BYTES_MAX: Final = 256 << 10
 """A message up to this size is decoded at once."""
 
 
-def append_json(out: bytearray, kind: type[Message], data: bytes | memoryview, start: bytes = b"") -> None:
-    """Append the JSON of a valid message. start: small fields of the message that precede `data`."""
-    if len(data) <= WHOLE_BYTES_MAX:
-        out += to_json(decode(kind, start + data))
+def json_parts(kind: type[Message], data: bytes | memoryview, start: bytes = b"") -> Iterator[bytes]:
+    """The JSON of a valid message. start: small fields of the message that precede `data`."""
+    nested = (
+        {field.number: field for field in fields_of(kind) if _can_be_large(field)}
+        if len(data) > WHOLE_BYTES_MAX
+        else {}
+    )
+    if not nested:
+        yield to_json(decode(kind, start + data))
         return
-    view = memoryview(data)
-    nested = {field.number: field for field in fields_of(kind) if field.kind is Kind.MESSAGE}
-    scalars, present = bytearray(start), set[int]()
+    view, others, present = memoryview(data), bytearray(start), set[int]()
     for number, whole, _ in field_spans(view):
         if number in nested:
             present.add(number)
         else:
-            scalars += view[whole]
-    out += to_json(decode(kind, bytes(scalars)))[:-1]
-    for number in sorted(present):
-        field = nested[number]
-        out += b'%s"%s":' % (b"" if out.endswith(b"{") else b",", field.label.encode())
-        out += b"[" if field.is_list else b""
-        for content in _contents(view, number):
-            append_json(out, field.content, content)
-            out += b","
-        out[-1:] = b"]" if field.is_list else b""
-    out += b"}"
+            others += view[whole]
+    yield (head := to_json(decode(kind, bytes(others)))[:-1])
+    for index, number in enumerate(sorted(present)):
+        yield b'%s"%s":' % (b"," if index or head != b"{" else b"", nested[number].label.encode())
+        yield from _value_parts(nested[number], _contents(view, number))
+    yield b"}"
+
+
+def _can_be_large(field: Field) -> bool:
+    return field.kind is Kind.MESSAGE or (field.kind is Kind.BYTES and field.is_list)
+
+
+def _value_parts(field: Field, contents: Iterator[memoryview]) -> Iterator[bytes]:
+    separator, end = (b"[", b"]") if field.is_list else (b"", b"")
+    for content in contents:
+        yield separator
+        if field.kind is Kind.MESSAGE:
+            yield from json_parts(field.content, content)
+        else:
+            yield b'"%s"' % b64encode(content)
+        separator = b","
+    yield end
 
 
 def _contents(view: memoryview, number: int) -> Iterator[memoryview]:
