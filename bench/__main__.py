@@ -23,6 +23,7 @@ from bench import (
     length,
     marks,
     simulation,
+    snapshot_cost,
     snapshot_lag,
     stability,
 )
@@ -44,6 +45,7 @@ if __name__ == "__main__":
         ["--state-mb", "40", "--overwrites-mb", "120", "--snapshot-mib", "16", "--seconds", "2"]
     )
     snapshot_lag.main(["--state-mb", "50", "--runs", "1"])
+    snapshot_cost.main([])
     marks.main(["--snapshot-mib", "16", "--rounds", "1", "--seconds", "2"])
     simulation.main(["--seeds", "0:2"])
     sys.exit(stability.main(["--minutes", "0.25"]) or lagged or behind)

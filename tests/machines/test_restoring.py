@@ -253,6 +253,20 @@ def test_deleted_initial_items_stay_deleted(left):
     assert dict(restart(changed(Seeded(), rows=Buckets(left.items())))[0].rows) == left
 
 
+def test_a_factory_from_prepare_is_no_loss():
+    class Limits(Replicated):
+        rows: dict[str, int]
+
+        def prepare(self):
+            self.rows = defaultdict(lambda: 5, self.rows)
+
+        @command
+        def touch(self) -> None: ...
+
+    copy, losses = restart(Limits())
+    assert (copy.rows["new"], losses) == (5, [])
+
+
 def test_sharing_survives_a_removed_attribute():
     class Shop(Replicated, removed={"a": 2}):
         b: list[int]

@@ -5,9 +5,11 @@ It reports state that would be lost, and checks upgrades that rename or remove a
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Any, Final
 
+import msgspec
 import pytest
 
 from totora import ConfigurationError, Replicated, Settings, command
@@ -55,10 +57,48 @@ class Forgetful(Replicated):
         return self.total
 
 
+class Indexed(Replicated):
+    by_sku: dict[str, list[int]]
+    in_order: list[list[int]]
+
+    @command
+    def add(self, sku: str, count: int) -> int:
+        if sku not in self.by_sku:
+            self.in_order.append(self.by_sku.setdefault(sku, []))
+        self.by_sku[sku].append(count)
+        return sum(map(sum, self.in_order))
+
+
+class CopiedIndex(Replicated):
+    """After a restart its index has equal values, but they are other objects."""
+
+    rows: list[list[int]]
+
+    def prepare(self):
+        self.index = [row.copy() for row in self.rows]
+
+    @command
+    def add(self, sku: str, count: int) -> None:
+        self.rows.append([count])
+        self.index.append(self.rows[-1])
+
+
+class Temporary(Replicated):
+    """Only its first state has a value that a restart changes."""
+
+    stock: dict[str, int]
+
+    @command
+    def add(self, sku: str, count: int) -> None:
+        self.stock = {} if self.stock else defaultdict(lambda: 5, {sku: count})
+
+
 @pytest.mark.parametrize(
     ("machine", "why"),
     [
         (NotAnnotated, r"NotAnnotated\.stock is changed by a command, and no snapshot contains it"),
+        (CopiedIndex, r"\.rows\[0\]: .the same object as \['CopiedIndex'\]\.index\[0\]"),
+        (Temporary, r"at command 1, .* Temporary\.stock has a value of class defaultdict"),
         (OtherType, r"OtherType\.balance is annotated as int, and contains something else"),
         (
             Forgetful,
@@ -71,7 +111,45 @@ def test_state_that_a_restart_would_lose_is_named(machine: Callable[[], Replicat
     with Cluster(1, machine=machine) as cluster:
         stock: Any = cluster.start().attach(machine())
         stock.add.wait("pear", 1)
+        stock.add.wait("pear", 1)
         with pytest.raises(Divergence, match=why):
+            cluster.check()
+        cluster.close()
+
+
+def test_a_restarted_node_keeps_shared_objects():
+    with Cluster(3, machine=Indexed) as cluster:
+        stock = cluster.start().attach(Indexed())
+        stock.add.wait("pear", 1)
+        cluster.settle().call(lambda node: node.snapshot(), at=3)
+        cluster.restart(3)
+        assert stock.add.wait("pear", 2) == 3
+        assert cluster.settle().machine(3).objects["Indexed"].in_order == [[1, 2]]
+
+
+class Pairs:
+    """A custom state machine that restores its tuples as lists."""
+
+    def __init__(self):
+        self.pairs = []
+
+    def apply(self, command: int) -> None:
+        self.pairs.append((command, command))
+
+    def query(self, query: int) -> bool:
+        return (query, query) in self.pairs
+
+    def snapshot(self):
+        yield msgspec.msgpack.encode(self.pairs)
+
+    def restore(self, parts):
+        self.pairs = msgspec.msgpack.decode(b"".join(parts))
+
+
+def test_the_restore_of_a_custom_machine_is_checked():
+    with Cluster(1, machine=Pairs) as cluster:
+        cluster.start().apply(1)
+        with pytest.raises(Divergence, match=r"pairs\[0\]: 'a tuple' and 'a list': correct snapshot"):
             cluster.check()
         cluster.close()
 

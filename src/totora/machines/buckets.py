@@ -79,7 +79,7 @@ class Buckets(MutableMapping[str, V]):
     def __repr__(self) -> str:
         return f"Buckets({dict(self)!r})"
 
-    def bucket_of(self, key: str) -> dict[str, V]:
+    def _bucket_of(self, key: str) -> dict[str, V]:
         """The bucket for this key. Only a restore may change it."""
         return self._buckets[crc32(key.encode()) % BUCKETS]
 

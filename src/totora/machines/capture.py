@@ -7,7 +7,7 @@ verify(), in another thread      decodes each part, and computes the checksums (
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 from zlib import crc32
@@ -118,5 +118,8 @@ class Capture:
             yield from filter(None, attribute.translated(part))
 
     def _scanned(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
-        if not is_ready_made(type(self._objects[path[0]])):
+        replica = self._objects[path[0]]
+        if type(value) is defaultdict and attribute.name in replica.__totora__.derived:
+            value = dict(value)  # `prepare()` supplies the factory again.
+        if not is_ready_made(type(replica)):
             yield from self._scan.steps(value, attribute.layout, attribute.label, path)

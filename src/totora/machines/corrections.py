@@ -171,7 +171,7 @@ class _Editor:
         if not path:
             return change(value)
         if type(value) is Buckets:
-            self._edited(value.bucket_of(path[0]), layout, path[1:], change)
+            self._edited(value._bucket_of(path[0]), layout, path[1:], change)
             return value
         branch, key = self._step(value, layout, path[0])
         is_attribute = branch.access is Access.ATTRIBUTE and not isinstance(value, tuple)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from inspect import isgeneratorfunction
 from itertools import chain
@@ -68,8 +68,8 @@ class Replicas:
         self._told = told
         self._fail = fail
         self._firsts: list[tuple[NodeId, str, Plain]] = []
-        self._loss: str | None = None
-        """The first value of an earlier state that a snapshot would not have restored."""
+        self._earlier: Divergence | None = None
+        """The first difference that a restart from an earlier state would have made."""
 
     def new(self) -> _Replica:
         """Make the state machine of a node that starts."""
@@ -106,24 +106,22 @@ class Replicas:
 
         for id, replica in self._newest().items():
             if isinstance(replica, _Restorable):
-                self._scan(replica)
                 self._restart(id, replica)
+        if self._earlier is not None:
+            raise self._earlier
 
-    def _scan(self, replica: _Replica) -> None:
-        """Look for values that a snapshot would not restore. They may be gone when the states are compared."""
-        if self._loss is None and isinstance(replica.machine, Objects):
-            objects = replica.machine.objects.items()
-            capture = Capture({name: each for name, each in objects if not is_ready_made(type(each))})
-            with suppress(SnapshotFailed):  # A node keeps its log then, and loses nothing.
-                list(capture.parts())
-            self._loss = next((f"after command {replica.applied}, {loss}" for loss in capture.losses), None)
+    def _scan(self, id: NodeId, replica: _Replica) -> None:
+        """Try a restart now if the state has a loss, because that value may be gone at the end of the run."""
+        if self._earlier is None and _loss(replica.machine) is not None:
+            try:
+                self._restart(id, replica)
+            except Divergence as error:
+                self._earlier = Divergence(f"at command {replica.applied}, {error}")
 
-    def _restart(self, id: NodeId, replica: _Restorable) -> None:
+    def _restart(self, id: NodeId, replica: _Replica) -> None:
         """Check that a state is the same after a restart from a snapshot. Raises Divergence."""
         restored = self.new()
         parts = _verified_parts(id, replica.machine) if restored.is_like(replica) else None
-        if self._loss is not None:
-            raise Divergence(self._loss)
         if parts is None:
             return
         restored.machine.restore(iter(parts))
@@ -133,7 +131,7 @@ class Replicas:
         before, after = _content(replica.machine), _content(restored.machine)
         where = difference(plain(before), plain(after)) or difference(_classes(before), _classes(after))
         if where is not None:
-            remedy = (
+            remedy = _loss(replica.machine) or (
                 "annotate the attribute in the class, or assign it in prepare() if it follows from the state"
                 if replica.signature.has_objects
                 else "correct snapshot() or restore()"
@@ -149,7 +147,7 @@ class Replicas:
             self._firsts.append((id, repr(command), outcome))
             self._told(msgspec.json.encode(outcome, order="sorted"))
             if replica.applied <= SCANNED_COMMANDS or replica.applied.bit_count() == 1:
-                self._scan(replica)
+                self._scan(id, replica)
             return
         one, first, expected = self._firsts[replica.applied - 1]
         which = f"command {replica.applied}, {first}"
@@ -261,7 +259,16 @@ class _Restorable(_Replica):
         self.machine.restore(parts)
 
 
-def _verified_parts(id: NodeId, machine: SnapshotMachine) -> list[bytes] | None:
+def _loss(machine: object) -> str | None:
+    """The first value of the user's objects that a snapshot does not restore."""
+    objects = machine.objects if isinstance(machine, Objects) else {}
+    capture = Capture({name: each for name, each in objects.items() if not is_ready_made(type(each))})
+    with suppress(SnapshotFailed):  # A node keeps its log then, and loses nothing.
+        list(capture.parts())
+    return next(iter(capture.losses), None)
+
+
+def _verified_parts(id: NodeId, machine: SnapshotMachine[Any, Any, Any, Any]) -> list[bytes] | None:
     """A snapshot; None: a custom state machine takes none now. Raises Divergence if objects cannot take one."""
     if not isinstance(machine, Objects):
         with suppress(Exception):  # A node logs such an error and continues.
@@ -297,7 +304,7 @@ def plain(value: Any, above: tuple[int, ...] = ()) -> Plain:
     above = (*above, id(value))
     if not isinstance(value, Replicated):
         if isinstance(value, Set):
-            return dict.fromkeys(sorted(f"{{{_text(plain(member, above))}}}" for member in value), True)
+            return dict.fromkeys(sorted(_inner(value, above)), True)
         if isinstance(value, Sequence):
             return [plain(member, above) for member in value]
     inner = {step: plain(each, above) for step, each in _inner(value, above).items()}
@@ -330,7 +337,7 @@ def _inner(value: Any, above: tuple[int, ...] = ()) -> dict[str, Any]:
         case Mapping():
             return {f"[{_text(plain(key, above))}]": each for key, each in value.items()}
         case Set():
-            return {}
+            return {f"{{{_text(plain(member, above))}}}": member for member in value}
         case Sequence():
             return {f"[{index}]": each for index, each in enumerate(value)}
         case _:
@@ -346,7 +353,8 @@ def _classes(root: Any) -> Plain:
         path, value, above = waiting.pop()
         if isinstance(value, _SCALARS) or _is_function(value) or id(value) in above:
             continue
-        first = path if isinstance(value, Hashable) else firsts.setdefault(id(value), (path, value))[0]
+        is_mutable = type(value).__hash__ in (None, object.__hash__)
+        first = firsts.setdefault(id(value), (path, value))[0] if is_mutable else path
         found[path] = f"a {type(value).__name__}" if first == path else f"the same object as {first}"
         if first == path:
             inner = sorted(_inner(value).items(), reverse=True)
