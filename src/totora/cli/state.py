@@ -19,11 +19,9 @@ from .ending import Failed
 from .options import INDEX, json_option
 from .text import escape, to_json
 
-__all__ = ["state"]
+__all__ = ["import_objects", "objects_option", "source_option", "state"]
 
-
-@click.command()
-@click.option(
+source_option = click.option(
     "--data",
     "--data-dir",
     "source",
@@ -32,23 +30,28 @@ __all__ = ["state"]
     required=True,
     help="Data directory of a stopped node, or a backup. It is not changed.",
 )
-@click.option(
-    "--at", "index", type=INDEX, metavar="N", help="Last entry to execute. Default: the last one in the log."
-)
-@click.option(
+objects_option = click.option(
     "--objects",
     "name",
     metavar="MODULE:NAME",
     required=True,
     help="Your objects: a list, or a function that returns one.",
 )
+
+
+@click.command()
+@source_option
+@click.option(
+    "--at", "index", type=INDEX, metavar="N", help="Last entry to execute. Default: the last one in the log."
+)
+@objects_option
 @json_option
 def state(source: Path, index: LogIndex | None, name: str, as_json: bool) -> None:
     """Execute the log up to an entry on your own objects, and print their state.
 
     --json: an object with index, and objects, which has the attributes of each object by name.
     """
-    whole = Objects(_objects(name))
+    whole = Objects(import_objects(name))
     reached = execute(source, whole, index)
     states = {
         key: {attribute: _plain(getattr(each, attribute)) for attribute in state_of(type(each)).attributes}
@@ -63,7 +66,7 @@ def state(source: Path, index: LogIndex | None, name: str, as_json: bool) -> Non
             click.echo(f"{escape(key)}.{attribute} = {escape(msgspec.json.encode(value).decode())}")
 
 
-def _objects(name: str) -> list[Any]:
+def import_objects(name: str) -> list[Any]:
     """Import the objects. Raises Failed."""
     module, colon, attribute = name.partition(":")
     if not colon:

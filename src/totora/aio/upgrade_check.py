@@ -1,0 +1,228 @@
+"""`check_upgrade`: tries a new release of a program on a copy of its data.
+
+The copy becomes a cluster of one member, and a real `Node` without a network starts on it. So the check
+refuses what a node refuses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import random
+import shutil
+import time
+from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from os import PathLike
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import UnionType
+from typing import Any, Final, NoReturn, Self, TypeAlias
+
+from ..config import Settings
+from ..core.batch import Kind
+from ..errors import ConfigurationError, NodeStopped, SnapshotFailed, StorageError
+from ..machines.objects import Handle
+from ..machines.replicated import Replicated
+from ..ports import Ports, StateMachine, StreamHandler
+from ..storage.backup import open_backup
+from ..storage.frozen import Frozen, frozen
+from ..storage.identity import LOCK
+from ..storage.rescue import rescue
+from ..storage.restoring import plan, restore
+from ..types import Address, LogIndex, NodeId
+from .node import Node
+from .server.applier import Applier
+from .server.notes import note_in
+from .system.disk import RealDisk
+from .system.program import LIBRARY_ONLY
+from .system.real import real_ports
+
+__all__ = ["UpgradeReport", "check_upgrade"]
+
+POLL_S: Final = 0.01
+SNAPSHOT_TIMEOUT_S: Final = 3_600.0
+
+_ADDRESS: Final = ("check.invalid", 1)
+_SETTINGS: Final = Settings(segment_bytes=1 << 20)
+
+_Node: TypeAlias = Node[Any, Any, Any, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class UpgradeReport:
+    """The program starts on the data.
+
+    index: the last entry of the data.
+    unchecked: why its state may differ from the acknowledged one; None: it is the same.
+    warnings: problems that do not prevent a start, such as a state that no snapshot can contain.
+    """
+
+    index: LogIndex
+    unchecked: str | None
+    warnings: tuple[str, ...]
+
+
+def check_upgrade(
+    source: str | PathLike[str],
+    objects: Iterable[Replicated | Handle] | None = None,
+    *,
+    machine: StateMachine[Any, Any, Any, Any] | None = None,
+    entry_type: type[Any] | UnionType | None = None,
+    allow_unchecked: bool = False,
+) -> UpgradeReport:
+    """Check that this program would start with the acknowledged state, and that its migrations succeed::
+
+        def test_release_keeps_the_data():
+            check_upgrade("production.backup", [Inventory()])
+
+    source: a backup, or the data directory of a stopped node. It is copied to a temporary directory.
+    objects, machine, entry_type: as in `Node`. Afterwards they have the state that a restored cluster has.
+    allow_unchecked: pass if the program starts, although the data lacks the checksums or schemas to compare.
+
+    Raises ConfigurationError, which says what to declare, and StorageError, OSError.
+    """
+    with TemporaryDirectory(prefix="totora-check-") as folder:
+        copy = Path(folder, "data")
+        id, index = _copy(Path(source), copy)
+        node: _Node = Node(
+            id,
+            {id: _ADDRESS},
+            objects=objects,
+            machine=machine,
+            entry_type=entry_type,
+            settings=_SETTINGS,
+            ports=lambda: _ports(copy),
+        )
+        with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
+            unchecked = _unchecked(found, node._applier)
+        try:
+            warnings = _run(_try_start(node))
+        except ConfigurationError as error:
+            error.args = (str(error).replace(str(copy), str(source)),)
+            raise
+    if unchecked is not None and not allow_unchecked:
+        raise ConfigurationError(f"the program starts, but {unchecked}")
+    return UpgradeReport(index, unchecked, warnings)
+
+
+def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
+    """Make a cluster of one member from the source. Returns that member, and the last entry of the source."""
+    disk, chance = RealDisk(str(copy)), random.SystemRandom()
+    if source.is_file():
+        with open_backup(RealDisk(str(source.parent), read_only=True), source.name) as backup:
+            planned = plan(backup, backup.details.node_id, _ADDRESS)
+            restore(backup, planned, disk, chance, _SETTINGS.segment_bytes, time.time_ns())
+            return planned.node_id, backup.details.index
+    if not source.is_dir():
+        raise ConfigurationError(f"{source} does not exist: give a data directory or a backup")
+    disk.prepare()
+    with frozen(RealDisk(str(source), read_only=True), chance):
+        for file in source.iterdir():
+            if file.is_file() and file.name != LOCK:
+                shutil.copyfile(file, copy / file.name)
+    survivor = rescue(disk, chance, _SETTINGS.segment_bytes, time.time_ns())
+    return survivor.node_id, survivor.last_index
+
+
+def _unchecked(found: Frozen, applier: Applier[Any, Any, Any, Any] | None) -> str | None:
+    """Why a start on this data cannot notice every change of the state; None: it can."""
+    if not found.identity.schemas:
+        return (
+            "an earlier release of totora wrote the data, without schemas to compare: run this release of "
+            "totora once with your unchanged program"
+        )
+    recovered = found.recovered
+    notes = [note for note in map(note_in, recovered.tail) if note is not None and note.program]
+    if applier is None or applier.program in (LIBRARY_ONLY, notes[-1].program if notes else None):
+        return None
+    if applier.takes_snapshots:
+        covered = [note.mark_index for note in notes]
+        covered += [*found.checkpoints(), recovered.snapshot.last_included_index if recovered.snapshot else 0]
+    else:
+        covered = [note.first_index + len(note.digests) - 1 for note in notes]
+    later = found.batches(max(covered, default=0) + 1, recovered.last_index)
+    first = next((batch.first_index for batch in later if batch.kind == Kind.ENTRIES), None)
+    if first is None:
+        return None
+    return (
+        f"it executes the commands from entry {first:,} on again, and no checksum of their effect was recorded: "
+        "run the previous program, and take a backup or stop it normally"
+    )
+
+
+def _run(check: Coroutine[Any, Any, tuple[str, ...]]) -> tuple[str, ...]:
+    """Run on a new event loop, in another thread if this one has a loop already."""
+    if not _has_loop():
+        return asyncio.run(check)
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, check).result()
+
+
+def _has_loop() -> bool:
+    try:
+        return asyncio.get_running_loop().is_running()
+    except RuntimeError:
+        return False
+
+
+async def _try_start(node: _Node) -> tuple[str, ...]:
+    """Run the node until it has executed everything. Returns the warnings, or raises ConfigurationError."""
+    try:
+        async with node:
+            while not _is_settled(node):  # noqa: ASYNC110 - a node has no event for this
+                await asyncio.sleep(POLL_S)
+            if (diverged := node.status().diverged) is not None:
+                raise ConfigurationError(diverged)
+            return await _try_snapshot(node)
+    except NodeStopped as stopped:
+        error = await node.stopped() or stopped
+    if isinstance(error, ConfigurationError | StorageError):
+        raise error
+    raise ConfigurationError(str(error)) from error
+
+
+def _is_settled(node: _Node) -> bool:
+    """The first entry of a leader raises the version, so the migrations have run by then."""
+    status = node.status()
+    reached = status.commit_index if node._applier is None else status.applied_index
+    is_complete = status.role == "leader" and reached == status.last_index and not status.verifying
+    return is_complete or status.quarantined
+
+
+async def _try_snapshot(node: _Node) -> tuple[str, ...]:
+    if node._applier is None or not node._applier.takes_snapshots:
+        return ()
+    try:
+        await node.snapshot(timeout_s=SNAPSHOT_TIMEOUT_S)
+    except SnapshotFailed as error:
+        return (error.why,)
+    why = node.status().why
+    return () if why is None else (why,)
+
+
+def _ports(directory: Path) -> Ports:
+    return replace(real_ports(directory, None), network=_NoNetwork(), log=lambda level, event, fields: None)
+
+
+class _NoNetwork:
+    """A network without other hosts, and its own listener. The copy must never reach the real cluster."""
+
+    address: Final = _ADDRESS
+
+    async def listen(self, address: Address, accept: Callable[[], StreamHandler]) -> Self:
+        return self
+
+    def connect(self, address: Address, handler: StreamHandler) -> None:
+        asyncio.get_running_loop().call_soon(handler.lost, _unreachable())
+
+    async def datagrams(self, address: Address, received: Callable[[Address, bytes], None]) -> NoReturn:
+        raise _unreachable()
+
+    def close(self) -> None:
+        """There is no socket."""
+
+
+def _unreachable() -> OSError:
+    return OSError(errno.ENETUNREACH, "a check has no network")

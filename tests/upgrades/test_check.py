@@ -1,0 +1,137 @@
+"""`check_upgrade` and `totora check-upgrade` predict the start of a new release, and change no data."""
+
+import json
+
+import pytest
+
+from tests.cli.shell import totora
+from tests.levels import by_level
+from tests.processes.waiting import run
+from tests.upgrades.deployment import Deployment, history
+from tests.upgrades.edits import EDITS, Edit, method, objects_of
+from tests.upgrades.test_edits import documented
+from totora import ConfigurationError, Node, ReplayMismatch, check_upgrade, state_at
+from totora.cli.demo_cluster import free_addresses
+from totora.machines import Objects
+
+OLD, CHANGED = EDITS["change a command that returns nothing"].releases("dataclass")
+
+
+def saved(disk, folder):
+    for name, inode in disk.names.items():
+        (folder / name).write_bytes(inode.data)
+    return folder
+
+
+def directory(folder, ending="stop", releases=(OLD,)):
+    return saved(history(releases, ending)[0][0], folder)
+
+
+def contents(folder):
+    return {file.name: file.read_bytes() for file in folder.iterdir()}
+
+
+def after_work(end):
+    cluster = Deployment()
+
+    async def scenario(_):
+        await cluster.start(OLD, 1, 2, 3)
+        await cluster.work("Ann")
+        return await end(cluster)
+
+    return cluster.world.run(scenario)
+
+
+@pytest.mark.parametrize("name", list(EDITS)[:: by_level(quick=10, ci=3)])
+def test_the_check_agrees_with_a_start(name, tmp_path):
+    *earlier, new = EDITS[name].releases(EDITS[name].records[0])
+    before = contents(directory(tmp_path, releases=tuple(earlier)))
+    objects = objects_of(new)
+    if documented()[name]["clean stop"] == "refused":
+        with pytest.raises(ConfigurationError) as raised:
+            check_upgrade(tmp_path, objects)
+        assert "totora-check-" not in str(raised.value)
+    else:
+        assert check_upgrade(tmp_path, objects).warnings == ()
+        assert objects[0].view.direct() == history(tuple(earlier), "stop")[1][0]
+    assert contents(tmp_path) == before
+
+
+def test_a_replay_is_compared(tmp_path):
+    for checkpoint in directory(tmp_path, "kill").glob("*.checkpoint"):
+        checkpoint.unlink()
+    assert check_upgrade(tmp_path, objects_of(OLD.replace("Hold seats", "Hold"))).unchecked is None
+    with pytest.raises(ReplayMismatch, match=r"Bookings\.moves"):
+        check_upgrade(tmp_path, objects_of(CHANGED))
+
+
+def test_commands_without_a_checksum_do_not_pass(tmp_path):
+    async def crash(cluster):
+        return cluster.hosts[1].disk.copy()
+
+    saved(after_work(crash), tmp_path)
+    with pytest.raises(ConfigurationError, match="no checksum"):
+        check_upgrade(tmp_path, objects_of(CHANGED))
+    assert "no checksum" in check_upgrade(tmp_path, objects_of(CHANGED), allow_unchecked=True).unchecked
+
+
+def test_migrations_are_tried(tmp_path):
+    def migrating(value):
+        edit = Edit(method("@migration(2)", f"fill(self) -> None: self.calls = {value}"))
+        return objects_of(edit.releases("dataclass")[1])
+
+    check_upgrade(directory(tmp_path), objects := migrating("77"))
+    assert objects[0].calls == 77
+    assert "Bookings.calls is annotated as int" in check_upgrade(tmp_path, migrating("'text'")).warnings[0]
+    with pytest.raises(ConfigurationError, match=r"Bookings\.fill"):
+        check_upgrade(tmp_path, migrating("1 // 0"))
+
+
+def test_a_state_machine_is_checked(tmp_path):
+    assert check_upgrade(directory(tmp_path), machine=Objects(objects_of(CHANGED))).unchecked is None
+
+
+def test_a_log_is_checked_from_a_coroutine(tmp_path):
+    async def scenario():
+        async with Node(1, free_addresses(1), entry_type=str, data_dir=tmp_path) as node:
+            entry = await node.propose("a")
+            with pytest.raises(ConfigurationError, match="is in use"):
+                check_upgrade(tmp_path, entry_type=str)
+        assert check_upgrade(tmp_path, entry_type=str).index == entry.index
+        with pytest.raises(ConfigurationError, match="int"):
+            check_upgrade(tmp_path, entry_type=int)
+
+    run(scenario())
+
+
+def test_a_wrong_path_is_refused(tmp_path):
+    for path, why in ((tmp_path, "no data directory"), (tmp_path / "none", "does not exist")):
+        with pytest.raises(ConfigurationError, match=why):
+            check_upgrade(path, objects_of(OLD))
+    assert not contents(tmp_path)
+
+
+def test_state_at_begins_with_a_checkpoint(tmp_path):
+    checkpoint = max(directory(tmp_path).glob("*.checkpoint"))
+    (replaced := checkpoint.with_suffix(".replaced")).write_bytes(checkpoint.read_bytes())
+    for source in (tmp_path, replaced, saved(after_work(Deployment.backup), tmp_path) / "backup"):
+        state_at(source, objects := objects_of(OLD.replace("FEE = 100", "FEE = 0")))
+        assert objects[0].rows[2].paid == 2_500
+
+
+def changed():
+    return objects_of(CHANGED)
+
+
+def renamed():
+    return objects_of(OLD.replace("paid", "cents"))
+
+
+def test_the_command_checks_a_backup(tmp_path):
+    before = contents(saved(after_work(Deployment.backup), tmp_path))
+    command = "check-upgrade", "--data", str(tmp_path / "backup"), "--objects"
+    assert json.loads(totora(*command, f"{__name__}:changed", "--json").out)["unchecked"] is None
+    refused = totora(*command, f"{__name__}:renamed")
+    assert refused.code == 1
+    assert "renamed=" in refused.err
+    assert contents(tmp_path) == before
