@@ -10,7 +10,7 @@ import pytest
 from tests.etcd.recorded.requests import ask, put, ranged, restored
 from tests.levels import by_level
 from totora.aio.api.execution import marked
-from totora.etcd.store import Store, costs
+from totora.etcd.store import Store, costs, keys
 from totora.etcd.store.limits import RESERVE_MORE, with_limits
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode, encode
@@ -81,6 +81,23 @@ def test_examined_keys_are_limited(rules, count, code, monkeypatch):
             ask(store, "txn", kv.TxnRequest(compare=[kv.Compare(**ALL)] * count, failure=[WRITE])).code
             == code
         )
+
+
+def test_quota_limits_the_number_of_keys(monkeypatch):
+    monkeypatch.setattr(keys, "FREE_KEYS", 1)
+    store = Store()
+    for number in range(9):
+        ask(store, "put", with_limits(encode(kv.PutRequest(key=b"%d" % number)), 0, 4 * keys.KEY_BYTES_MIN))
+    assert ranged(store).count == 5
+
+
+def test_deleting_long_keys_needs_no_more_quota():
+    store = Store()
+    put(store, b"a" * 5_000)
+    before = store.used_bytes
+    assert restored(store).used_bytes == before
+    ask(store, "delete_range", kv.DeleteRangeRequest(**ALL))
+    assert store.used_bytes == store.size_bytes < before
 
 
 def test_quota_counts_copied_values():
