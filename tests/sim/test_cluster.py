@@ -342,7 +342,7 @@ def test_a_replica_that_starts_again_is_compared_with_its_former_life() -> None:
     def script(cluster: Cluster) -> None:
         cluster.apply(Put("x", 0))
         cluster.settle()
-        cluster.restart(1).advance(5)
+        cluster.kill(1).start(1).advance(5)
 
     diverges(Counting, script, "come to different results of command 1, ")
 

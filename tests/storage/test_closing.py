@@ -14,15 +14,15 @@ from totora.storage.segment import opened
 SEGMENT_BYTES = 256 << 10
 
 
-@pytest.fixture
-def disk(monkeypatch):
-    """A closed log of two segments, with a truncation."""
+@pytest.fixture(params=[39, 40])
+def disk(request, monkeypatch):
+    """A closed log of two segments, with a truncation. The parameter is its commit index."""
     monkeypatch.setattr(wal, "ENTRIES_MIN", 5)
     disk = MemoryDisk()
     log, _ = open_log(disk, segment_bytes=SEGMENT_BYTES)
     batches = tuple(batch(n, size=10_000, session=7, sequence=n) for n in range(1, 41))
     log.write([Persist(1, None, HardState(1, 1), batches, 30)])
-    log.write([Persist(2, 38, HardState(2, 3), (batch(39, 2), batch(40, 2)), 40)])
+    log.write([Persist(2, 38, HardState(2, 3), (batch(39, 2), batch(40, 2)), request.param)])
     log.close()
     return disk
 
@@ -32,7 +32,8 @@ def content(disk):
     batches = log.read(1, recovered.last_index, 1 << 30)
     log.close()
     assert recovered.tail == batches[-len(recovered.tail) :]
-    return replace(recovered, summary=recovered.summary.encode(), tail=[]), batches
+    summaries = recovered.summary.encode(), recovered.summary.upto(recovered.commit_index).encode()
+    return replace(recovered, summary=summaries, tail=[]), batches
 
 
 def test_description_equals_the_records(disk, monkeypatch):
@@ -44,7 +45,8 @@ def test_description_equals_the_records(disk, monkeypatch):
 
 
 @pytest.mark.parametrize("size", [1, SEGMENT_BYTES])
-def test_outdated_description_is_ignored(disk, size):
+def test_outdated_description_is_ignored(disk, size, monkeypatch):
+    monkeypatch.undo()
     log, _ = open_log(disk, segment_bytes=SEGMENT_BYTES)
     log.write([Persist(1, None, HardState(3, 2), (batch(41, 3, size=size),), 40)])
     log.close()

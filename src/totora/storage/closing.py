@@ -1,6 +1,6 @@
 """The file CLOSED describes the newest segment as a footer would, so that a start need not read all its records.
 
-It is written at a clean stop if the segment has many entries, all of them committed. It is only a cache: it is not synced,
+It is written at a clean stop if the segment has many entries. It is only a cache: it is not synced,
 and is ignored if it is damaged or if anything was written to the segment afterwards.
 """
 
@@ -27,11 +27,12 @@ _READ_BYTES: Final = 64 << 10
 
 
 class Closed(msgspec.Struct, frozen=True, array_like=True):
-    """end: the offset after the last record."""
+    """end: the offset after the last record. committed: the summary up to the commit index in the footer."""
 
     end: int
     hard_state: HardState
     footer: Footer
+    committed: bytes
 
 
 def _checksum(header: SegmentHeader, data: bytes) -> bytes:
@@ -50,14 +51,17 @@ def write_closed(disk: Disk, header: SegmentHeader, closed: Closed) -> None:
 
 
 def read_closed(disk: Disk, header: SegmentHeader) -> tuple[Closed, int, bytes] | None:
-    """The description of this segment, and the offset and the data of its last records. None: it must be read."""
+    """The description of this segment, and the offset and the data of its last records, from a committed one on.
+
+    None: the whole segment must be read.
+    """
     try:
         with opened(disk, CLOSED) as file:
             data = file.pread(file.size(), 0)
         if data[:4] != _checksum(header, data[4:]):
             return None
         closed = msgspec.msgpack.decode(data[4:], type=Closed)
-        _, start = closed.footer.sparse[-1]
+        start = max(offset for index, offset in closed.footer.sparse if index <= closed.footer.commit_index)
         with opened(disk, name_of(header.number)) as file:
             if _has_records(file, header, closed.end):
                 return None

@@ -231,7 +231,14 @@ def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[Foun
     closed, start, data = read
     footer, (records, end) = closed.footer, sound_records(data, extent.header, start)
     batches = [batch for _, batch in records if batch is not None]
-    if end != closed.end or batches[-1].last_index != footer.last_index or reach > footer.last_index:
+    is_truncated = any(record.type == RecordType.TRUNCATION for record, _ in records)
+    if end != closed.end or is_truncated or reach > footer.commit_index:
+        return None
+    summary, index = LogSummary.decode(closed.committed), footer.commit_index
+    for batch in batches:
+        if batch.first_index > index:
+            summary.append(batch)  # These can still be reverted.
+    if summary.encode() != footer.summary:
         return None
     extent.last_index, extent.end, extent.largest_batch_bytes = (
         footer.last_index,
@@ -239,7 +246,6 @@ def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[Foun
         footer.largest_batch_bytes,
     )
     extent.runs, extent.sparse = footer.runs, footer.sparse
-    summary, index = LogSummary.decode(footer.summary), footer.commit_index
     return Found(extents, closed.hard_state, index, summary, batches, Tail(end), index, None, []), index
 
 
