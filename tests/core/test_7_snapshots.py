@@ -600,7 +600,7 @@ def test_7_members_that_a_snapshot_removes_are_parted_with() -> None:
     assert chosen(effects, fx.Reconfigured)
 
 
-# -- lost files
+# -- lost files and compacted logs
 
 
 def test_lost_snapshot_is_not_offered():
@@ -636,3 +636,11 @@ def test_older_lost_snapshot_needs_no_replacement():
     older, newest = c.nodes[2].state.snapshots
     assert c.step(2, ev.SnapshotLost(older)) == []
     assert list(c.nodes[2].state.snapshots) == [newest]
+
+
+@pytest.mark.parametrize("index", range(1, 6))
+def test_compaction_keeps_later_terms(index):
+    log_terms = [1, 1, 2, 2, 3]
+    log = Cluster(logs={1: log_terms}).nodes[1].log
+    log.compact(index)
+    assert [log.term_at(each) for each in range(index, 6)] == log_terms[index - 1 :]

@@ -17,7 +17,7 @@ from totora.sim.workers import Workers
 def describe(bugs: list[Bug]) -> None:
     for bug in bugs:
         print(f"{bug.name}: {bug.breaks} ({bug.source})")
-        print(f"  Must fail: {', '.join(filter(None, (bug.violates, *bug.tests)))}")
+        print(f"  Must fail: {', '.join((*bug.violates, *bug.tests))}")
         if bug.unlikely:
             print(f"  Random runs rarely find it: {bug.unlikely}")
 

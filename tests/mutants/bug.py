@@ -32,7 +32,7 @@ class Bug:
 
     breaks: the rule that the bug breaks, in words.
     source: the document that states the rule, or a project that had this bug.
-    violates: the property that random runs report, as in `Report.broken`.
+    violates: the property that random runs report, as in `Report.broken`. Several, if either check may come first.
     tests: the names of tests that must fail, each of them.
     unlikely: why random runs rarely find the bug. CI then relies on `tests`.
     workload: what the clients do in the random runs. Default: the seed chooses.
@@ -42,7 +42,7 @@ class Bug:
     breaks: str
     source: str
     mistakes: Sequence[Mistake]
-    violates: str = ""
+    violates: Sequence[str] = ()
     tests: Sequence[str] = ()
     unlikely: str = ""
     workload: WorkloadName | None = None

@@ -50,7 +50,7 @@ def hunt(name: str, seeds: Iterable[int] = range(SEEDS_MAX)) -> Catch:
         if broken is None:
             continue
         catch.violated[broken] += 1
-        if bug.violates in ("", broken) and _passes(plan):
+        if (broken in bug.violates or not bug.violates) and _passes(plan):
             catch.seed = seed
             break
     return catch

@@ -78,7 +78,7 @@ def test_crash_of_a_patch_does_not_count(wrong):
 
 def test_other_property_does_not_count(monkeypatch):
     name = "vote_not_persisted"
-    monkeypatch.setitem(BUGS, name, replace(BUGS[name], violates="Lease"))
+    monkeypatch.setitem(BUGS, name, replace(BUGS[name], violates=["Lease"]))
     catch = hunt(name, range(3))
     assert catch.violated
     assert catch.seed is None

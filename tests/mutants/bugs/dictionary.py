@@ -15,7 +15,7 @@ BUGS: Final = (
         "A conditional put changes nothing if the item was changed since it was read.",
         "etcd's transactions",
         [(Dictionary.put.function, "if revision != (0 if item is None else item.revision):", "if False:")],
-        violates="the dictionary is linearizable",
+        violates=["the dictionary is linearizable"],
         workload="dict",
     ),
     Bug(
@@ -23,7 +23,7 @@ BUGS: Final = (
         "A put without a time to live removes the previous one.",
         "etcd's leases",
         [(Dictionary._put, "elif former.end_ns and not end_ns:", "elif False:")],
-        violates="all dictionaries are the same",
+        violates=["all dictionaries are the same", "the dictionary is linearizable"],
         workload="dict",
     ),
     Bug(
@@ -31,7 +31,7 @@ BUGS: Final = (
         "Items with a time to live expire at the same index on all replicas.",
         "design/log-time.md",
         [(Dictionary.prepare, "if item.end_ns", "if False")],
-        violates="the dictionary is linearizable",
+        violates=["the dictionary is linearizable", "all dictionaries are the same"],
         workload="dict",
     ),
     Bug(
@@ -39,7 +39,7 @@ BUGS: Final = (
         "A watch returns each change once.",
         "etcd's watches",
         [(Dictionary.changes_since.function, "revision + 1 - first :", "max(revision - first, 0) :")],
-        violates="N steps",
+        violates=["N steps"],
         workload="dict",
     ),
 )

@@ -16,7 +16,7 @@ BUGS: Final = (
         "A vote is on stable storage before it is sent; otherwise a restarted server could vote again.",
         "PySyncObj#84",
         [(State.promise, "staged.hard_state = self.hard_state", "staged.hard_state = HardState(term, None)")],
-        violates="Persist",
+        violates=["Persist"],
         tests=["test_crash_before_vote_persisted", "test_all_properties_hold_in_random_runs"],
     ),
     Bug(
@@ -30,7 +30,7 @@ BUGS: Final = (
                 "state.send(sender, VoteAccepted",
             )
         ],
-        violates="Durability",
+        violates=["Durability"],
         tests=["test_crash_before_vote_persisted"],
     ),
     Bug(
@@ -38,7 +38,7 @@ BUGS: Final = (
         "A server votes for at most one candidate per term.",
         "paper 5.2",
         [(election.on_request_vote, "and state.hard_state.voted_for in (None, call.candidate_id)", "")],
-        violates="VoteAccepted",
+        violates=["VoteAccepted"],
         tests=[
             "test_5_2_receiver_2_one_vote_per_term",
             "test_5_2_at_most_one_leader_per_term",
@@ -56,7 +56,7 @@ BUGS: Final = (
                 "return True",
             )
         ],
-        violates="HandleRequestVoteRequest",
+        violates=["HandleRequestVoteRequest"],
         tests=[
             "test_5_4_1_only_a_server_that_holds_all_committed_entries_is_elected",
             "test_all_properties_hold_in_random_runs",
@@ -73,7 +73,7 @@ BUGS: Final = (
                 "return last_log_index >= state.log.last_index",
             )
         ],
-        violates="HandleRequestVoteRequest",
+        violates=["HandleRequestVoteRequest"],
         tests=["test_5_4_1_a_vote_goes_only_to_a_log_at_least_as_up_to_date"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -88,14 +88,14 @@ BUGS: Final = (
                 "return last_log_term >= state.log.last_term",
             )
         ],
-        violates="HandleRequestVoteRequest",
+        violates=["HandleRequestVoteRequest"],
     ),
     Bug(
         "half_is_a_majority",
         "In a cluster with an even number of voters a majority is more than half.",
         "paper 5.2",
         [(quorum._majority, "len(voters) // 2 + 1", "(len(voters) + 1) // 2")],
-        violates="BecomeLeader",
+        violates=["BecomeLeader"],
         tests=["test_5_2_an_even_cluster_needs_more_than_half", "test_all_properties_hold_in_random_runs"],
     ),
     Bug(
@@ -114,7 +114,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        violates="BecomeLeader",
+        violates=["BecomeLeader"],
         tests=["test_duplicate_vote_response"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -123,7 +123,7 @@ BUGS: Final = (
         "A vote counts only in the term in which it was granted.",
         "paper 5.2",
         [(election.on_vote_accepted, "and response.term == state.current_term", "")],
-        violates="BecomeLeader",
+        violates=["BecomeLeader"],
         tests=["test_5_1_an_answer_of_a_stale_term_changes_nothing"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -143,7 +143,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        violates="BecomeLeader",
+        violates=["BecomeLeader"],
     ),
     Bug(
         "own_vote_counted_before_it_is_durable",
@@ -160,7 +160,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        violates="BecomeLeader",
+        violates=["BecomeLeader"],
         tests=["test_5_2_a_candidates_own_vote_counts_once_durable"],
     ),
     Bug(
@@ -178,7 +178,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        violates="BecomeLeader",
+        violates=["BecomeLeader"],
     ),
     Bug(
         "vote_asked_for_with_the_committed_log",
@@ -191,7 +191,7 @@ BUGS: Final = (
                 "state.commit_index",
             )
         ],
-        violates="RequestVote",
+        violates=["RequestVote"],
     ),
     Bug(
         "refused_pre_vote_teaches_no_term",
@@ -212,7 +212,7 @@ BUGS: Final = (
                 "if not state.may_stand or not isinstance(role, Follower):",
             )
         ],
-        violates="not within N virtual seconds",
+        violates=["not within N virtual seconds"],
         tests=["test_5_2_a_candidate_whose_election_ends_without_a_leader_stands_again"],
         unlikely="It needs a rare sequence of faults.",
     ),

@@ -39,7 +39,7 @@ BUGS: Final = (
                 "whole > used",
             )
         ],
-        violates="Lease",
+        violates=["Lease"],
         tests=["test_lease_under_pause"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -59,7 +59,7 @@ BUGS: Final = (
         "A lease needs the consent of a majority.",
         "thesis 6.4.1",
         [(leases._is_granted, "progress.acked_round >= asked_round", "asked_round")],
-        violates="Lease",
+        violates=["Lease"],
         tests=["test_6_4_1_a_majority_grants_it"],
         unlikely="It needs a rare sequence of faults.",
     ),

@@ -20,7 +20,7 @@ BUGS: Final = (
         "A read with a maximum age returns no older state.",
         "design/reads.md",
         [(ReadIndexes.proven, "self._proven[0] >= since_ns", "True")],
-        violates="the history is not linearizable",
+        violates=["the history is not linearizable"],
         tests=["test_what_was_confirmed_counts_from_when_it_was_asked"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -43,7 +43,7 @@ BUGS: Final = (
         "A new leader confirms no read before an entry of its term is committed.",
         "etcd#7331",
         [(reads.advance_reads, "and state.commit_index >= leader.first_index", "")],
-        violates="ReadIndex",
+        violates=["ReadIndex"],
         tests=["test_read_before_noop"],
     ),
     Bug(
@@ -57,7 +57,7 @@ BUGS: Final = (
                 "return True",
             )
         ],
-        violates="ReadIndex",
+        violates=["ReadIndex"],
         tests=["test_6_4_a_leader_that_was_cut_off_answers_no_read"],
     ),
     Bug(
@@ -65,7 +65,7 @@ BUGS: Final = (
         "Only responses to heartbeats sent after a read arrived confirm it.",
         "etcd#20418",
         [(heartbeat.is_confirmed, ">= asked_round", ">= asked_round - 1")],
-        violates="ReadIndex",
+        violates=["ReadIndex"],
         tests=["test_6_4_answers_to_earlier_heartbeats_do_not_confirm"],
     ),
     Bug(
@@ -79,14 +79,14 @@ BUGS: Final = (
                 "(leader.reads_pending[-1].keys if leader.reads_pending else leader.reads_waiting).append(key)",
             )
         ],
-        violates="ReadIndex",
+        violates=["ReadIndex"],
     ),
     Bug(
         "read_before_it_is_committed_here",
         "A follower answers a read after it has committed up to the read index.",
         "thesis 6.4",
         [(ReadIndexes.accepted, "self.committed(commit_index)", "self.committed(read_index)")],
-        violates="a stale read",
+        violates=["a stale read"],
     ),
     Bug(
         "query_of_the_local_state",
@@ -99,14 +99,14 @@ BUGS: Final = (
                 "confirmed(self._engine.raft.commit_index)",
             )
         ],
-        violates="a stale read",
+        violates=["a stale read"],
     ),
     Bug(
         "query_before_what_it_must_see_is_applied",
         "A query waits until the state machine has applied its read index.",
         "etcd 3.5 post-mortem",
         [(Applier.query, "if index <= self.applied_index and", "if index and")],
-        violates="the history is not linearizable",
+        violates=["the history is not linearizable"],
         tests=["test_a_query_sees_what_was_acknowledged_before_it_through_another_node"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -137,7 +137,7 @@ BUGS: Final = (
                 "(batches)",
             )
         ],
-        violates="all machines are in the state that the log leads to",
+        violates=["all machines are in the state that the log leads to", "the history is not linearizable"],
     ),
     Bug(
         "applied_twice_after_it_was_read_from_the_disk",
@@ -150,7 +150,7 @@ BUGS: Final = (
                 "if (self._take(batches) and self._take(batches)) or",
             )
         ],
-        violates="each entry is applied once, in the order of the log",
+        violates=["each entry is applied once, in the order of the log", "the history is not linearizable"],
     ),
     Bug(
         "result_of_the_next_command",
@@ -163,7 +163,7 @@ BUGS: Final = (
                 "(*outcomes[1:], outcomes[0])[start : start + self.count] if",
             )
         ],
-        violates="the history is not linearizable",
+        violates=["the history is not linearizable"],
     ),
     Bug(
         "pause_of_reads_forgotten",

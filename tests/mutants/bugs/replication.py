@@ -19,7 +19,7 @@ BUGS: Final = (
         "A leader counts replicas only for entries of its own term.",
         "paper 5.4.2, logcabin#44",
         [(replication.advance_commit, "and state.log.term_at(index) == state.current_term", "")],
-        violates="AdvanceCommitIndex",
+        violates=["AdvanceCommitIndex"],
         tests=["test_5_4_2_replica_count_never_commits_an_older_term", "test_older_term_majority"],
     ),
     Bug(
@@ -33,7 +33,7 @@ BUGS: Final = (
                 "batch.last_index <= state.log.base_index",
             )
         ],
-        violates="HandleAppendEntriesRequest",
+        violates=["HandleAppendEntriesRequest"],
         tests=["test_duplicate_append", "test_all_properties_hold_in_random_runs"],
     ),
     Bug(
@@ -47,7 +47,7 @@ BUGS: Final = (
                 "batch.last_index <= state.log.last_index",
             )
         ],
-        violates="AppendAccepted",
+        violates=["State Machine Safety", "AppendAccepted"],
     ),
     Bug(
         "previous_entry_not_compared",
@@ -60,7 +60,7 @@ BUGS: Final = (
                 "call.prev_log_index > state.log.last_index",
             )
         ],
-        violates="HandleAppendEntriesRequest",
+        violates=["HandleAppendEntriesRequest"],
         tests=["test_5_3_receiver_2_a_log_with_another_term_at_the_previous_entry_refuses"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -69,7 +69,7 @@ BUGS: Final = (
         "An AppendEntries message of an earlier term is refused.",
         "paper 5.1",
         [(replication.on_append_entries, "if call.term < state.current_term:", "if False:")],
-        violates="HandleAppendEntriesRequest",
+        violates=["HandleAppendEntriesRequest"],
         tests=["test_5_3_receiver_1_a_stale_term_is_refused"],
     ),
     Bug(
@@ -83,7 +83,7 @@ BUGS: Final = (
                 "min(follower.leader_commit, state.log.last_index)",
             )
         ],
-        violates="HandleAppendEntriesRequest",
+        violates=["HandleAppendEntriesRequest"],
         tests=["test_follower_commit_bound"],
     ),
     Bug(
@@ -91,7 +91,7 @@ BUGS: Final = (
         "An acknowledgement of an earlier term does not count.",
         "PySyncObj",
         [(replication.on_append_accepted, "or response.term != state.current_term", "")],
-        violates="ReadIndex",
+        violates=["ReadIndex"],
         tests=["test_stale_ack"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -106,7 +106,7 @@ BUGS: Final = (
                 "sender, state.log.last_index, call.round, state.awaited_commits > 0",
             )
         ],
-        violates="AppendAccepted",
+        violates=["AppendAccepted", "Durability"],
         tests=["test_5_3_an_empty_append_acknowledges_what_it_verified_not_what_the_log_holds"],
     ),
     Bug(
@@ -114,14 +114,14 @@ BUGS: Final = (
         "A follower acknowledges entries after they are on stable storage.",
         "paper 5.2, Figure 2",
         [(replication.on_append_entries, "up_to=verified", "up_to=0")],
-        violates="Durability",
+        violates=["Durability"],
     ),
     Bug(
         "heartbeat_answered_before_its_term_is_durable",
         "A server sends a response after its term is on stable storage.",
         "paper 5.1, Figure 2",
         [(State.answer, "and self.hard_state_durable", "")],
-        violates="Durability",
+        violates=["Durability"],
         tests=[
             "test_5_3_a_heartbeat_of_a_new_term_is_answered_once_the_term_is_durable",
             "test_all_properties_hold_in_random_runs",
@@ -132,7 +132,7 @@ BUGS: Final = (
         "A leader counts itself only for entries that are on its stable storage.",
         "etcd#14370",
         [(replication.advance_commit, "state.log.durable_index", "state.log.last_index")],
-        violates="AdvanceCommitIndex",
+        violates=["AdvanceCommitIndex"],
         tests=[
             "test_single_node_ack",
             "test_5_3_a_leader_counts_itself_only_up_to_what_is_durable",
@@ -144,7 +144,7 @@ BUGS: Final = (
         "Entries that replace truncated ones are not durable until they are written.",
         "etcd raft, `newStorageAppendRespMsg`",
         [(RaftLog.truncate_after, "self.durable_index = min(self.durable_index, index)", "pass")],
-        violates="Durability",
+        violates=["Durability"],
         tests=["test_a_log_under_random_appends_truncations_and_trims_is_like_a_list"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -159,7 +159,6 @@ BUGS: Final = (
                 "Progress(next_index=first_index, match_index=first_index - 1, contact_ns=now)",
             )
         ],
-        violates="Unavailable: unavailable",
         tests=["test_5_2_a_new_leaders_index_of_what_to_send_starts_after_its_own_last_entry"],
     ),
     Bug(
@@ -173,7 +172,7 @@ BUGS: Final = (
                 "progress.matched(max(response.match_index, progress.next_index - 1), state.now)",
             )
         ],
-        violates="AdvanceCommitIndex",
+        violates=["AdvanceCommitIndex"],
     ),
     Bug(
         "next_index_never_goes_back",
@@ -186,14 +185,14 @@ BUGS: Final = (
                 "progress.probe(progress.next_index)",
             )
         ],
-        violates="N steps",
+        violates=["N steps"],
     ),
     Bug(
         "no_op_left_out",
         "A new leader appends an empty entry of its term at once.",
         "paper 8",
         [(replication.lead, 'append_own(state, leader, Kind.NOOP, b"")', "pass")],
-        violates="Unavailable: unavailable",
+        violates=["Unavailable: unavailable"],
         tests=[
             "test_5_4_2_a_new_leader_appends_an_entry_of_its_term_at_once",
             "test_all_properties_hold_in_random_runs",

@@ -21,7 +21,7 @@ BUGS: Final = (
         "A retry of a request that is in the log returns its position and appends nothing.",
         "paper 8, jraft#1053",
         [(proposals._is_next, "if event.sequence == next_sequence:", "if event.sequence <= next_sequence:")],
-        violates="nothing is applied twice",
+        violates=["nothing is applied twice", "the history is not linearizable"],
         tests=[
             "test_retry_across_leaders",
             "test_a_duplicate_is_answered_at_its_place_and_not_appended_again",
@@ -89,7 +89,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        violates="nothing is applied twice",
+        violates=["nothing is applied twice", "the history is not linearizable"],
         tests=["test_retry_across_leaders"],
     ),
     Bug(
@@ -103,14 +103,14 @@ BUGS: Final = (
                 "return not waited_for and proposal.refusal is not None",
             )
         ],
-        violates="it was said to be without effect, and is in the log",
+        violates=["it was said to be without effect, and is in the log"],
     ),
     Bug(
         "refusal_after_appending_taken_for_certain",
         "If a leader steps down after it appended a request, the outcome is unknown.",
         "paper 8",
         [(Proposals.rejected, "proposal.unanswered -= not response.appended", "proposal.unanswered -= 1")],
-        violates="it was said to be without effect, and is in the log",
+        violates=["it was said to be without effect, and is in the log"],
         tests=["test_refusal_after_appending_is_unknown"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -125,7 +125,7 @@ BUGS: Final = (
                 'self._responses.refuse(key, "not_leader")',
             )
         ],
-        violates="it was said to be without effect, and is in the log",
+        violates=["it was said to be without effect, and is in the log"],
         tests=["test_who_loses_the_office_says_that_it_does_not_know"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -138,21 +138,21 @@ BUGS: Final = (
             (Engine._became, "if not isinstance(self.raft.role, Leader):", "if False:"),
             (Proposal.hand_over_again, "self.handed, self.request_id = False, 0", "self.handed = False"),
         ],
-        violates="told before it is committed",
+        violates=["told before it is committed"],
     ),
     Bug(
         "place_of_a_joined_request",
         "Requests that are sent together get consecutive positions.",
         "paper 8",
         [(Proposals._appended, "first_index += len(request.payloads)", "first_index += 1")],
-        violates="what was acknowledged is lost",
+        violates=["an acknowledged entry is lost"],
     ),
     Bug(
         "condition_not_checked",
         "A conditional append succeeds only if the named entry is the last one.",
         "the guide, guarantees",
         [(proposals.proposed, "if event.condition is not None and", "if False and")],
-        violates="a condition (N, N) did not hold at N",
+        violates=["a condition (N, N) did not hold at N"],
     ),
     Bug(
         "mismatch_told_without_a_majority",
@@ -165,7 +165,7 @@ BUGS: Final = (
                 "leader.conditions.append(condition)\n    _answer_conditions(state, leader)",
             )
         ],
-        violates="a stale mismatch names N, N was there",
+        violates=["a stale mismatch names N, N was there"],
         tests=["test_a_mismatch_with_a_committed_entry_still_waits_for_leadership"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -174,7 +174,7 @@ BUGS: Final = (
         "The entry that a failed condition names is committed.",
         "the guide, guarantees",
         [(reads._answer_conditions, "condition.last_index <= state.commit_index", "True")],
-        violates="told before it is committed",
+        violates=["told before it is committed"],
         tests=["test_a_mismatch_is_told_only_once_it_is_certain"],
     ),
     Bug(
@@ -182,7 +182,7 @@ BUGS: Final = (
         "A message is sent after the write that it depends on is complete.",
         "paper 5.2, openraft io_ordering",
         [(Scheduler.may_leave, "send.after <= self._durable", "send.after <= self._writing")],
-        violates="Durability",
+        violates=["Durability"],
     ),
     Bug(
         "one_write_releases_all_messages",
@@ -195,7 +195,7 @@ BUGS: Final = (
                 "while self._held:",
             )
         ],
-        violates="Durability",
+        violates=["Durability"],
     ),
     Bug(
         "pause_of_proposals_forgotten",

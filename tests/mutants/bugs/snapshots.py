@@ -61,14 +61,14 @@ BUGS: Final = (
                 "state.send(leader_id, AppendAccepted(state.current_term, leader_id, index, 0))",
             )
         ],
-        violates="Durability",
+        violates=["Durability"],
     ),
     Bug(
         "log_not_begun_anew_on_disk",
         "The engine requests writes that match its state, including the start of the log.",
         "etcd#1763",
         [(State.reset_to_snapshot, "self._stage().base = base", "self._stage()")],
-        violates="Persist",
+        violates=["Persist"],
     ),
     Bug(
         "snapshot_taken_too_late",
@@ -78,7 +78,7 @@ BUGS: Final = (
             (Applier._call_due, "due[0] <= self.applied_index", "due[0] < self.applied_index"),
             (Snapshots._begin, "self._machine.applied_index != at.index", "False"),
         ],
-        violates="the history is not linearizable",
+        violates=["the history is not linearizable"],
         tests=["test_no_command_is_repeated_after_a_snapshot"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -95,7 +95,7 @@ BUGS: Final = (
         "A snapshot contains the applied index together with the state.",
         "etcd 3.5",
         [(Applier.restored, "self._first_index, self._outcomes = index + 1, []", "pass")],
-        violates="not within N virtual seconds",
+        violates=["not within N virtual seconds"],
         tests=["test_no_command_is_repeated_after_a_snapshot"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -137,10 +137,10 @@ BUGS: Final = (
             (
                 RaftLog.compact,
                 "drop = bisect_right(self._starts, index + 1) - 1",
-                "drop = bisect_right(self._starts, index + 1)",
+                "drop = min(bisect_right(self._starts, index + 1), len(self._starts) - 1)",
             )
         ],
-        violates="node N stopped by itself",
+        tests=["test_compaction_keeps_later_terms"],
     ),
     Bug(
         "resumed_at_a_wrong_place",
@@ -161,7 +161,7 @@ BUGS: Final = (
         "A snapshot gets its final name after all its data is on stable storage.",
         "paper 7",
         [(_Unfinished._sync, "self._open.sync()", "pass")],
-        violates="node N does not start, and its disk is sound",
+        violates=["node N does not start, and its disk is sound", "Restart"],
         tests=["test_snapshot_install_crash"],
     ),
     Bug(
@@ -169,7 +169,7 @@ BUGS: Final = (
         "When a log starts after a snapshot, the new start is written to disk.",
         "paper 7",
         [(WriteAheadLog._write, "if write.base is not None:", "if False:")],
-        violates="Restart",
+        violates=["Restart"],
         tests=["test_snapshot_install_crash"],
     ),
     Bug(
@@ -188,6 +188,7 @@ BUGS: Final = (
         "A leader replaces a damaged snapshot.",
         "totora 23565f5",
         [(Engine.snapshot_lost, "self._step(ev.SnapshotLost(snapshot))", "pass")],
+        violates=["Unavailable: unavailable"],
         tests=["test_damaged_snapshot_is_replaced"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -196,7 +197,9 @@ BUGS: Final = (
         "No command is executed while a snapshot is installed.",
         "totora 23565f5",
         [(Applier._slice, "if self._suspended:", "if False:")],
+        violates=["node N stopped by itself"],
         tests=["test_snapshot_arrives_within_a_batch"],
         unlikely="It needs a rare sequence of faults.",
+        workload="kv",
     ),
 )

@@ -19,7 +19,7 @@ BUGS: Final = (
         "A write is synced before it is reported as complete.",
         "etcd#14370",
         [(WriteAheadLog._flush, ", sync=True)", ")")],
-        violates="node N does not start, and its disk is sound",
+        violates=["node N does not start, and its disk is sound", "Restart"],
         tests=["test_single_node_ack"],
     ),
     Bug(
@@ -38,7 +38,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        violates="node N does not start, and its disk is sound",
+        violates=["node N does not start, and its disk is sound", "Restart"],
         tests=["test_fsync_eio"],
     ),
     Bug(
@@ -46,7 +46,7 @@ BUGS: Final = (
         "The name of a file is durable after its directory is synced.",
         "etcd#6368",
         [(WriteAheadLog._begin_segment, "self._disk.sync_dir()", "pass")],
-        violates="node N does not start, and its disk is sound",
+        violates=["node N does not start, and its disk is sound", "Restart"],
         tests=["test_lost_unsynced_writes"],
     ),
     Bug(
@@ -116,7 +116,7 @@ BUGS: Final = (
         "Truncated entries do not return after a restart.",
         "paper 5.3",
         [(WriteAheadLog._truncate_after, "self._put(RecordType.TRUNCATION, encode_index(index))", "pass")],
-        violates="Restart",
+        violates=["Restart"],
         tests=["test_a_truncation_within_the_newest_segment_is_a_record"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -131,7 +131,7 @@ BUGS: Final = (
                 "HardState(self._hard_state.current_term),",
             )
         ],
-        violates="Restart",
+        violates=["Restart"],
         tests=["test_restart_all"],
     ),
     Bug(
@@ -160,7 +160,7 @@ BUGS: Final = (
                 "pass",
             )
         ],
-        violates="node N does not start, and its disk is sound",
+        violates=["node N does not start, and its disk is sound", "Restart"],
         tests=["test_lost_unsynced_writes_of_a_killed_process"],
     ),
     Bug(
@@ -174,7 +174,7 @@ BUGS: Final = (
                 "pass",
             )
         ],
-        violates="node N does not start, and its disk is sound",
+        violates=["node N does not start, and its disk is sound", "Restart"],
     ),
     Bug(
         "torn_tail_not_erased",
@@ -195,7 +195,7 @@ BUGS: Final = (
         "Damage before the last synced position is reported, not truncated like an incomplete write.",
         "Protocol-Aware Recovery, FAST '18",
         [(recovery._scan_newest, "if behind.synced > end:", "if False:")],
-        violates="Restart",
+        violates=["Restart"],
         tests=["test_midlog_corruption"],
     ),
     Bug(
@@ -211,7 +211,7 @@ BUGS: Final = (
         "The checksum of each batch is verified.",
         "Protocol-Aware Recovery, FAST '18",
         [(Batch.parse, "if zlib.crc32(memoryview(data)[4:]) != checksum:", "if False:")],
-        violates="not within N virtual seconds",
+        violates=["not within N virtual seconds"],
     ),
     Bug(
         "checksum_of_a_record_not_checked",
@@ -224,7 +224,7 @@ BUGS: Final = (
                 "if False:",
             )
         ],
-        violates="Restart",
+        violates=["Restart"],
         tests=["test_no_flipped_record_reads_as_one"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -256,7 +256,7 @@ BUGS: Final = (
                 "and False",
             ),
         ],
-        violates="Election Safety",
+        violates=["Election Safety"],
         tests=["test_wiped_node_returns"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -281,9 +281,8 @@ BUGS: Final = (
             ),
             (recovery._commit_index, "min(record.commit_index, last_index)", "record.commit_index"),
         ],
-        violates="Stored Commit Index",
+        violates=["Stored Commit Index"],
         tests=["test_derived_values_equal_recomputation"],
-        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "early_commit_index_believed",
@@ -304,9 +303,8 @@ BUGS: Final = (
                 "self._summarize().settle(write.commit_index)\n        self._truncate_after(write.truncate_after)",
             )
         ],
-        violates="Log Summary",
+        violates=["Log Summary"],
         tests=["test_derived_values_equal_recomputation"],
-        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "no_mark_after_a_new_segment",
@@ -319,9 +317,8 @@ BUGS: Final = (
                 "if kind == RecordType.MARK or self._offset == FIRST_RECORD else",
             )
         ],
-        violates="Clean Stop",
+        violates=["Clean Stop"],
         tests=["test_derived_values_equal_recomputation"],
-        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "commit_index_lost_at_a_clean_stop",
@@ -356,8 +353,7 @@ BUGS: Final = (
             (restoring.beginning, "rules=rules", "rules=0"),
             (skipping.skip, "rules=rules", "rules=0"),
         ],
-        violates="Restored State",
+        violates=["Restored State"],
         tests=["test_copies_have_the_original_state"],
-        unlikely="It needs a rare sequence of faults.",
     ),
 )

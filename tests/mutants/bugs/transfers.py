@@ -39,7 +39,7 @@ BUGS: Final = (
         "A leader sends all entries to its successor before it transfers the leadership.",
         "thesis 3.10",
         [(transfer.advance_transfer, "progress.match_index == state.log.last_index", "True")],
-        violates="TimeoutNow",
+        violates=["TimeoutNow"],
         tests=["test_transfer_waits_for_entries_in_flight"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -62,7 +62,7 @@ BUGS: Final = (
                 "Candidate(deadline_ns=deadline_ns, transfer=True)",
             )
         ],
-        violates="RequestVote",
+        violates=["RequestVote"],
     ),
     Bug(
         "consent_replaces_the_log",
