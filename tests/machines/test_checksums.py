@@ -62,6 +62,10 @@ def test_added_fields_are_not_compared(record):
     assert fingerprint(Any, [old]) != fingerprint(Any, [new])
 
 
+def test_keys_may_become_floats():
+    assert checksums(a=(dict[int, str], {1: "a"})) == checksums(a=(dict[float, str], {1.0: "a"}))
+
+
 def test_empty_buckets_are_compared():
     one, other = (checksums(a=(Buckets[int], Buckets(items))) for items in ([], [("a", 1)]))
     assert differing(one, other) == ["Shop.a"]

@@ -119,6 +119,7 @@ def objects_of(source):
 
 HOLD, RANK, MOVE = (f"@command\n    def {name}" for name in ("hold", "rank", "move"))
 PAID = "    paid: int = 0\n"
+POST_INIT = PAID + "    def __post_init__(self): "
 BRANCH = "(4 if self.program_version >= 2 else self.limit)"
 MARKED = {HOLD: "@command(changed=2)\n    def hold", "> self.limit": f"> {BRANCH}"}
 NO_CALLS = {"    calls: int\n": "", "        self.calls += 1\n": ""}
@@ -188,6 +189,9 @@ EDITS = {
         {PAID: "    paid: int = 5\n"}, ("dataclass", "struct", *POSITIONAL)
     ),
     "change the type of a field": Edit({"    seats: int\n": "    seats: str\n"}, ALL),
+    "add a `__post_init__` that checks a field": Edit({PAID: f"{POST_INIT}assert self.seats\n"}),
+    "add a `__post_init__` that changes a field": Edit({PAID: f"{POST_INIT}self.paid *= 100\n"}, ALL[:2]),
+    "add a `prepare()` that changes the state": Edit(method("", "prepare(self): self.limit = 4")),
     "rename a field": Edit({"paid": "cents"}, NAMED),
     "rename a field with `renamed=`": Edit({"paid": "cents"} | evolved('renamed={"cents": "paid"}'), ALL),
     "rename a positional field": Edit({"paid": "cents"}, POSITIONAL),

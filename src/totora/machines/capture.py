@@ -30,7 +30,7 @@ class Capture:
     """
 
     def __init__(self, objects: Mapping[str, Replicated], *, sort_sets: bool = False) -> None:
-        self._objects = objects
+        self.objects = objects
         self._sort_sets = sort_sets
         self._head: list[bytes] = []
         self._parts = deque[Iterable[bytes]]([self._head])
@@ -58,7 +58,7 @@ class Capture:
         if part in self._head:
             return
         name, stored, value = PART.decode(part)
-        kind = type(self._objects[name])
+        kind = type(self.objects[name])
         attribute = state_of(kind).stored.get(stored)
         if attribute is None:
             return
@@ -76,13 +76,18 @@ class Capture:
         comparable = (sums for path, sums in self._sums.items() if path not in self._scan.incomparable)
         return {name: checksum for sums in comparable for name, checksum in sums.items()}
 
+    @property
+    def all_checksums(self) -> dict[str, int]:
+        """The same, including those that may differ between equal replicas (`Scan.incomparable`)."""
+        return {name: checksum for sums in self._sums.values() for name, checksum in sums.items()}
+
     def _each_part(self) -> Iterator[bytes]:
         while self._parts:
             yield from self._parts.popleft()
         yield from encode_corrections(self._scan.corrections)
 
     def _capture(self) -> Iterator[None]:
-        for name, replica in self._objects.items():
+        for name, replica in self.objects.items():
             for attribute in state_of(type(replica)).attributes.values():
                 path, value = (name, attribute.stored), getattr(replica, attribute.name)
                 self._sums[path] = {".".join(path): 0}
@@ -102,7 +107,7 @@ class Capture:
         self._scan.reached(buckets, attribute.label, path)
         if attribute.has_initial_items and not buckets:
             yield from self._capture_value(attribute, path, {})
-        elif attribute.has_mutable_items and not is_ready_made(type(self._objects[path[0]])):
+        elif attribute.has_mutable_items and not is_ready_made(type(self.objects[path[0]])):
             # A command can change such a value in place, which does not copy its bucket.
             for bucket in buckets.frozen():
                 yield from self._capture_value(attribute, (*path, next(iter(bucket))), bucket)
@@ -118,7 +123,7 @@ class Capture:
             yield from filter(None, attribute.translated(part))
 
     def _scanned(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
-        replica = self._objects[path[0]]
+        replica = self.objects[path[0]]
         if type(value) is defaultdict and attribute.name in replica.__totora__.derived:
             value = dict(value)  # `prepare()` supplies the factory again.
         if not is_ready_made(type(replica)):

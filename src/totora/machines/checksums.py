@@ -129,5 +129,8 @@ def _steps(variant: Variant, branch: Branch, collections: Sequence[Any], start: 
     if branch.access is Access.VALUES and not any(
         each.record is not None or each.kind is frozenset for each in keys.layout.within()
     ):
-        return map(_ENCODE, keys.take(collections))
+        found = keys.take(collections)
+        if float in keys.layout:
+            found = (canonical_number(key) if type(key) is float else key for key in found)
+        return map(_ENCODE, found)
     return repeat(b"")

@@ -86,10 +86,15 @@ class Variant:
         """Whether it has any number of items, and no fields."""
         return bool(self.branches) and self.branches[0].stored is None
 
+    @property
+    def runs_code(self) -> bool:
+        """Whether decoding may do more than set the fields."""
+        return hasattr(self.kind, "__post_init__") or hasattr(self.kind, "__attrs_attrs__")
+
     @cached_property
     def within(self) -> list[Variant]:
         """This variant, and those of all values inside it."""
-        found = [self]
+        found: list[Variant] = [self]
         for variant in found:
             for branch in variant.branches:
                 found += [each for each in branch.layout.values() if each not in found]

@@ -214,7 +214,7 @@ def _lost_field(records: Sequence[Any], variant: Variant) -> str | None:
         return min(map(str, set[Any]().union(*records) - names), default=None)
     found: set[str] = set[str]().union(*map(vars, records)) if hasattr(records[0], "__dict__") else set()
     others = {name for name in found - names if not _is_derived(kind, name)}
-    if not (others or hasattr(kind, "__post_init__") or hasattr(kind, "__attrs_attrs__")):
+    if not (others or variant.runs_code):
         return None
     try:
         copies = msgspec.msgpack.decode(_ENCODE(records), type=list[variant.record])  # type: ignore[name-defined]

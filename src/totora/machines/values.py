@@ -126,7 +126,7 @@ def shortened(value: Any) -> str:
     return reprlib.repr(value)
 
 
-def may_change(hint: Any, outer: tuple[type, ...] = ()) -> bool:
+def may_change(hint: Any, outer: tuple[Any, ...] = ()) -> bool:
     """Whether a result with this annotation is copied, because it is not plainly immutable.
 
     Copying also validates the result, so the answer is part of the rules (`core.versions.RULES`). It depends on

@@ -226,10 +226,10 @@ class _Restorable(_Replica):
     """Wraps a state machine with snapshots. Each snapshot also contains the number of executed commands."""
 
     def snapshot(self) -> Iterator[bytes]:
-        self._head = self.applied.to_bytes(8, "big")
+        head = self.applied.to_bytes(8, "big")
         if isgeneratorfunction(self.machine.snapshot):
-            return chain((self._head,), list(self.machine.snapshot()))
-        return chain((self._head,), self.machine.snapshot())
+            return chain((head,), list(self.machine.snapshot()))
+        return chain((head,), self.machine.snapshot())
 
     def capture(self) -> Capture:
         """Only called for replicated objects. A run must not depend on the hash seed, so sets are sorted."""
@@ -245,14 +245,10 @@ class _Restorable(_Replica):
         """Only called for replicated objects."""
         self.machine.migrate(before, now)
 
-    def checksums(self) -> dict[str, int]:
-        """Only called for replicated objects."""
-        return dict(self.machine.checksums())
-
-    def verify(self, part: bytes) -> None:
-        """Check a part of a snapshot. Only called for replicated objects."""
-        if part is not self._head:
-            self.machine.verify(part)
+    @property
+    def objects(self) -> dict[str, Replicated]:
+        """Only read for replicated objects."""
+        return dict(self.machine.objects)
 
     def restore(self, parts: Iterator[bytes]) -> None:
         self.applied = int.from_bytes(next(parts), "big")
@@ -353,7 +349,8 @@ def _classes(root: Any) -> Plain:
         path, value, above = waiting.pop()
         if isinstance(value, _SCALARS) or _is_function(value) or id(value) in above:
             continue
-        is_mutable = type(value).__hash__ in (None, object.__hash__)
+        hashing: object = type(value).__hash__
+        is_mutable = hashing in (None, object.__hash__)
         first = firsts.setdefault(id(value), (path, value))[0] if is_mutable else path
         found[path] = f"a {type(value).__name__}" if first == path else f"the same object as {first}"
         if first == path:

@@ -29,6 +29,7 @@ from ...errors import (
     RaftError,
     Unavailable,
 )
+from ...machines.footer import require_same_state
 from ...machines.running import RUNNING
 from ...machines.signature import Signature
 from ...ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
@@ -229,7 +230,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         machine = self.machine
         assert isinstance(machine, SnapshotMachine), "snapshots are asked of machines that take them"
         capture = cast("Objects", machine).capture() if self.signature.has_objects else CustomCapture(machine)
-        return StateParts(chain((self.time.part(),), self._kept.parts(), (_BETWEEN,)), capture)
+        return StateParts(chain((self.time.part(),), self._kept.parts(), (_BETWEEN,)), capture, self.program)
 
     def suspend(self) -> None:
         """Execute and answer nothing until `restored`, because another thread uses the state machine."""
@@ -258,14 +259,21 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         kept.restore(takewhile(_BETWEEN.__ne__, parts))
         if self.signature.has_objects and self._codec.stored is not None:
             cast("Objects", machine).assume(self._codec.stored)
-        self.state_bytes = 0
-        with marked():
-            machine.restore(map(self._count, parts))
+        self._restore_machine(machine, parts)
         self._kept = kept
 
-    def _count(self, part: bytes) -> bytes:
-        self.state_bytes += len(part)
-        return part
+    def _restore_machine(self, machine: SnapshotMachine[Any, Any, Any, Any], parts: Iterator[bytes]) -> None:
+        self.state_bytes, last = 0, deque[bytes](maxlen=1)
+
+        def count(part: bytes) -> bytes:
+            self.state_bytes += len(part)
+            last.append(part)
+            return part
+
+        with marked():
+            machine.restore(map(count, parts))
+        if self.signature.has_objects and last:
+            require_same_state(cast("Objects", machine).objects, last[0], self.program)
 
     def restored(self, index: LogIndex) -> None:
         """The state contains the entries up to `index`."""

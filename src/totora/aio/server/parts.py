@@ -10,6 +10,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from ...machines.capture import Capture
+from ...machines.footer import footer_of
 from ...ports import SnapshotMachine
 
 __all__ = ["CustomCapture", "Piece", "StateParts", "parts_of", "pieces_of"]
@@ -53,7 +54,8 @@ class StateParts:
     size_bytes: the size of the latter so far.
     """
 
-    def __init__(self, head: Iterable[bytes], capture: Capture | CustomCapture) -> None:
+    def __init__(self, head: Iterable[bytes], capture: Capture | CustomCapture, program: int) -> None:
+        self._program = program
         self._head = head
         self.capture = capture
         self.size_bytes = 0
@@ -62,6 +64,10 @@ class StateParts:
         return chain(
             pieces_of(self._head), pieces_of(map(self._count, self.capture.parts()), self.capture.verify)
         )
+
+    def footer(self) -> Iterator[Piece]:
+        """The last pieces, after all others were verified."""
+        return pieces_of(footer_of(self.capture, self._program) if isinstance(self.capture, Capture) else ())
 
     def _count(self, part: bytes) -> bytes:
         self.size_bytes += len(part)

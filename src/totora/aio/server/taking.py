@@ -81,6 +81,8 @@ class Job:
     def finish(self) -> Snapshot | None:
         if self.is_cancelled or (self.must_be_exact and self.state is not None and self.state.capture.losses):
             self.abandon()
+        elif self.state is not None:
+            self.write(list(self.state.footer()))
         writer, self._writer = self._writer, None
         return None if writer is None else writer.finish()
 
