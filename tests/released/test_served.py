@@ -14,7 +14,7 @@ import pytest
 from tests.cli.shell import totora
 from tests.processes.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
-from tests.released.release import HERE, data, programs
+from tests.released.release import HERE, data, programs, python
 from totora.cli.demo_cluster import free_addresses
 from totora.etcd.server.methods import BY_GRPC_PATH
 from totora.types import format_address
@@ -161,3 +161,32 @@ def test_rolling_upgrade_keeps_keys_and_users(tmp_path):
             assert ranges[0]["count"] == str(step)
         for address in servers.http.values():
             eventually_in_thread("it is ready", lambda address=address: request(address, "/readyz")[0] == 200)
+
+
+PROGRAM = """
+import asyncio, sys
+from totora import ConfigurationError, Node
+from totora.etcd import Etcd
+
+async def main(port, *keys):
+    async with Node(1, {1: ("127.0.0.1", int(port))}, objects=[kv := Etcd()], data_dir="data") as node:
+        for key in keys:
+            await kv.put(key, "")
+        await kv.get("a")
+        await node.snapshot()
+
+try:
+    asyncio.run(main(*sys.argv[1:]))
+except ConfigurationError as error:
+    print(error)
+"""
+
+
+@pytest.mark.ci
+def test_release_refuses_a_store_that_was_used_with_later_rules(tmp_path):
+    """It would execute requests that these rules refuse. An unused store does not prevent going back."""
+    old, port = programs(tmp_path / "released", RELEASE) / "src", free_addresses(1)[1][1]
+    assert python("-c", PROGRAM, port, cwd=tmp_path) == ""
+    assert python("-c", PROGRAM, port, "a", cwd=tmp_path, source=old) == ""
+    assert python("-c", PROGRAM, port, "b", cwd=tmp_path) == ""
+    assert "upgrade totora here" in python("-c", PROGRAM, port, cwd=tmp_path, source=old)

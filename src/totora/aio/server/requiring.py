@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Protocol, runtime_checkable
 
+from ...core.version_numbers import includes, library_of, library_version, program_of
 from ...session.engine import Engine
 from ...types import LogIndex
 
@@ -30,7 +31,12 @@ class Requirements:
 
     def applied(self, _: LogIndex) -> None:
         """All committed entries are executed."""
-        if self._machine is not None and (version := self._machine.needed_version()):
+        if self._machine is None or not (needed := self._machine.needed_version()):
+            return
+        summary = self._engine.raft.log.summary
+        # During an upgrade, the state depends only on the rules that are in force.
+        version = library_version(min(library_of(needed), summary.rules)) | program_of(needed)
+        if not includes(summary.machine_version, version):
             self._guard(lambda: self._engine.keep_time(machine_version=version))
 
     def stop(self) -> None:
