@@ -133,7 +133,8 @@ class Call:
             )
             data = encode(from_json(method.request, body))
             body = len(data).to_bytes(5, "big") + data
-        client.h2.send_data(self._id, body, end_stream=protocol == "json" or method.name != "Watch")
+        stays_open = protocol == "grpc" and method.name in ("Watch", "LeaseKeepAlive")
+        client.h2.send_data(self._id, body, end_stream=not stays_open)
 
     def _received(self):
         """The complete messages so far, as in JSON. An error is the last one."""
@@ -270,9 +271,31 @@ class Cluster:
         return member
 
     async def removed(self):
-        member = await self.serving(0.2)
-        await self.leader.node.members.remove(2)
+        return await self._no_longer_serving("removed")
+
+    async def quarantined(self):
+        return await self._no_longer_serving("quarantined")
+
+    async def stopped(self):
+        return await self._no_longer_serving("stopped")
+
+    async def _no_longer_serving(self, cause):
+        await self.disturb(member := await self.serving(0.2), cause)
+        await asyncio.sleep(readiness.STATUS_AGE_S)
         return await self._until(member, serves=False)
+
+    async def disturb(self, member, cause):
+        match cause:
+            case "removed":
+                await self.leader.node.members.remove(2)
+            case "stopped":
+                await member.node.stop()
+            case "quarantined":
+                member.node._applier.refusal = "its state differs"
+            case "cut off":
+                await self.leader.node.stop()
+            case "lagging":
+                member.node._applier.suspend()
 
 
 @asynccontextmanager
@@ -300,6 +323,8 @@ PHASES = {
     "installing_later_snapshot": ("nothing",),
     "cut_off": ("nothing", "store"),
     "removed": (),
+    "quarantined": (),
+    "stopped": (),
     "serving": ("nothing", "store", "majority", "current"),
 }
 
@@ -326,8 +351,8 @@ def test_rights(phase, tmp_path):
             last = [row for row in rows if (row[0].method, row[1]) == ("AuthDisable", "root")]
             async with connected(member.address) as streams:
                 client = Client2(*streams)
-                for probe in "/livez", "/version":
-                    assert (await client.request("GET", probe)).status == 200
+                assert (await client.request("GET", "/version")).status == 200
+                assert (await client.request("GET", "/livez")).status == (503 if phase == "stopped" else 200)
                 await check(client, [row for row in rows if row not in last], cluster.tokens)
                 await check(client, last, cluster.tokens)
 
@@ -383,23 +408,31 @@ def test_anonymous_watch_ends_when_users_are_enabled(tmp_path):
     run(scenario())
 
 
-@pytest.mark.parametrize("cause", ["removed", "cut off", "lagging"])
-def test_watch_ends_with_its_member(cause, tmp_path, monkeypatch):
+ENDINGS = {
+    "removed": "removed",
+    "stopped": "server stopped",
+    "quarantined": "differs",
+    "cut off": "cannot keep up",
+    "lagging": "cannot keep up",
+}
+
+
+@pytest.mark.parametrize("cause", ENDINGS)
+def test_streams_end_with_their_member(cause, tmp_path, monkeypatch):
     async def scenario():
         async with cluster_with_users(tmp_path) as cluster:
             member = await cluster.serving()
             monkeypatch.setattr(readiness, "NO_LEADER_S", 0.1)
-            async with watching(member, cluster.tokens["root"], SECRET) as calls:
-                if cause == "removed":
-                    await cluster.leader.node.members.remove(2)
-                    await assert_ended(calls, "removed")
-                    return
-                if cause == "lagging":
-                    member.node._applier.suspend()
-                else:
-                    await cluster.leader.node.stop()
-                monkeypatch.setattr(readiness, "BEHIND_S", 0.3)
-                await assert_ended(calls, "cannot keep up")
+            token = cluster.tokens["root"]
+            async with watching(member, token, SECRET) as calls, connected(member.address) as streams:
+                client = Client2(*streams)
+                for name, body in ("LeaseKeepAlive", {"ID": 7}), ("Observe", {"name": OWN["key"]}):
+                    calls.append(Call(client, "grpc", Case(name, "", "", body), token))
+                    assert await calls[-1].outcome() == 0
+                await cluster.disturb(member, cause)
+                if cause in ("cut off", "lagging"):
+                    monkeypatch.setattr(readiness, "BEHIND_S", 0.3)
+                await assert_ended(calls, ENDINGS[cause])
 
     run(scenario())
 
@@ -413,5 +446,18 @@ def test_lagging_member_changes_no_members(tmp_path):
             await cluster.change("auth/user/revoke", name="bob", role="root")
             assert (await asked(member.address, "cluster/member/remove", {"ID": 2}, token))[1] == UNAVAILABLE
             assert len((await cluster.leader.node.members.list()).members) == 2
+
+    run(scenario())
+
+
+def test_member_describes_its_last_state_during_a_restore(tmp_path):
+    async def scenario():
+        async with cluster_with_users(tmp_path) as cluster:
+            await eventually("the announcement", lambda: cluster.leader.kv.machine.members)
+            member, token = await cluster.installing_later_snapshot(), cluster.tokens["root"]
+            listed = (await asked(member.address, "cluster/member/list", {}, token))["members"]
+            assert listed[0]["clientURLs"] == ["http://{}:{}".format(*cluster.leader.address)]
+            status = await asked(member.address, "maintenance/status", {}, token)
+            assert int(status["dbSize"]) == cluster.leader.kv.machine.size_bytes
 
     run(scenario())

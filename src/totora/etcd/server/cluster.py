@@ -63,15 +63,15 @@ class Maintenance:
         return Answer(0, b"")
 
     def _status(self) -> StatusResponse:
-        status, store = self._node.status(), self._store
+        status, size_bytes = self._node.status(), self._store.feed.size_bytes
         errors = [] if status.leader else ["etcdserver: no leader"]
         if self._keys.is_full:
             errors.append(f"memberID:{status.id} alarm:NOSPACE ")
         return StatusResponse(
             version=VERSION,
             storage_version=STORAGE_VERSION,
-            db_size=store.size_bytes,
-            db_size_in_use=store.size_bytes,
+            db_size=size_bytes,
+            db_size_in_use=size_bytes,
             db_size_quota=self._quota_bytes,
             leader=status.leader or 0,
             raft_term=status.term,

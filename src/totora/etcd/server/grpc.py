@@ -159,6 +159,7 @@ class _Renewing:
         exchange.begin(200, _HEADERS)
         exchange.on_data, exchange.on_end = self._on_data, self._on_end
         exchange.on_drained, exchange.on_closed = self._read, self._close
+        services.readiness.add_stream(self._end, exchange.request)
 
     def _on_data(self, data: bytes) -> None:
         self._messages.data += data
@@ -203,6 +204,7 @@ class _Renewing:
 
     def _close(self) -> None:
         self._is_over = True
+        self._services.readiness.remove_stream(self._end)
         self._messages.data.clear()
         for pending in self._pending:
             pending.cancel()

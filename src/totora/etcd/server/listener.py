@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 from ...aio.node import Node
 from ...aio.system.log_messages import log_event
 from ...aio.system.tls import share_authority
-from ...errors import ConfigurationError, NodeStopped, RaftError
+from ...errors import ConfigurationError, RaftError
 from ...http.exchange import Exchange
 from ...http.server import HttpServer
 from ...types import Address, format_address
@@ -105,8 +105,6 @@ async def _announce(
             await services.readiness.catch_up()
             id = services.node.status().id
             await store.announce(id, name or f"node-{id}", urls())
-        except NodeStopped:
-            return
         except (RaftError, EtcdError):
             await asyncio.sleep(RETRY_S)
         else:

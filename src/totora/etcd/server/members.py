@@ -71,7 +71,7 @@ class Members:
     async def _add(self, request: cluster.MemberAddRequest) -> Message:
         """Add a member with an unused ID. Its node is started with this ID and `join=True`, before or after this call."""
         known = await self._current()
-        id = 1 + max([*(member.id for member in known.members), *map(abs, self._store.members)])
+        id = 1 + max([*(member.id for member in known.members), *map(abs, self._store.announced)])
         wanted = Wanted(id, *_free_address(request.peer_urls, known, id), voter=False)
 
         async def add() -> Membership:
@@ -119,7 +119,7 @@ class Members:
         return list(map(self._described, membership.members))
 
     def _described(self, member: MemberStatus) -> cluster.Member:
-        announced = self._store.members.get(member.id)
+        announced = self._store.announced.get(member.id)
         scheme = "https" if self._node.is_encrypted else "http"
         return cluster.Member(
             id=member.id,
@@ -133,7 +133,7 @@ class Members:
 
     def _future_voters(self) -> list[NodeId]:
         return [
-            -key for key, record in self._store.members.items() if key < 0 and record.name == _SHOULD_VOTE
+            -key for key, record in self._store.announced.items() if key < 0 and record.name == _SHOULD_VOTE
         ]
 
     def _is_connected(self, id: NodeId) -> bool:

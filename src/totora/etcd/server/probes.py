@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from ...aio.node import Node
-from ...errors import NodeStopped, RaftError
+from ...errors import RaftError
 from ..wire.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
 from ..wire.protobuf import decode, encode
 from ..wire.status import Code, EtcdError
@@ -91,7 +91,7 @@ class Probes:
         return "alarm activated: CORRUPT" if self._node.has_diverged else None
 
     async def _check_serving(self) -> str | None:
-        return None if self._readiness.is_serving else "the member has not caught up, or was removed"
+        return None if self._readiness.is_serving else "the member has not caught up, or no longer serves"
 
     async def _check_voter(self) -> str | None:
         return "not supported for learner" if self._node.status().member in ("learner", "joining") else None
@@ -112,10 +112,7 @@ class Probes:
             yield encode(HealthCheckResponse(status := self._status()))
 
     def _status(self) -> ServingStatus:
-        try:
-            return ServingStatus.SERVING if self._readiness.is_serving else ServingStatus.NOT_SERVING
-        except NodeStopped:
-            return ServingStatus.NOT_SERVING
+        return ServingStatus.SERVING if self._readiness.is_serving else ServingStatus.NOT_SERVING
 
     def _next_change(self) -> Awaitable[None]:
         """All clients share one task, so idle ones cost no time."""

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
 from ...aio.node import Node
-from ...errors import RaftError
+from ...errors import NodeStopped, RaftError
 from ...http.exchange import Request
 from ...types import NodeStatus
 from ..store import Store
@@ -32,13 +32,15 @@ BEHIND_S: Final = 9.0
 """All streams end if no attempt has succeeded for this time."""
 
 _REMOVED: Final = "etcdserver: the member has been permanently removed from the cluster"
+_STOPPED: Final = "etcdserver: server stopped"
+_DIVERGED: Final = "etcdserver: the state of the member differs from that of the cluster"
 _NO_LEADER: Final = "etcdserver: no leader"
 _BEHIND: Final = "etcdserver: the member cannot keep up with the cluster"
 """Go's client continues a watch at another member after any text except `_NO_LEADER`."""
 
 
 class Readiness:
-    """A member serves from the time it has caught up once until it is removed.
+    """A member serves from the time it has caught up once until it is removed, quarantined or stopped.
 
     Before, its store may be empty, and then seems to need no login. Afterwards, it would never learn of revoked rights.
     """
@@ -47,7 +49,7 @@ class Readiness:
         self._node, self._store = node, store
         self._clock = node.clock
         self._status, self._status_at_s = node.status(), self._now_s()
-        self._is_loaded = self._has_served = False
+        self._is_loaded = self._has_served = self._is_stopped = False
         self._streams: dict[End, bool] = {}
         """Whether the client of each stream requires a leader."""
         self.held_bytes = 0
@@ -60,36 +62,44 @@ class Readiness:
 
     @property
     def is_serving(self) -> bool:
-        """Whether this node is a member, and has caught up since it became one."""
-        return self._recent_status().member is not None and self._is_loaded
+        """Whether this node has caught up since it became a member, and its state is still valid."""
+        return self._refusal() is None and self._is_loaded
 
     @property
     def has_leader(self) -> bool:
         """Whether this member knows a leader."""
         return self._recent_status().leader is not None
 
-    @property
-    def _is_removed(self) -> bool:
-        return self._has_served and self._recent_status().member is None
+    def _refusal(self) -> str | None:
+        """Why catching up would not help; None: it would."""
+        status = self._recent_status()
+        if self._is_stopped:
+            return _STOPPED
+        if self._has_served and status.member is None:
+            return _REMOVED
+        return _DIVERGED if self._node.has_diverged else None
 
     def _now_s(self) -> float:
         return self._clock.now_ns() / 1e9
 
     def _recent_status(self, age_s: float = STATUS_AGE_S) -> NodeStatus:
         if self._now_s() - self._status_at_s >= age_s:
-            self._status, self._status_at_s = self._node.status(), self._now_s()
+            try:
+                self._status, self._status_at_s = self._node.status(), self._now_s()
+            except NodeStopped:
+                self._is_stopped = True
             if self._status.member is None:
                 self._is_loaded = False
         return self._status
 
     async def catch_up(self, timeout_s: float | None = None) -> None:
-        """Wait until this member has executed all that is committed. Raises RaftError, or EtcdError if it was removed."""
-        if not self._is_removed:
-            await self._store.login.using(timeout_s=timeout_s)("")
-            if self._recent_status(0).member is not None:
-                self._is_loaded = self._has_served = True
-                return
-        raise EtcdError(Code.UNAVAILABLE, _REMOVED)
+        """Wait until this member has executed all that is committed. Raises RaftError, or EtcdError if it cannot serve."""
+        if refusal := self._refusal():
+            raise EtcdError(Code.UNAVAILABLE, refusal)
+        await self._store.login.using(timeout_s=timeout_s)("")
+        if self._recent_status(0).member is None:
+            raise EtcdError(Code.UNAVAILABLE, _REMOVED)
+        self._is_loaded = self._has_served = True
 
     # -- streams
 
@@ -121,8 +131,8 @@ class Readiness:
                 end(EtcdError(Code.UNAVAILABLE, reason))
 
     def _reason_to_end(self, behind_s: float, needs_leader: bool) -> str | None:
-        if self._is_removed:
-            return _REMOVED
+        if refusal := self._refusal():
+            return refusal
         if needs_leader and behind_s >= NO_LEADER_S and not self.has_leader:
             return _NO_LEADER
         return _BEHIND if behind_s >= BEHIND_S else None

@@ -31,6 +31,11 @@ class Feed:
         """Copy and compare nothing, because all of it follows from the state."""
         return type(self), (History({}, {}, 0), 1, -1)
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of all keys and values, with their history."""
+        return self._history.size_bytes
+
     def events(self, after: int, limit: int = 0) -> Sequence[Change]:
         """The changes after a revision, in order. Raises EtcdError if `after` + 1 is less than `compacted`.
 
