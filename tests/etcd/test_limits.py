@@ -13,8 +13,10 @@ from tests.etcd.recorded import encoded_request, recorded
 from tests.etcd.serving import ask, serving
 from tests.levels import by_level
 from tests.processes.waiting import eventually, run
+from totora.core.versions import RULES
+from totora.etcd import EtcdError
 from totora.etcd.server import events, services, watches
-from totora.etcd.store import Store
+from totora.etcd.store import Store, limits
 from totora.etcd.wire import kv, transcoding
 from totora.etcd.wire.gateway_json import plain
 from totora.etcd.wire.protobuf import decode, encode
@@ -63,6 +65,21 @@ def test_burst_of_large_results(monkeypatch):
         assert (status, answer["count"], len(answer["kvs"])) == (200, "7", 7)
 
     served(scenario, quota_bytes=8 << 20)
+
+
+def test_omitted_result_leaves_no_digest(monkeypatch):
+    """A leader of an earlier release writes the digest of the whole result to the log."""
+    monkeypatch.setattr(limits, "LIMITS_RULES", RULES + 1)
+    monkeypatch.setattr(limits, "OLD_RESULT_BYTES_MAX", 0)
+
+    async def scenario(member, client):
+        await eventually("it has announced itself", lambda: member.kv.machine.members)
+        with pytest.raises(EtcdError, match="took effect"):
+            await member.kv.txn([], [kv.PutRequest(key=b"a"), kv.RangeRequest(**ALL)])
+        assert len(member.node._applier.digests) == 0
+        assert await member.kv.get("a")
+
+    served(scenario)
 
 
 def test_many_half_closed_watch_streams():
