@@ -4,8 +4,10 @@ import pytest
 
 from tests.levels import by_level
 from tests.sim.bookings import Service, release
-from totora import ReplayMismatch
+from totora import Baseline, ReplayMismatch
 from totora.aio.server import checkpoints
+from totora.machines.objects import Objects
+from totora.sim.world import Host
 
 each_command = pytest.mark.parametrize("method", ["book", "reserve"])
 each_seed = pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
@@ -177,3 +179,16 @@ def test_damaged_checkpoint_is_not_used():
         file.close()
         assert service.deploy(release()).seats() == [[8]]
         assert name in service.events("snapshot_damaged")[0]["cause"]
+
+
+def test_node_takes_the_state_from_before_its_baseline():
+    with Service() as service:
+        service.deploy(release()).ask(1, "book", 8)
+        service.stop(1, 2, 3).deploy(release(version=2)).advance(2)
+        service.world.addresses[4] = address = ("host-4", 7000)
+        service.world.hosts[4] = host = Host(service.world, 4)
+        whole = Objects([bookings := release(4, version=2)(), Baseline(2)])
+        service.world.machine = lambda: whole
+        whole.bind(service.start(4).host(4).running)
+        service.call(lambda node: node.members.add(4, address), at=1)
+        assert service.call(lambda _: bookings.all(), at=host.id) == [8]

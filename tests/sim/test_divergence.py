@@ -1,14 +1,17 @@
 """Tests what follows if running replicas differ."""
 
-from itertools import product
+from itertools import count, product
 
+import msgspec
 import pytest
 
+from tests.levels import by_level
 from tests.sim.bookings import Service, release
 from totora import RepairFailed, Unavailable
 from totora.aio.server.verdict import judge
 from totora.core.configuration import Configuration, Member
 from totora.core.messages import StateReport, StateView
+from totora.machines.objects import Objects
 
 
 @pytest.mark.parametrize(
@@ -91,3 +94,21 @@ def test_a_majority_always_remains():
     for chosen in product(reports, repeat=3):
         verdicts = [judge(id, dict(zip(ids, chosen, strict=True)), configuration) for id in ids]
         assert sum(verdict.kind == "outvoted" for verdict in verdicts if verdict) == (len(set(chosen)) > 1)
+
+
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+def test_faults_and_harmless_releases_cause_no_alarm(seed):
+    """Each start is another program with the same behaviour."""
+    limits = count(10)
+    with Service(seed=seed) as service:
+        service.world.machine = lambda: Objects([release(next(limits))()])
+        service.start()
+
+        def book(node):
+            return node.apply(node._codec.decode(msgspec.msgpack.encode(("Bookings.book", 1))))
+
+        service.chaos(30, work=lambda: service.call(book), every=0.5)
+        service.advance(8)
+        assert service.call(book) > 1
+        assert not service.events("diverged")
+        assert not any(service.status(id).verifying for id in service.running)
