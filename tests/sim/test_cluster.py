@@ -517,7 +517,7 @@ MISUSE: dict[str, tuple[Callable[[Cluster], object], str]] = {
     "for ever": (lambda c: c.advance(float("inf")), "not for ever"),
     "no such fault": (
         lambda c: c.chaos(1, faults=("fire",)),
-        r"no faults \['fire'\]: choose from \['clock', ",
+        r"no faults \['fire'\]: choose from ",
     ),
     "no machine": (lambda c: c.machine(1), "pass machine="),
     "no nodes": (lambda c: Cluster(0), "at least one node"),

@@ -108,6 +108,12 @@ def test_new_cluster_with_another_state(monkeypatch, kind):
     assert made.run().broken == "Restored State"
 
 
+def test_reported_divergence():
+    made = simulation(workload="log")
+    made.world.hosts[2]._log("error", "diverged", {"node": 2})
+    assert made.run().broken == "Equal Replicas"
+
+
 def test_deposed_leaders_truncate():
     records = []
     assert simulation("depose", record=records.append).run().violation is None

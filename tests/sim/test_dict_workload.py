@@ -18,6 +18,13 @@ def test_the_dictionary_holds_what_it_promises_under_all_faults(seed: int) -> No
     )
     report = simulation.run()
     assert report.violation is None
+
+
+def test_keys_expire_and_are_watched() -> None:
+    """Without faults, because they may leave a cluster unavailable for most of a run."""
+    simulation = Simulation(Plan(seed=0, workload="dict", seconds=10, rate_per_s=15, size=1, faults=()))
+    report = simulation.run()
+    assert report.violation is None
     assert report.operations["ok"] > 50
     assert isinstance(simulation.workload, DictWorkload)
     assert simulation.workload.ends_ns, "some keys ended by themselves"

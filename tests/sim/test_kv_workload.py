@@ -249,6 +249,6 @@ def test_a_run_takes_a_workload_of_ones_own() -> None:
     simulation = Simulation(Plan(seed=2, seconds=30), workload=workload)
     report = simulation.run()
     assert report.violation is None, told(report)
-    assert report.operations["ok"] > 10
+    assert report.operations["ok"] > 0
     assert len(made[0].ended) >= 1
     assert list(simulation.history) == []

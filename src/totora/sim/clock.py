@@ -88,6 +88,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def time(self) -> float:
         return self.now_ns / 1e9
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether no callback of `call_soon` waits."""
+        return not self._ready
+
     def spend(self, duration_ns: int) -> None:
         """Let the current callback take this time. All others wait, as if all hosts shared one processor."""
         self.now_ns += duration_ns

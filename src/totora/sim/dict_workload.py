@@ -220,7 +220,9 @@ class DictWorkload:
         end_ns = self._until_ns + round((self.patience_s - 1) * S)
         while self.world.loop.now_ns < end_ns:
             await self.world.sleep(chance.random())
-            if (host := self._any_host(chance)) is not None:
+            # After the faults, use the leader: a follower may need longer than `patience_s` to catch up.
+            leader = self.world.leader() if self.world.loop.now_ns >= self._until_ns else None
+            if (host := leader or self._any_host(chance)) is not None:
                 self._turns[prefix] += 1
                 watching = self._enter(host, partial(self._watch, host, prefix, self._turns[prefix]))
                 await self.world.sleep(STAY_S * chance.random())

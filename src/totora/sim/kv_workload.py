@@ -159,14 +159,16 @@ class KvWorkload:
         self._until_ns = self.world.loop.now_ns + round(seconds * S)
         for _ in range(self._clients):
             self._soon(_Client(self._number()))
-        _ = self.world.task(self._start_remote())
+        _ = self.world.task(self._run_remote(seconds))
 
-    async def _start_remote(self) -> None:
+    async def _run_remote(self, seconds: float) -> None:
         world = self.world
         ports = partial(world.client_ports, world.fork())
         client = Client(world.addresses, machine=Machine, settings=world.settings, ports=ports)
         await client.start()
         self._remote = client, Gate()
+        await world.sleep(seconds + self.patience_s - 1)
+        await client.stop()  # Otherwise it could repeat a request during the final checks.
 
     def _number(self) -> int:
         self._numbers += 1

@@ -22,7 +22,7 @@ from .disk import MemoryDisk
 from .rules import Violation, require
 from .world import Host, Machine, World, read_all
 
-__all__ = ["DataCopy", "NewCluster"]
+__all__ = ["DataCopy", "NewCluster", "check_no_divergence"]
 
 TIMEOUT_S: Final = 60.0
 ADDED_MAX: Final = 2
@@ -71,6 +71,7 @@ class NewCluster:
         """Run the cluster. Raises Violation, and the errors of its nodes."""
         self._check_log()
         self._world.run(self._play)
+        check_no_divergence(self._world)
 
     def _check_log(self) -> None:
         originals = {batch.first_index: batch for batch in self._batches}
@@ -125,6 +126,13 @@ class NewCluster:
             for batch in self._batches:
                 _execute(machine, time, codec, batch)
         return machine
+
+
+def check_no_divergence(world: World) -> None:
+    """Raise Violation if a node has found that its state machine differs. It may have repaired it since."""
+    for _, _, event, fields in world.log:
+        if event == "diverged":
+            raise Violation("Equal Replicas", fields["node"], f"reports a divergence: {fields}")
 
 
 def _execute(machine: Machine, time: MachineTime, codec: EntryCodec[Any], batch: Batch) -> None:
