@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from totora.config import Settings
 from totora.errors import LeaseLost, NotYet
 from totora.machines.locks import Locks as LocksMachine
 from totora.objects import Barriers, Held, Jobs, Locks, Queue, Task
@@ -460,3 +461,16 @@ def test_nobody_passes_a_barrier_before_all_are_there() -> None:
             cluster.call(lambda _: alone.wait("b", 3, timeout_s=1))
         cluster.advance(SLACK_S)
         assert cluster.machine(1).objects["Barriers"].gates == {}
+
+
+def test_more_leases_than_fit_into_one_entry_are_renewed():
+    with Cluster(1, machine=Locks, settings=Settings(segment_bytes=64 << 10, entry_max_bytes=64)) as cluster:
+        cluster.start().leader()
+        locks = cluster.attach(Locks())
+
+        async def acquire_all(_):
+            return await asyncio.gather(*(locks.lock(str(n), ttl_s=TTL_S).acquire() for n in range(150)))
+
+        held = cluster.call(acquire_all)
+        cluster.advance(2 * TTL_S)
+        assert sum(each.is_held for each in held) == 150
