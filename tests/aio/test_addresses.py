@@ -44,6 +44,25 @@ def test_node_rejoins_while_its_old_address_is_silent(tmp_path, others):
         run(scenario(stack))
 
 
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_node_joins_a_leader_that_once_had_another_address(tmp_path, transport):
+    options = {"entry_type": str, "settings": replace(SETTINGS, transport=transport)}
+
+    async def scenario():
+        old, new, second = free_addresses(3).values()
+        async with Node(1, {1: old}, data_dir=tmp_path, **options) as node:
+            for _ in range(40):
+                await node.propose("x" * 40_000)
+        async with Node(1, {1: new}, data_dir=tmp_path, **options) as node:
+            await node.members.add(1, new)
+            async with Node(2, {1: new, 2: second}, join=True, **options) as joined:
+                await node.members.add(2, second, voter=False)
+                await eventually("it has joined", lambda: joined.status().cluster_id)
+                assert (await joined.propose("last")).index > 40
+
+    run(scenario())
+
+
 def test_restart_replaces_streams_that_were_never_closed():
     """After a power failure, the streams of the earlier process are open. Its successor is no clone."""
 

@@ -70,6 +70,11 @@ def _plain_host(host: str) -> str:
         return host
 
 
+def _is_replaying(local: Local, hello: Hello) -> bool:
+    """Whether this node is joining, and has only earlier configurations than the sender, whose addresses may be outdated."""
+    return local.cluster_id is None and local.configuration.version < hello.membership
+
+
 class UdpLinks(Links):
     """The links of one node over UDP. It uses `Links` for the streams of client processes."""
 
@@ -206,6 +211,8 @@ class UdpLinks(Links):
             # The peer was accepted, so it knows a later list of members than this node.
             member = _Member(hello.node_id, source, self._clock.now_ns(), guest=True)
             self._members[hello.node_id] = member
+        elif member is not None and isinstance(answer, Welcome) and _is_replaying(local, hello):
+            member.address = source
         refusal = answer if isinstance(answer, Refusal) else self._judge_source(source, hello, member, local)
         if refusal is not None and refusal is not answer and self._may_be_looked_up(member):
             self.counters.refused += 1
