@@ -154,10 +154,10 @@ class Links:
         if peer in self._peers:
             link = self._peers[peer]
             # Large messages have a separate connection, so that heartbeats and responses do not wait behind them.
-            if type(message) is AppendEntries:
+            if isinstance(message, AppendEntries):
                 end = link.bulk if message.batches else link.control
             else:
-                end = link.bulk if type(message) is ChunkAccepted else link.control
+                end = link.bulk if isinstance(message, ChunkAccepted) else link.control
             if end is not None and end.welcomed and not end.closed:
                 if message is not self._encoded[0]:
                     self._encoded = message, codec.encode(message)

@@ -193,7 +193,7 @@ class Timekeeper:
 
     def _look(self) -> None:
         state = self._engine.raft.state
-        if type(state.role) is not Leader or self._applied_index < state.log.last_index:
+        if not isinstance(state.role, Leader) or self._applied_index < state.log.last_index:
             return  # Another leads, or an entry is under way, and `applied` follows.
         deadline_ns = self._time.next_deadline()
         if deadline_ns is None:
