@@ -39,7 +39,8 @@ class Members:
         """Add a member, or change the address of one.
 
         voter: False: add a learner, which receives the log but does not vote. By default the node becomes a voter, but a member
-            that gets a new address keeps its role.
+            that gets a new address keeps its role. If you may repeat the move of a learner, pass False: its address is then
+            no longer new.
         """
         return await self.change([Wanted(id, *_pair(address), voter)], timeout_s=timeout_s)
 
