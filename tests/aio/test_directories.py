@@ -9,7 +9,7 @@ import pytest
 
 from tests.cli.shell import totora
 from tests.processes.waiting import HANG_S, QUICK, eventually, run
-from totora import Client, ConfigurationError, Node, NodeStopped, StorageError
+from totora import Client, ConfigurationError, Node, NodeStopped, Replicated, StorageError, command, query
 from totora.aio.server import directory_watch
 from totora.cli.demo_cluster import free_addresses
 from totora.core import log
@@ -57,11 +57,14 @@ class Cluster(AsyncExitStack):
         listed = ",".join(f"{id}={host}:{port}" for id, (host, port) in self.addresses.items())
         return await asyncio.to_thread(totora, "backup", self.folder / "backup", "--nodes", listed, *options)
 
-    async def restored(self):
+    async def restore(self, replica):
         words = "restore", self.folder / "backup", "--data", self.folder / "new", "--id", "1", "--write"
         ended = await asyncio.to_thread(totora, *words)
         assert ended.code == 0, ended
-        await self.run(1, free_addresses(1), "new", kv := Dict(str))
+        await self.run(1, free_addresses(1), "new", replica)
+
+    async def restored(self):
+        await self.restore(kv := Dict(str))
         return {key: value async for key, value in kv.items()}
 
 
@@ -144,6 +147,7 @@ def test_deletion_stops_writes_and_allows_a_backup(tmp_path, monkeypatch, mistak
             MISTAKES[mistake](tmp_path / "1")
             await eventually("it notices", lambda: node.status().directory_lost)
             assert "deleted" in node.status().why
+            assert {m.name: m.samples for m in node.metrics()}["totora_directory_lost"][0].value == 1
             with pytest.raises(NodeStopped, match="totora backup"):
                 await cluster.kv[1].put("late", "value")
             ended = await cluster.backup()
@@ -167,6 +171,44 @@ def test_write_that_fails_before_the_check_keeps_the_data(tmp_path, monkeypatch)
             assert (await cluster.backup()).code == 0
             assert (await cluster.backup("--force")).code == 1, "it replaces no other backup"
             assert await cluster.restored() == content
+
+    run(scenario())
+
+
+def test_backup_after_deletion_keeps_the_effects_of_an_earlier_program(tmp_path):
+    class Sales(Replicated):
+        total: int
+
+        @command
+        def sell(self) -> None:
+            self.total += 10
+
+    old = Sales()
+
+    class Sales(Replicated):
+        total: int
+
+        @command
+        def sell(self) -> None:
+            self.total += 12
+
+        @query
+        def get(self) -> int:
+            return self.total
+
+    async def scenario():
+        async with AsyncExitStack() as stack:
+            cluster = stack.push_async_exit(Cluster(tmp_path, 1))
+            node = await cluster.run(1, cluster.addresses, "1", old)
+            await old.sell()
+            await node.stop()
+            node = await cluster.run(1, cluster.addresses, "1", sales := Sales())
+            await sales.sell()
+            delete_directory(tmp_path / "1")
+            await eventually("it notices", lambda: node.status().directory_lost)
+            assert (await cluster.backup()).code == 0
+            await cluster.restore(sales := Sales())
+            assert await sales.get() == 22
 
     run(scenario())
 

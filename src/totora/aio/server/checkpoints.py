@@ -179,6 +179,17 @@ class Checkpoints:
             self._requests.append((index, resolve))
             self.tick()
 
+    def request_stored(self, resolve: Callable[[Snapshot | None], None]) -> None:
+        """Provide the checkpoint that a restart would use, without writing. None: there is no readable one."""
+        newest = self.newest
+        if newest is None or newest.last_included_index < self._context.snapshot_index:
+            resolve(None)
+        else:
+            self._context.keeper.submit(
+                partial(self.files.verify, newest),
+                lambda _, error: resolve(self.pin(newest) if error is None else None),
+            )
+
     def pin(self, checkpoint: Snapshot) -> Snapshot:
         """Keep this file for a while, because somebody reads it."""
         self._pinned[checkpoint] = self._context.clock.now_ns() + PIN_NS

@@ -83,6 +83,7 @@ def collect(
         "Whether the node differs from a majority, and answers no calls.",
         status.quarantined,
     )
+    yield _gauge("totora_directory_lost", "Whether the data directory was deleted.", status.directory_lost)
     yield from _log(status)
     yield histogram(
         "totora_write_duration_seconds",

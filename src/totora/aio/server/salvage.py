@@ -29,6 +29,7 @@ from ...wire.client import (
 )
 from ..links.interface import Client
 from .reading import LogReader
+from .replica import Replica
 from .requests import Requests
 from .serving import serve
 
@@ -38,11 +39,14 @@ __all__ = ["Salvage"]
 class Salvage:
     """Answers requests for the status and for a backup that no leader confirms. Other requests fail with `why`."""
 
-    def __init__(self, why: str, requests: Requests, raft: Raft, reader: LogReader) -> None:
+    def __init__(
+        self, why: str, requests: Requests, raft: Raft, reader: LogReader, replica: Replica | None
+    ) -> None:
         self._why = why
         self._requests = requests
         self._raft = raft
         self._reader = reader
+        self._replica = replica
         self._copying: WeakSet[Client] = WeakSet()
 
     def correct(self, status: NodeStatus) -> NodeStatus:
@@ -57,8 +61,7 @@ class Salvage:
             case RequestStatus() | ReadPiece() | TellResults():
                 serve(self._requests, client, message)
             case BeginBackup(salvage=True) if raft.cluster_id is not None:
-                self._copying.add(client)
-                self._requests.describe_backup(partial(_send_begun, client, message.request_id))
+                self._begin_backup(client, message.request_id)
             case ReadRanges(places=(start, end)) if (
                 client in self._copying and raft.log.base_index < start <= end <= raft.commit_index
             ):
@@ -67,6 +70,15 @@ class Salvage:
                 client.send(ProposeRejected(raft.current_term, None, message.request_id, "not_leader"))
             case _:
                 client.send(failure(getattr(message, "request_id", 0), Unavailable(self._why)))
+
+    def _begin_backup(self, client: Client, request_id: int) -> None:
+        """Include the last checkpoint, or a restore would execute the commands of earlier programs again."""
+        self._copying.add(client)
+        describe = partial(self._requests.describe_backup, partial(_send_begun, client, request_id))
+        if self._replica is None or self._replica.auditor.is_wrong:
+            describe()
+        else:
+            self._replica.checkpoints.request_stored(describe)
 
 
 def _send_begun(client: Client, request_id: int, begun: BackupBegun) -> None:

@@ -24,11 +24,16 @@ DESCRIPTOR_SHARE_MAX: Final = 1 / 16
 
 
 def _is_data(name: str) -> bool:
-    return number_of(name) is not None or index_of(name) is not None
+    return number_of(name) is not None or _state_index(name) is not None
+
+
+def _state_index(name: str) -> int | None:
+    """The index in the name of a snapshot or a checkpoint."""
+    return index_of(name) or index_of(name, "checkpoint")
 
 
 class NodeDisk(RealDisk):
-    """Keeps the segments and snapshots open while the directory is locked, so that they can be read after their deletion."""
+    """Keeps segments, snapshots and checkpoints open while the directory is locked, to read them after their deletion."""
 
     def __init__(self, path: str) -> None:
         super().__init__(path)
@@ -90,16 +95,16 @@ class NodeDisk(RealDisk):
     def remove(self, name: str) -> None:
         self._forget(name)
         super().remove(name)
-        if (index := index_of(name)) is not None:
-            # An operator may have deleted older snapshots. Their space is free when they are closed.
+        if (index := _state_index(name)) is not None:
+            # An operator may have deleted older files of this kind. Their space is free when they are closed.
+            kind = name.partition(".")[2]
             with self._mutex:
-                older = [each for each in self._inodes if (index_of(each) or index) < index]
+                older = [each for each in self._inodes if (index_of(each, kind) or index) < index]
             self._forget(*(each for each in older if not os.path.exists(os.path.join(self.path, each))))
 
     def _track(self, name: str) -> None:
-        with suppress(
-            OSError
-        ):  # The log reports files that it cannot read, and works without spare descriptors.
+        # The log reports files that it cannot read, and works without spare descriptors.
+        with suppress(OSError):
             self._inodes[name] = self._inode(name)
             if len(self._descriptors) < os.sysconf("SC_OPEN_MAX") * DESCRIPTOR_SHARE_MAX:
                 self._descriptors[name] = os.open(os.path.join(self.path, name), os.O_RDONLY)
