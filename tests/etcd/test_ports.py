@@ -98,6 +98,20 @@ def test_own_port_decides_after_catching_up(authority, name):
     run(scenario())
 
 
+@pytest.mark.parametrize(("name", "answer"), [("app", "lacks the role root"), ("root", "not another member")])
+def test_quarantined_node_accepts_repair_requests(authority, name, answer):
+    async def scenario():
+        nodes = free_addresses(1)
+        async with Node(1, nodes, objects=[kv := Etcd()], tls=authority.of_node(1)) as node:
+            await enable_users(kv)
+            node._applier.gate(refusal="it is quarantined", is_held=False)
+            with pytest.raises(RaftError, match=answer):
+                async with Client(nodes, objects=[Etcd()], tls=named(authority, name)) as client:
+                    await client.repair(1, source=2)
+
+    run(scenario())
+
+
 @pytest.mark.parametrize("has_authority", [False, True])
 def test_client_certificates_are_optional(authority, has_authority):
     async def is_answered(address, tls):

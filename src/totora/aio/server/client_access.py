@@ -17,7 +17,7 @@ from ...machines.objects import Objects
 from ...ports import Clock
 from ...session.requests import LINEARIZABLE, Level
 from ...types import LogIndex
-from ...wire.client import AskMachine, ReadRanges, RequestStatus, TellResults, failure
+from ...wire.client import AskMachine, ReadRanges, RepairState, RequestStatus, TellResults, failure
 from ...wire.codec import WireMessage
 from ..links.interface import Client
 from .applier import Applier
@@ -68,7 +68,7 @@ class ClientAccess:
         """Handle a message of a client. Raises ProtocolError for a message that no client sends."""
         if not self._may_be_user(client):
             serve(self._requests, client, message)
-        elif self._has_caught_up or isinstance(message, RequestStatus | TellResults):
+        elif self._has_caught_up or self._needs_no_read(message):
             self._serve(client, message)
         elif isinstance(message, Propose):
             # The client sends it again, so it needs no memory here.
@@ -78,6 +78,11 @@ class ClientAccess:
             remaining_ns: int | None = getattr(message, "remaining_ns", None)
             timeout_s = None if remaining_ns is None else remaining_ns / 1e9
             self._catch_up(timeout_s, _level_of(message), partial(self._resume, client, message))
+
+    def _needs_no_read(self, message: WireMessage) -> bool:
+        if isinstance(message, RepairState):  # A quarantined node refuses reads until it is repaired.
+            return self._applier is not None and self._applier.refusal is not None
+        return isinstance(message, RequestStatus | TellResults)
 
     def _serve(self, client: Client, message: WireMessage) -> None:
         if self.refusal(client) is None:
