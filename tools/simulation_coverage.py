@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any, Final, get_args
 
 from coverage import Coverage
-from coverage_bounds import PACKAGE, gaps
 
+PACKAGE: Final = "src/totora/"
 LAYERS: Final = ("core", "session", "storage", "aio/server")
 REPORT: Final = Path("build/simulation-coverage.json")
 GAPS: Final = Path("build/simulation-gaps.txt")
@@ -27,9 +27,8 @@ def play(runs: int) -> int:
     failed = 0
     for seed, workload in zip(range(runs), cycle(get_args(WorkloadName))):
         report = simulate(Plan(seed=seed, workload=workload))
-        if report.violation is not None:
-            failed += 1
-            print(f"seed {seed}, workload {workload}: {report.violation}")
+        failed += report.violation is not None
+        print(f"seed {seed}, workload {workload}: {report.violation or 'passed'}", flush=True)
     return failed
 
 
@@ -44,7 +43,8 @@ def main(runs: int) -> int:
         sums = [file["summary"] for path, file in files.items() if path.startswith(f"{PACKAGE}{layer}/")]
         taken, total = (sum(each[name] for each in sums) for name in ("covered_branches", "num_branches"))
         print(f"  {layer:<11} {100 * taken / total:5.1f} %  ({taken} of {total} branches)")
-    GAPS.write_text("\n".join(gaps(files)) + "\n")
+    with GAPS.open("w") as gaps:
+        coverage.report(file=gaps, show_missing=True, skip_covered=True)
     print(f"unreached lines and branches: {GAPS}")
     return int(failed > 0)
 

@@ -150,7 +150,7 @@ def a_replay_passes_a_batch_over(patch: pytest.MonkeyPatch) -> None:
 
 
 SHORT = Plan(seed=0, workload="kv", seconds=20)
-USUAL = Plan(seed=0, workload="kv")
+LOSSY = Plan(seed=0, workload="kv", seconds=15, rate_per_s=15, size=3, transport="udp", faults=("loss",))
 LONG = Plan(seed=0, workload="kv", seconds=15, rate_per_s=40)
 HISTORY = "the history is not linearizable"
 
@@ -158,10 +158,10 @@ HISTORY = "the history is not linearizable"
 @pytest.mark.parametrize(
     ("bug", "plan", "known_seed", "found"),
     [
-        (queries_answered_from_the_local_state, SHORT, 1, HISTORY),
-        (a_retry_counts_as_another_command, USUAL, 2, HISTORY),
+        (queries_answered_from_the_local_state, SHORT, 3, HISTORY),
+        (a_retry_counts_as_another_command, LOSSY, 2, HISTORY),
         (calls_get_the_result_of_the_entry_before, SHORT, 1, HISTORY),
-        (a_replay_passes_a_batch_over, LONG, 3, "each entry is applied once, in the order of the log"),
+        (a_replay_passes_a_batch_over, LONG, 3, "Equal Replicas"),
     ],
     ids=lambda value: value.__name__ if callable(value) else "",
 )
