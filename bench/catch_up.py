@@ -86,7 +86,7 @@ class Return:
         self.installed_s: float | None = None
 
     def begun(self) -> None:
-        self._had = self._follower.ask("status")["snapshot_index"]
+        self._had = self._follower.ask("status")["last_index"]
 
     def back(self) -> bool:
         now = time.monotonic()

@@ -54,12 +54,11 @@ class Node:
 
     def snapshot(self) -> tuple[Answer, float]:
         """Make the node take a snapshot. Returns the delays of the event loop meanwhile, and the duration in seconds."""
-        had = self.worker.ask("status")["snapshot_index"]
         while not list(self.folder.glob("node*/snapshot.tmp")):
             self.worker.ask("fill", bytes=self.mark_bytes // 50, **self.state)
         self.worker.ask("begin_watch")
         began_s = time.monotonic()
-        ended_s = until("a snapshot", lambda: self.worker.ask("status")["snapshot_index"] > had)
+        ended_s = until("a snapshot", lambda: not list(self.folder.glob("node*/snapshot.tmp")))
         return self.worker.ask("end_watch"), ended_s - began_s
 
 

@@ -323,8 +323,8 @@ def test_a_newer_format_is_not_taken_for_damage() -> None:
     disk = MemoryDisk()
     write(disk)
     data = bytearray(files_of(disk)["backup"])
-    data[8] = 2
-    with pytest.raises(ConfigurationError, match=r"version 2.*upgrade"):
+    data[8] = 3
+    with pytest.raises(ConfigurationError, match=r"version 3.*upgrade"):
         _verify(bytes(data))
 
 
