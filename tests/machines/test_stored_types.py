@@ -3,6 +3,7 @@
 import dataclasses
 import enum
 import uuid
+from collections import defaultdict
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 
 import msgspec
@@ -231,8 +232,18 @@ def test_renamed_attribute_with_an_empty_value_is_refused():
     old = with_attributes(limit=(int, 10))
     Objects([holder()]).restore(Objects([old]).snapshot())
     old.limit = 0
-    with pytest.raises(ConfigurationError, match="renamed="):
-        Objects([with_attributes(maximum=(int, 10))]).restore(Objects([old]).snapshot())
+    for maximum in (int, 10), (int | None, 10), (int | None, None):
+        with pytest.raises(ConfigurationError, match="renamed="):
+            Objects([with_attributes(maximum=maximum)]).restore(Objects([old]).snapshot())
+
+
+def test_attribute_cannot_take_the_name_of_another():
+    class Holder(type(holder()), renamed={"cents": "paid"}):
+        cents: int
+
+    old = with_attributes(cents=(int, 4900), paid=(int, 49))
+    with pytest.raises(ConfigurationError, match="both 'cents' and 'paid'"):
+        Objects([Holder()]).restore(Objects([old]).snapshot())
 
 
 def test_rename_in_large_and_shared_collections():
@@ -302,3 +313,133 @@ def test_version_that_was_never_in_force_leaves_no_trace():
         codec(bank(), *more) for more in ([], [Since(2, Dict(int))], [Since(2, Dict(str))])
     )
     start(first, second, third, first)
+
+
+MAPPINGS = {
+    "dict": (dict[str, list[float]], dict),
+    "defaultdict": (dict[str, list[float]], lambda items=(): defaultdict(list, items)),
+    "buckets": (Buckets[list[float]], Buckets),
+}
+
+
+@pytest.mark.parametrize("former", MAPPINGS)
+@pytest.mark.parametrize("now", ["dict", "buckets"])
+@pytest.mark.parametrize("count", [0, 300])
+def test_mapping_changes_its_class_and_initial_value(former, now, count):
+    (old_hint, old_kind), (new_hint, new_kind) = MAPPINGS[former], MAPPINGS[now]
+    index = list[list[float]], []
+    old = with_attributes(rows=(old_hint, old_kind()), index=index)
+    new = with_attributes(rows=(new_hint, new_kind([("initial", [])])), index=index)
+    old.index = [[number] for number in range(count)]
+    old.rows.update((f"key {row[0] ** 3}", row) for row in old.index)
+    Objects([new]).restore(Objects([old]).snapshot())
+    assert isinstance(new.rows, new_kind)
+    assert repr(sorted(new.rows.items())) == repr(sorted(old.rows.items()))
+    assert all(new.rows[f"key {row[0] ** 3}"] is row for row in new.index)
+
+
+@everywhere
+def test_number_of_an_enum_member_is_not_reused(place):
+    old = enum.Enum("Status", "HELD PAID")
+    with pytest.raises(ConfigurationError, match=r"Status\.PAID.*renamed=\{'VOID': 'PAID'\}"):
+        PLACES[place](old, enum.Enum("Status", "HELD VOID"), old.PAID)
+    new = evolved(renamed={"SETTLED": "PAID"})(enum.Enum("Status", "HELD SETTLED"))
+    assert PLACES[place](old, new, old.PAID) is new.SETTLED
+    old, new = (enum.Enum("Status", {name: "paid"}) for name in ("PAID", "SETTLED"))
+    assert PLACES[place](old, new, old.PAID) is new.SETTLED
+
+
+def test_stored_enum_member_cannot_be_removed():
+    class Lenient(enum.Enum):
+        HELD = 1
+
+        @classmethod
+        def _missing_(cls, value):
+            return cls.HELD
+
+    old = enum.Enum("Status", "HELD PAID")
+    assert in_state(list[old], list[Lenient], [old.HELD]) == [Lenient.HELD]
+    with pytest.raises(ConfigurationError, match=r"Status\.PAID"):
+        in_state(list[old], list[Lenient], [old.PAID])
+    old = enum.Flag("Right", "READ WRITE")
+    with pytest.raises(ConfigurationError, match=r"Right\.WRITE"):
+        in_state(old, enum.Flag("Right", "READ ADMIN"), old.READ | old.WRITE)
+
+
+@pytest.mark.parametrize("value", ["a", 1])
+def test_literal_may_be_widened(value):
+    narrow, wide = list[Literal[value]], list[type(value)]
+    for place in "state", "dict", "set":
+        assert PLACES[place](narrow, wide, [value]) == [value]
+    assert in_state(wide, narrow, [value]) == [value]
+    for carry in PLACES.values():
+        with pytest.raises(ConfigurationError):
+            carry(wide, narrow, [value * 2])
+    with pytest.raises(ConfigurationError):
+        in_command(narrow, wide, [value])
+
+
+def test_rounding_is_checked_only_in_the_changed_field():
+    old, new = (struct([SEAT, ("paid", kind, 0)]) for kind in (int, float))
+    assert in_state(old, new, old(2**60 + 1, 5)) == new(2**60 + 1, 5.0)
+    with pytest.raises(ConfigurationError, match="would be rounded"):
+        in_state(old, new, old(5, 2**60 + 1))
+    with pytest.raises(ConfigurationError):
+        in_state(list[Any], list[list[float]], [[2**60 + 1]])
+    assert in_state(list[Any], list[int | float], [2**60 + 1]) == [2**60 + 1]
+
+
+@pytest.mark.parametrize("omits", [(True, False, False), (False, False, True)])
+def test_default_cannot_change_if_any_release_omits_it(omits):
+    programs = [
+        codec(holder(argument=struct([("currency", str, default)], omit_defaults=each)))
+        for default, each in zip(("EUR", "EUR", "USD"), omits, strict=True)
+    ]
+    start(*programs[:2], programs[1])
+    with pytest.raises(ConfigurationError, match="had the default 'EUR'"):
+        start(*programs)
+
+
+def test_default_set_is_recognized_in_any_order():
+    fields = [PAID, ("tags", frozenset[int], frozenset((8, 1)))]
+    old, new, declared = struct([PAID]), struct(fields), evolved(added={"tags": 2})(struct(fields))
+    assert in_state(new, old, new(5)) == old(5)
+    assert in_command(declared, old, declared(5)) == old(5)
+
+
+def test_failing_default_factory_does_not_prevent_a_start():
+    @dataclasses.dataclass
+    class Owner:
+        name: str = ""
+
+        def __init__(self, name=None):
+            self.name = name.lower()
+
+    row = struct([("owner", Owner, msgspec.field(default_factory=Owner))])
+    assert in_state(row, row, row(Owner("Ann"))) == row(Owner("Ann"))
+
+
+def test_going_back_from_a_baseline_without_declarations():
+    second = codec(bank(move=command(added={"note": 2})(noted)))
+    start(second, codec(bank(move=command(noted)), Baseline(2)), second, version=2)
+
+
+def test_leases_return_after_their_last_object_was_removed():
+    second = codec(bank(), Removed(2, Queue(str)))
+    with pytest.raises(ConfigurationError, match=r"Baseline\(2\)"):
+        start(second, codec(bank(), Removed(2, Queue(str)), Since(3, Locks())), version=2)
+    third = codec(bank(), Baseline(2), Since(3, Locks()))
+    start(second, third, third, second, version=2)
+
+
+@pytest.mark.parametrize("before", [1, 2, 3])
+def test_later_object_runs_earlier_migrations_when_it_is_added(before):
+    added = bank(
+        double=migration(3)(lambda self: setattr(self, "value", 2 * self.value)),
+        fill=migration(2)(lambda self: setattr(self, "value", 5)),
+    )
+    machine = Objects([Counter(), Since(4, added)])
+    machine.migrate(before, 3)
+    assert added.value is None
+    machine.migrate(3, 4)
+    assert added.value == 10

@@ -105,9 +105,11 @@ class Capture:
 
     def _capture_buckets(self, attribute: Attribute, path: Path, buckets: Buckets[Any]) -> Iterator[None]:
         self._scan.reached(buckets, attribute.label, path)
-        if attribute.has_initial_items and not buckets:
+        is_builtin = is_ready_made(type(self.objects[path[0]]))
+        if not buckets and not is_builtin:
+            # Without a part, it would get the initial value of the program that restores it.
             yield from self._capture_value(attribute, path, {})
-        elif attribute.has_mutable_items and not is_ready_made(type(self.objects[path[0]])):
+        elif attribute.has_mutable_items and not is_builtin:
             # A command can change such a value in place, which does not copy its bucket.
             for bucket in buckets.frozen():
                 yield from self._capture_value(attribute, (*path, next(iter(bucket))), bucket)

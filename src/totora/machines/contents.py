@@ -7,14 +7,14 @@ are `corrections`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from ..core.version_numbers import includes, program_of
 from ..errors import ConfigurationError, SnapshotFailed
 from .capture import Capture
-from .corrections import PREFIX, Correction, correct, decode_corrections
+from .corrections import PREFIX, Correction, Path, correct, decode_corrections
 from .replicated import Replicated, prepare
 from .state import PART, state_of
 from .unsaved import require_saved
@@ -84,7 +84,7 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
         replica.forget()
     writer = 0
     corrections: list[Correction] = []
-    begun: set[tuple[str, str]] = set()
+    first_parts: dict[Path, Any] = {}
     for part in parts:
         name, stored, value = PART.decode(part)
         if name not in objects:
@@ -94,13 +94,14 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
         if stored == _WRITER:
             writer = msgspec.msgpack.decode(value, type=int)
         elif stored in state.stored:
-            state.stored[stored].restore(objects[name], value, is_first=(name, stored) not in begun)
-            begun.add((name, stored))
+            path = name, stored
+            decoded = state.stored[stored].restore(objects[name], value, is_first=path not in first_parts)
+            first_parts.setdefault(path, decoded)
         elif stored.startswith(PREFIX):
             corrections += decode_corrections(stored)
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
-    correct(objects, corrections)
+    correct(objects, corrections, first_parts)
     for replica in objects.values():
         prepare(replica)
 

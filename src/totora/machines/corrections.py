@@ -43,7 +43,7 @@ PART_CORRECTIONS_MAX: Final = 1_024
 
 Path: TypeAlias = tuple[Any, ...]
 """The names of an object and an attribute, then stored names of fields and positions of items. The step into
-a bucket is one of its keys."""
+a bucket is its first key."""
 
 
 class Shared(msgspec.Struct, tag=0, array_like=True, gc=False):
@@ -112,6 +112,8 @@ def conversion(path: Path, value: Any, layout: Layout) -> Converted | None:
 
 def _convert(correction: Converted, decoded: Any) -> Any:
     kind, data = correction.kind, correction.data
+    if type(decoded) is Buckets:
+        return decoded
     if kind in _SCALARS:
         return msgspec.convert(data, _SCALARS[kind])
     if kind == "datetime":
@@ -131,9 +133,14 @@ def decode_corrections(stored: str) -> list[Correction]:
     return _DECODE(stored.removeprefix(PREFIX))
 
 
-def correct(objects: Mapping[str, Replicated], corrections: Sequence[Correction]) -> None:
-    """Correct the decoded states. Paths into attributes and fields that this program lacks are skipped."""
-    editor = _Editor(objects)
+def correct(
+    objects: Mapping[str, Replicated], corrections: Sequence[Correction], first_parts: Mapping[Path, Any]
+) -> None:
+    """Correct the decoded states. Paths into attributes and fields that this program lacks are skipped.
+
+    first_parts: the decoded value of the first part of each attribute.
+    """
+    editor = _Editor(objects, first_parts)
     shared: dict[Path, list[Path]] = {}
     for correction in corrections:
         if isinstance(correction, Shared):
@@ -154,8 +161,9 @@ def _first_of_class(firsts: dict[type, Any], value: Any) -> Any:
 class _Editor:
     """Replaces values in the states of objects."""
 
-    def __init__(self, objects: Mapping[str, Replicated]) -> None:
-        self._objects = objects
+    def __init__(self, objects: Mapping[str, Replicated], first_parts: Mapping[Path, Any]) -> None:
+        self._objects, self._first_parts = objects, first_parts
+        self._positions: dict[Path, dict[str, int]] = {}
         self._keys: dict[int, tuple[object, list[Any]]] = {}
         """Dictionaries with their keys, by their IDs."""
 
@@ -164,8 +172,27 @@ class _Editor:
         with suppress(LookupError, TypeError):
             replica = self._objects[path[0]]
             attribute = state_of(type(replica)).stored[path[1]]
-            value = self._edited(getattr(replica, attribute.name), attribute.layout, path[2:], change)
-            setattr(replica, attribute.name, value)
+            value, layout = getattr(replica, attribute.name), attribute.layout
+            steps = self._adapted(value, layout, path[:2], path[2:])
+            setattr(replica, attribute.name, self._edited(value, layout, steps, change))
+
+    def _adapted(self, value: Any, layout: Layout, root: Path, steps: Path) -> Path:
+        """The steps into an attribute, which may have changed from dict to Buckets or back."""
+        if not steps:
+            return steps
+        if type(value) is Buckets and isinstance(steps[0], int):
+            key = self._keys_of(self._first_parts[root])[steps[0]]
+            return key, self._keys_of(value._bucket_of(key)).index(key), *steps[1:]
+        if type(value) is dict and isinstance(steps[0], str) and layout[dict].is_collection:
+            if root not in self._positions:
+                self._positions[root] = {key: at for at, key in enumerate(value)}
+            return self._positions[root][steps[0]] + steps[1], *steps[2:]
+        return steps
+
+    def _keys_of(self, value: dict[Any, Any]) -> list[Any]:
+        if id(value) not in self._keys:
+            self._keys[id(value)] = value, list(value)
+        return self._keys[id(value)][1]
 
     def _edited(self, value: Any, layout: Layout, path: Path, change: Callable[[Any], Any]) -> Any:
         if not path:
@@ -184,9 +211,7 @@ class _Editor:
         variant = variant_for(layout, type(value))
         for branch in () if variant is None else variant.branches:
             if branch.access is Access.VALUES:
-                if id(value) not in self._keys:
-                    self._keys[id(value)] = value, list(value)
-                return branch, self._keys[id(value)][1][step]
+                return branch, self._keys_of(value)[step]
             if branch.access is Access.ITEMS or branch.stored == step:
                 return branch, step if isinstance(value, list | tuple) else branch.name
         raise LookupError(step)

@@ -52,11 +52,16 @@ def _is_plain_method(function: object) -> bool:
     return len(inspect.signature(function).parameters) == 1
 
 
-def migrations_of(kind: type) -> dict[str, int]:
-    """The versions of the migrations of a class and its bases, by name, in the order of their definition."""
+def migrations_of(kind: type, since: int = 1) -> dict[str, int]:
+    """The version at which each migration of a class and its bases runs, by name, in the order in which they run.
+
+    since: the version that adds the object. Earlier migrations wait for it, because some nodes passed their
+        versions without the object.
+    """
     members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
-    return {
+    declared = {
         name: getattr(member, _ATTRIBUTE)
         for name, member in members.items()
         if inspect.isfunction(member) and hasattr(member, _ATTRIBUTE)
     }
+    return {name: max(declared[name], since) for name in sorted(declared, key=declared.__getitem__)}

@@ -145,11 +145,6 @@ class Attribute:
         return self._kinds.isdisjoint((float, set, frozenset))
 
     @property
-    def has_initial_items(self) -> bool:
-        """Whether the initial value of a collection is not empty."""
-        return bool(self._default)
-
-    @property
     def has_mutable_items(self) -> bool:
         """Whether the items of a collection can be changed in place."""
         branches = [branch for variant in self.layout.values() for branch in variant.branches]
@@ -207,10 +202,10 @@ class Attribute:
         except (ValueError, RecursionError) as error:
             raise self._failed(owner, error) from error
 
-    def restore(self, replica: object, value: msgspec.Raw, *, is_first: bool) -> None:
-        """Set the attribute to the value of a part. Raises ConfigurationError if the value has another type.
+    def restore(self, replica: object, value: msgspec.Raw, *, is_first: bool) -> Any:
+        """Put the value of a part into the attribute, and return it. Raises ConfigurationError if it has another type.
 
-        is_first: no earlier part has a bucket of this attribute.
+        is_first: no earlier part has a bucket of this attribute, which may have become a dict since.
         """
         try:
             decoded = self._decode(value)
@@ -220,11 +215,16 @@ class Attribute:
                 "annotate it as what commands put there"
             ) from error
         if isinstance(state := getattr(replica, self.name), Buckets):
-            if is_first and self.has_initial_items:
+            if is_first and state:
                 state.clear()
             state.update(decoded)
-        else:
+        elif is_first:
             setattr(replica, self.name, decoded)
+        elif isinstance(state, dict):
+            state.update(decoded)
+        else:
+            raise ConfigurationError(f"{self.label} is stored as Buckets: annotate it as Buckets or dict")
+        return decoded
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

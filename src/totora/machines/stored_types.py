@@ -14,7 +14,7 @@ from ..wire.catalog import Catalog, ObjectTypes
 from ..wire.compatibility import Comparison, Difference, Use
 from ..wire.defaults import are_equal
 from ..wire.schema import Compound, Record, Schema
-from ..wire.translation import Rewriter
+from ..wire.translation import Rewriter, is_default
 from ..wire.upgrade import Upgrade
 from .contents import attribute_gone
 from .migrations import migrations_of
@@ -41,7 +41,7 @@ def types_of(replica: Replicated, version: int) -> ObjectTypes:
     return ObjectTypes(
         {attribute.stored: attribute.schema for attribute in attributes},
         () if values is None else (msgspec.structs.replace(values, version=program_of(version)),),
-        tuple(sorted(migrations_of(kind).values())),
+        tuple(migrations_of(kind, program_of(replica.__totora__.since)).values()),
         {name: value for name, value in initial.items() if 0 < len(value) <= INITIAL_BYTES_MAX},
     )
 
@@ -89,10 +89,14 @@ def _is_discarded(
     if stored in state.stored or stored in state.removed or types is None or stored not in types.attributes:
         return False
     new = [each for each in state.attributes.values() if each.stored not in types.attributes]
-    initial = [each.encoded_initial for each in new if each.schema.digest == types.attributes[stored].digest]
+    initial = [each.encoded_initial for each in new if _accepts(each.schema, types.attributes[stored])]
     if former.version <= own.version and any(each and not are_equal(each, bytes(value)) for each in initial):
         raise attribute_gone(type(replica).__name__, stored, own.version + 1)
     return not new and are_equal(types.initial.get(stored), bytes(value))
+
+
+def _accepts(now: Schema, former: Schema) -> bool:
+    return Comparison(former, now, Use.STATE).conflict is None
 
 
 def _compatible_catalog(text: str, own: Catalog) -> tuple[Catalog, int]:
@@ -110,7 +114,14 @@ def _adapters(
     """An adapter for each attribute whose type has changed, with the names of the object and the attribute."""
     for name in former.objects.keys() & objects.keys():
         attributes = state_of(type(objects[name])).stored
-        for stored, schema in former.objects[name].attributes.items():
+        schemas = former.objects[name].attributes
+        for each in attributes.values():
+            if each.name != each.stored and {each.name, each.stored} <= schemas.keys():
+                raise ConfigurationError(
+                    f"{each.label} is declared as renamed, but the snapshot has both {each.name!r} and "
+                    f"{each.stored!r}: write removed={ {each.stored: version + 1} } instead"
+                )
+        for stored, schema in schemas.items():
             if stored in attributes and schema != attributes[stored].schema:
                 yield (name, stored), _Adapter(schema, attributes[stored], version + 1)
 
@@ -125,6 +136,8 @@ class _Adapter(Rewriter):
     def __init__(self, former: Schema, attribute: Attribute, next_version: int) -> None:
         self._label, self._next_version = attribute.label, next_version
         self._comparison = Comparison(former, attribute.schema, Use.STATE, next_version)
+        self._rounding = self._comparison.rounded.get(None)
+        """The change to float in the field that is being read."""
         super().__init__(former)
 
     def adapt(self, data: bytes) -> bytes:
@@ -147,23 +160,27 @@ class _Adapter(Rewriter):
     def _selects(self, kind: Record | Compound | str) -> bool:
         if isinstance(kind, Record):
             return kind in self._comparison.dropped
-        return (
-            self._comparison.to_float is not None and (kind if isinstance(kind, str) else kind.kind) == "int"
-        )
+        is_int = (kind if isinstance(kind, str) else kind.kind) == "int"
+        return bool(self._comparison.rounded) if is_int else kind in self._comparison.lost
 
     def _check(self, kind: Compound | str, value: object) -> None:
-        if self._comparison.to_float is not None and isinstance(value, int) and float(value) != value:
-            raise self._refusal(self._comparison.to_float)
+        if self._rounding is not None and isinstance(value, int) and float(value) != value:
+            raise self._refusal(self._rounding)
+        for constant, found in self._comparison.lost.get(kind, {}).items():
+            if constant.is_in(value):
+                raise self._refusal(found)
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
-        dropped = self._comparison.dropped.get(record, {})
+        dropped, outer = self._comparison.dropped.get(record, {}), self._rounding
         for field in record.fields:
             if field.name not in values:
                 continue
             if field.name not in dropped:
+                self._rounding = self._comparison.rounded.get(field)
                 values[field.name] = self.rewrite(field.kind, values[field.name])
                 continue
             value, loss = values.pop(field.name), dropped[field.name]
-            if loss is not None and not are_equal(value, field.default):
+            if loss is not None and not (is_default(field, value) or are_equal(value, field.default)):
                 raise self._refusal(loss)
+        self._rounding = outer
         return values

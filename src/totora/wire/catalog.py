@@ -37,6 +37,15 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
     def exists_in(self, version: int) -> bool:
         return includes(version, self.since) and not 0 < self.removed <= program_of(version)
 
+    def after(self, former: Command) -> Command:
+        """This command, with the knowledge that earlier entries leave out the defaults of some records."""
+        labels = {record.label for record in former.schema.records if record.omits_defaults}
+        records = (
+            replace(each, omits_defaults=True) if each.label in labels else each
+            for each in self.schema.records
+        )
+        return replace(self, schema=Schema(self.schema.kind, tuple(records)))
+
 
 class ValueType(msgspec.Struct, frozen=True, omit_defaults=True):
     """The type of the values of a dictionary, a set or a queue. version: of the latest program that had it."""
@@ -99,9 +108,12 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def after(self, former: Catalog | None, version: int) -> Catalog:
         """The catalog to store when this program follows another one. version: the one in force."""
-        before = {} if former is None else former.objects_in(version)
+        if former is None:
+            return self
+        commands = {name: each.after(former.commands.get(name, each)) for name, each in self.commands.items()}
+        before = former.objects_in(version)
         objects = {name: each.after(before.get(name, each)) for name, each in self.objects.items()}
-        return replace(self, objects=objects)
+        return replace(self, commands=commands, objects=objects)
 
     def encode(self) -> bytes:
         return zlib.compress(msgspec.msgpack.encode(self))

@@ -7,8 +7,10 @@ from collections.abc import Iterator
 from itertools import zip_longest
 from typing import Final
 
+import msgspec
+
 from .defaults import COMPUTED, are_equal, format_default
-from .schema import Compound, Field, Kind, Record, Schema, members_of
+from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
 from .translation import ToStored
 
 __all__ = ["Comparison", "Difference", "Use", "difference"]
@@ -60,7 +62,8 @@ class Comparison:
     defaults: changed defaults, by path.
     dropped: fields of the state that no longer exist, by former record and name, each with the difference to
         report if it has data; None: its data may be discarded.
-    to_float: a change from int to float, which rounds large numbers.
+    lost: members of enums in the state that no longer exist, by former enum.
+    rounded: changes from int to float, which round large numbers, by former field; None: outside of records.
     """
 
     def __init__(
@@ -73,7 +76,9 @@ class Comparison:
         self.added: Final[set[str]] = set()
         self.defaults: Final[dict[str, Difference]] = {}
         self.dropped: Final[dict[Record, dict[str, Difference | None]]] = {}
-        self.to_float: Difference | None = None
+        self.lost: Final[dict[Kind, dict[Constant, Difference]]] = {}
+        self.rounded: Final[dict[Field | None, Difference]] = {}
+        self._fields: dict[str, Field] = {}
         self._kept: dict[Record, set[str]] = {}
         self.conflict: Difference | None = None
         try:
@@ -100,7 +105,7 @@ class Comparison:
     def _fits(self, former: Kind, now: Kind, path: str) -> bool:
         """Whether the new type may replace the former one. Raises a Difference that is inside a record or an enum."""
         if not self._is_exact and (former in ("any", "custom") or now == "any"):
-            is_narrowed = self._use is Use.STATE and _is_plain(now)
+            is_narrowed = self._use is Use.STATE and _is_plain(now) and not _rounds(now)
             return former == "custom" or (_is_plain(former) and (now == "any" or is_narrowed))
         pairs = [(old, self._successor(old, members_of(now))) for old in members_of(former)]
         if not all(new is None or self._member_fits(old, new, path) for old, new in pairs):
@@ -124,6 +129,10 @@ class Comparison:
             found.sort(key=lambda new: len(set(former.values) ^ set(_compound(new).values)))
         if not found and wanted == "int" and not self._is_exact:
             found = [new for new in members if _category(self._now, new) == "float"]
+        if not found and self._use is not Use.ENTRIES:
+            found = [new for new in members if _is_literal_of(former, new)]
+        if not found and self._use is Use.STATE:
+            found = [new for new in members if _is_literal_of(new, former)]
         return found[0] if found else None
 
     def _member_fits(self, former: Kind, now: Kind, path: str) -> bool:
@@ -133,10 +142,10 @@ class Comparison:
                 self._compare_records(self._former.records[former], self._now.records[now], path)
             return True
         old, new = _compound(former), _compound(now)
-        if old.kind == "values":
-            return self._constants_fit(old, new, path)
+        if "values" in (old.kind, new.kind):
+            return old.kind != new.kind or self._constants_fit(old, new, path)
         if old.kind != new.kind:
-            self.to_float = self._changed(
+            self.rounded[self._fields.get(path)] = self._changed(
                 former, now, path, "large numbers would be rounded, so write int | float"
             )
         if len(old.of) != len(new.of) or not self._limits_fit(old.limits, new.limits):
@@ -157,6 +166,10 @@ class Comparison:
                 raise Difference(path, change, "keep its value, and add new members at the end")
             if self._use is Use.ENTRIES:
                 self._compare_since(old.since, constant.since, name)
+        for constant, found in _lost_constants(former, now, path):
+            if self._use is not Use.STATE:
+                raise found
+            self.lost.setdefault(former, {})[constant] = found
         if not set(former.values) <= set(now.values):
             return self._use is Use.STATE
         if self._use is not Use.ENTRIES or former.values == now.values:
@@ -174,11 +187,13 @@ class Comparison:
 
     def _compare_records(self, former: Record, now: Record, path: str) -> None:
         pairs = list(_paired(former, now))
+        # Members with the former program decode the entries of the new one.
+        omits_defaults = former.omits_defaults or (now.omits_defaults and self._use is Use.ENTRIES)
         self._kept.setdefault(former, set()).update(old.name for old, new in pairs if old and new)
         new_fields = [new for old, new in pairs if old is None and new is not None]
         for old, new in pairs:
             if old is not None and new is not None:
-                self._compare_fields(former, old, new, _joined(path, new))
+                self._compare_fields(former, old, new, _joined(path, new), omits_defaults)
         # Schemas of release 23565f5 have no labels. Their nested records may have the field names of others.
         if former.label or former.tag is not None or former is self._former.root:
             self._compare_names(former, now, path)
@@ -212,17 +227,18 @@ class Comparison:
                 path, "encodes its fields in another way", "restore their order and omit_defaults"
             )
 
-    def _compare_fields(self, record: Record, former: Field, now: Field, path: str) -> None:
+    def _compare_fields(
+        self, record: Record, former: Field, now: Field, path: str, omits_defaults: bool
+    ) -> None:
         may_be_missing = former.optional and (
-            record.omits_defaults
-            or former.default is None
-            or (former.since > 1 and self._use is not Use.STATE)
+            omits_defaults or former.default is None or (former.since > 1 and self._use is not Use.STATE)
         )
         if former.optional != now.optional and (
             self._is_exact or (may_be_missing and self._use is Use.VALUES)
         ):
             old, new = ("optional" if field.optional else "required" for field in (former, now))
             raise Difference(path, f"was {old} and is now {new}")
+        self._fields[path] = former
         self._require(former.kind, now.kind, path)
         if self._is_exact:
             self._compare_since(former.since, now.since, path)
@@ -282,6 +298,25 @@ class Comparison:
         raise Difference(path, "is new", ", and ".join(steps))
 
 
+def _lost_constants(former: Compound, now: Compound, path: str) -> Iterator[tuple[Constant, Difference]]:
+    """The members of an enum that were removed, or whose number has another name now."""
+    names = {each.name for each in now.constants}
+    kept = {each.value for each in former.constants if each.name in names}
+    successors = {each.value: each.name for each in now.constants}
+    for constant in former.constants:
+        value, change = constant.value, f"no longer has {former.label}.{constant.name}"
+        if value in kept or constant.bits.bit_count() > 1:  # A combination of flags needs no name.
+            continue
+        if value not in now.values:
+            yield constant, Difference(path, change, "keep that member while it is stored")
+        elif value in successors and not value.startswith('"'):
+            renamed = f"@evolved(renamed={ {successors[value]: constant.name} })"
+            yield (
+                constant,
+                Difference(path, change, f"keep that member, or write {renamed} above {now.label}"),
+            )
+
+
 def _paired(former: Record, now: Record) -> Iterator[tuple[Field | None, Field | None]]:
     """Pair the fields of two records: by stored name, or by position if the record is an array."""
     if now.in_order:
@@ -313,6 +348,19 @@ _PLAIN: Final = frozenset(("any", "None", "bool", "int", "float", "str", "bytes"
 def _is_plain(kind: Kind) -> bool:
     """Whether values of this type are decoded to the same thing without a type."""
     return _compound(kind).kind in _PLAIN and all(map(_is_plain, _compound(kind).of))
+
+
+def _rounds(kind: Kind) -> bool:
+    """Whether decoding turns integers into floats anywhere in this type."""
+    members = list(map(_compound, members_of(kind)))
+    numbers = {each.kind for each in members} & {"int", "float"}
+    return numbers == {"float"} or any(_rounds(inner) for each in members for inner in each.of)
+
+
+def _is_literal_of(literal: Kind, kind: Kind) -> bool:
+    """Whether the first type is a Literal, and the second the type of all its values."""
+    found = {type(msgspec.json.decode(value)).__name__ for value in _compound(literal).values}
+    return found == {kind} and not _compound(literal).constants
 
 
 def _implies(former: str, now: str) -> bool:

@@ -27,7 +27,7 @@ def default_of(field: mi.Field) -> bytes | None:
         return encode_default(field.default)
     try:
         return encode_default(factory()) if _is_constant(factory) else COMPUTED
-    except (TypeError, RecursionError):  # The factory is a class that needs arguments, or creates itself.
+    except Exception:  # The factory is a class of the user, which may need arguments or create itself.
         return COMPUTED
 
 

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, TypeAlias
 
 import msgspec
 
-from ..core.version_numbers import includes, joined, library_of, program_of
+from ..core.version_numbers import includes, library_of, program_of
 from ..errors import ConfigurationError
 from .catalog import Catalog, Command, ObjectTypes
 from .schema import Schema
@@ -156,7 +156,7 @@ class EntryTypes:
         if known := version or (former and former.version):
             self.require_executable(source, known)
         if former is not None:
-            for conflict in Upgrade(former, self.catalog, joined(version, self.baseline)).conflicts():
+            for conflict in Upgrade(former, self.catalog, version).conflicts():
                 raise ConfigurationError(f"{source} holds entries of another type: {conflict}")
 
     def require_executable(self, source: str, version: int) -> None:

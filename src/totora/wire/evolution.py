@@ -38,7 +38,8 @@ def evolved(
 
     added: the version of your program that added each field or enum member. Commands that use it raise
         VersionTooNew until every member runs that version. A field needs a constant default.
-    renamed: the first name of each renamed field, by its current name. Stored data keeps the first name.
+    renamed: the first name of each renamed field or enum member, by its current name. Stored data keeps
+        the first name.
     removed: the version that removed each field, by its first name.
     since: the version that added this class to a union.
 

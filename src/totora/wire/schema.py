@@ -24,6 +24,7 @@ Kind: TypeAlias = "str | int | Compound"
 class Constant(msgspec.Struct, frozen=True, array_like=True):
     """A member of an enum.
 
+    name: its first name.
     value: as JSON.
     since: the version of the program that added it.
     bits: for a flag, the bits that no earlier version has.

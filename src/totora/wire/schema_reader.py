@@ -195,10 +195,11 @@ def _enum(kind: type[enum.Enum]) -> Compound:
     constants = []
     for name, member in members.items():
         bits = 0
-        if issubclass(kind, enum.Flag) and versions[name] > 1:
+        if issubclass(kind, enum.Flag):
             earlier = (each.value for other, each in members.items() if versions[other] < versions[name])
             bits = member.value & ~reduce(or_, earlier, 0)
-        constants.append(Constant(name, _ENCODE(member.value).decode(), versions[name], bits))
+        first_name = evolution.renamed.get(name, name)
+        constants.append(Constant(first_name, _ENCODE(member.value).decode(), versions[name], bits))
     values = _values(member.value for member in members.values())
     return replace(values, label=kind.__name__, constants=tuple(constants))
 

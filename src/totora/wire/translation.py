@@ -19,7 +19,7 @@ from ..errors import VersionTooNew
 from .defaults import are_equal
 from .schema import Compound, Field, Kind, Record, Schema, members_of
 
-__all__ = ["FromStored", "Rewriter", "ToStored"]
+__all__ = ["FromStored", "Rewriter", "ToStored", "is_default"]
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE: Final = msgspec.msgpack.Decoder().decode
@@ -174,7 +174,7 @@ class ToStored(_Translation):
             if key not in values:
                 continue
             if field.since > self._version:
-                if may_omit and _is_default(field, values[key]):
+                if may_omit and is_default(field, values[key]):
                     del values[key]
                     continue
                 self._too_new(key, field.since)
@@ -212,12 +212,18 @@ class FromStored(_Translation):
         return _renamed(values, [(field.name, field.key) for field in record.fields if field.key])
 
 
-def _is_default(field: Field, value: bytes) -> bool:
+def is_default(field: Field, value: bytes) -> bool:
     """Whether a value may be left out. 0, 0.0 and False are equal, but some types tell them apart."""
+    if field.default and value[0] in _ARRAYS and field.default[0] in _ARRAYS and _has_set(field.kind):
+        return set(map(bytes, _ITEMS(value))) == set(map(bytes, _ITEMS(field.default)))
     is_reordered = value[0] in _MAPS and len(value) == len(field.default or b"")
     return (
         are_equal(value, field.default) if field.kind == "float" or is_reordered else value == field.default
     )
+
+
+def _has_set(kind: Kind) -> bool:
+    return any(isinstance(each, Compound) and each.kind == "set" for each in members_of(kind))
 
 
 def _renamed(values: dict[str, bytes], pairs: Sequence[tuple[str, str]]) -> dict[str, bytes]:

@@ -31,10 +31,10 @@ class Upgrade:
         if not now.version:
             # Without a state machine, an addition can be used at once. Compare those that both programs know.
             version = min(_latest_declared(former), _latest_declared(now))
-        self._version = joined(version, 1)
+        self._baseline = max(former.baseline, now.baseline)
+        self._version = joined(version, self._baseline)
         self._program = program_of(self._version)
         self._next = max(self._program + 1, now.version)
-        self._baseline = max(former.baseline, now.baseline)
 
     def conflicts(self) -> Iterator[str]:
         """The changes that a data directory or a backup does not allow, each with its remedy."""
@@ -73,10 +73,15 @@ class Upgrade:
 
     def _changed(self, name: str) -> Iterator[str]:
         former, now = self._former.commands[name], self._now.commands[name]
+        if 0 < former.removed <= self._now.baseline and not includes(self._version, now.since):
+            return  # It was deleted, and a later version uses its name again, as that of the leases.
         if joined(former.since, self._baseline) != joined(now.since, self._baseline):
             yield f"{name} exists since version {program_of(former.since)}: leave since= or Since() as it was"
         if former.removed != now.removed and not former.exists_in(self._version):
-            yield f"{name} was removed in version {former.removed}: leave that declaration as it was"
+            yield (
+                f"{name} was removed in version {former.removed}: leave that declaration as it was; to add it "
+                f"again, delete what that version removed, and add Baseline({former.removed}) to objects="
+            )
         elif former.removed != now.removed and not now.exists_in(self._version):
             yield f"{name} is in use in version {self._program}: declare its removal for version {self._next}"
         if not now.is_builtin:
