@@ -170,6 +170,7 @@ from totora.etcd import Etcd
 
 async def main(port, *keys):
     async with Node(1, {1: ("127.0.0.1", int(port))}, objects=[kv := Etcd()], data_dir="data") as node:
+        await kv.machine.announce(1, "db1", [])
         for key in keys:
             await kv.put(key, "")
         await kv.get("a")
