@@ -18,6 +18,7 @@ from totora.cli.demo_cluster import free_addresses
 from totora.etcd import Etcd
 from totora.etcd.server import passwords, readiness
 from totora.etcd.server.methods import BY_NAME, METHODS, Right
+from totora.etcd.server.tokens import Tokens
 from totora.etcd.wire.gateway_json import from_json, plain
 from totora.etcd.wire.protobuf import decode, encode
 
@@ -135,6 +136,10 @@ class Call:
             body = len(data).to_bytes(5, "big") + data
         stays_open = protocol == "grpc" and method.name in ("Watch", "LeaseKeepAlive")
         client.h2.send_data(self._id, body, end_stream=not stays_open)
+        self._body = body
+
+    def repeat(self):
+        self._client.h2.send_data(self._id, self._body)
 
     def _received(self):
         """The complete messages so far, as in JSON. An error is the last one."""
@@ -459,5 +464,24 @@ def test_member_describes_its_last_state_during_a_restore(tmp_path):
             assert listed[0]["clientURLs"] == ["http://{}:{}".format(*cluster.leader.address)]
             status = await asked(member.address, "maintenance/status", {}, token)
             assert int(status["dbSize"]) == cluster.leader.kv.machine.size_bytes
+
+    run(scenario())
+
+
+def test_open_stream_renews_leases_after_its_token_expires(tmp_path, monkeypatch):
+    async def scenario():
+        async with cluster_with_users(tmp_path) as cluster, connected(cluster.leader.address) as streams:
+            client, token = Client2(*streams), await login(cluster.leader, "bob", "old")
+            case = Case("LeaseKeepAlive", "", "", {"ID": 7})
+            call = Call(client, "grpc", case, token)
+            assert await call.outcome() == 0
+            with monkeypatch.context() as expired:
+                expired.setattr(Tokens, "_has_expired", lambda *_: True)
+                assert await Call(client, "grpc", case, token).outcome() == NO_TOKEN
+                call.repeat()
+                assert (await call.message(1)).get("TTL") == "600"
+            await cluster.change("auth/user/changepw", name="bob", password="new")
+            call.repeat()
+            assert NO_TOKEN in (await call.message(2))["message"]
 
     run(scenario())

@@ -15,6 +15,7 @@ from ..wire.protobuf import decode
 from ..wire.status import Code, EtcdError
 from .methods import BY_GRPC_PATH, Method
 from .refusals import refusal_of
+from .sender import User
 from .services import Services
 from .streaming import cancel_on_close, send_all
 
@@ -155,6 +156,8 @@ class _Renewing:
         self._services, self._exchange = services, exchange
         self._messages = _Messages()
         self._pending: set[asyncio.Future[Answer]] = set()
+        self._user: User | None = None
+        """Kept when the token expires, because a client cannot replace the token of an open stream."""
         self._is_received = self._is_over = False
         exchange.begin(200, _HEADERS)
         exchange.on_data, exchange.on_end = self._on_data, self._on_end
@@ -185,9 +188,9 @@ class _Renewing:
         return not self._is_over and len(self._pending) < RENEWALS_MAX and not self._exchange.is_full
 
     def _renew(self, message: bytes) -> None:
-        pending = self._services.call(
-            "LeaseKeepAlive", message, self._exchange.request, self._respond, self._end
-        )
+        services, origin = self._services, self._exchange.request
+        self._user = self._user or services.logged_in(origin)
+        pending = services.call("LeaseKeepAlive", message, origin, self._respond, self._end, self._user)
         if pending is not None:
             self._pending.add(pending)
             self._exchange.charge(size_bytes := RENEWAL_BYTES + len(message))
