@@ -166,7 +166,10 @@ def tls_contexts(
 def tls_server_context(
     certificate: str | PathLike[str], key: str | PathLike[str], authority: str | PathLike[str] | None = None
 ) -> ssl.SSLContext:
-    """A context with TLS 1.2 or later for `Etcd.listen` and `Monitor.listen`, independent of the certificates of nodes.
+    """A context with TLS 1.2 or later for `Etcd.listen` and `Monitor.listen`, independent of the certificates of nodes::
+
+        async with kv.listen("10.0.0.1:2379", tls=tls_server_context("host.pem", "host.key")):
+            ...
 
     certificate, key: PEM files. The certificate has the host names or addresses that clients connect to.
     authority: PEM file of a CA. Clients must show a certificate that it signed. None: they need no certificate.
