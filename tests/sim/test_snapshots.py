@@ -438,3 +438,15 @@ def test_no_command_is_repeated_after_a_snapshot():
             cluster.call(lambda _, line=line: journal.add(line), at=leader)
         cluster.start(lagging).advance(10)
         assert cluster.machine(lagging).objects["Journal"].lines == list(range(40))
+
+
+def test_restart_applies_committed_commands_once():
+    with Cluster(3, machine=Journal) as cluster:
+        leader = cluster.start().settle().leader()
+        journal = cluster.attach(Journal())
+        cluster.call(lambda _: journal.add(1), at=leader)
+        cluster.partition({leader}, cluster.others(leader))
+        cluster.spawn(lambda _: journal.add(2), at=leader)
+        cluster.advance(0.1).kill(leader)
+        cluster.start(leader).advance(1)
+        assert cluster.machine(leader).objects["Journal"].lines == [1]

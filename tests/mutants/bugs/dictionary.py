@@ -23,7 +23,7 @@ BUGS: Final = (
         "A put without a time to live removes the previous one.",
         "etcd's leases",
         [(Dictionary._put, "elif former.end_ns and not end_ns:", "elif False:")],
-        violates=["all dictionaries are the same", "the dictionary is linearizable"],
+        violates=["an item without a time to live does not expire", "all dictionaries are the same"],
         workload="dict",
     ),
     Bug(

@@ -162,6 +162,7 @@ BUGS: Final = (
         ],
         violates=["BecomeLeader"],
         tests=["test_5_2_a_candidates_own_vote_counts_once_durable"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "leader_stays_at_a_higher_term",

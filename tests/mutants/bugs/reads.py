@@ -138,6 +138,8 @@ BUGS: Final = (
             )
         ],
         violates=["all machines are in the state that the log leads to", "the history is not linearizable"],
+        tests=["test_restart_applies_committed_commands_once"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "applied_twice_after_it_was_read_from_the_disk",
@@ -150,7 +152,7 @@ BUGS: Final = (
                 "if (self._take(batches) and self._take(batches)) or",
             )
         ],
-        violates=["each entry is applied once, in the order of the log", "the history is not linearizable"],
+        tests=["test_a_long_replay_leaves_the_loop_time_for_everything_else"],
     ),
     Bug(
         "result_of_the_next_command",

@@ -35,6 +35,7 @@ BUGS: Final = (
         ],
         violates=["HandleAppendEntriesRequest"],
         tests=["test_duplicate_append", "test_all_properties_hold_in_random_runs"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "conflict_kept",
@@ -126,6 +127,7 @@ BUGS: Final = (
             "test_5_3_a_heartbeat_of_a_new_term_is_answered_once_the_term_is_durable",
             "test_all_properties_hold_in_random_runs",
         ],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "leader_counts_itself_before_its_sync",

@@ -169,7 +169,7 @@ BUGS: Final = (
         "When a log starts after a snapshot, the new start is written to disk.",
         "paper 7",
         [(WriteAheadLog._write, "if write.base is not None:", "if False:")],
-        violates=["Restart"],
+        violates=["Restart", "Log Matching", "Log Summary", "node N does not start, and its disk is sound"],
         tests=["test_snapshot_install_crash"],
     ),
     Bug(

@@ -162,6 +162,7 @@ BUGS: Final = (
         ],
         violates=["node N does not start, and its disk is sound", "Restart"],
         tests=["test_lost_unsynced_writes_of_a_killed_process"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "tail_of_a_failed_sync_not_written_again",
@@ -174,7 +175,7 @@ BUGS: Final = (
                 "pass",
             )
         ],
-        violates=["node N does not start, and its disk is sound", "Restart"],
+        violates=["node N does not start, and its disk is sound", "Restart", "Clean Stop"],
     ),
     Bug(
         "torn_tail_not_erased",
@@ -197,6 +198,7 @@ BUGS: Final = (
         [(recovery._scan_newest, "if behind.synced > end:", "if False:")],
         violates=["Restart"],
         tests=["test_midlog_corruption"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "damaged_segment_read_as_far_as_it_goes",
@@ -212,6 +214,8 @@ BUGS: Final = (
         "Protocol-Aware Recovery, FAST '18",
         [(Batch.parse, "if zlib.crc32(memoryview(data)[4:]) != checksum:", "if False:")],
         violates=["not within N virtual seconds"],
+        tests=["test_a_flipped_batch_is_found_by_one_of_both_checksums"],
+        unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
         "checksum_of_a_record_not_checked",
