@@ -63,6 +63,7 @@ class Injector:
     injected: the number of faults that took place, by kind. lost: nodes that can never return, at most a minority.
     copies: the latest data directory that each of the faults `restore` and `recover` has made. None: nothing
         would check them, so these faults do not happen.
+    may_age_log: whether the time in the log may jump ahead. Keys and leases of a state machine would expire early.
     """
 
     def __init__(self, world: World) -> None:
@@ -70,7 +71,7 @@ class Injector:
         self.injected: Counter[str] = Counter()
         self.lost: set[NodeId] = set()
         self.copies: dict[str, DataCopy] | None = None
-        self.quiet = False
+        self.quiet = self.may_age_log = False
         self._cuts: Counter[Way] = Counter()
         self._holds: Counter[Way] = Counter()
         self._undo: dict[int, Callable[[], object]] = {}

@@ -8,7 +8,9 @@ from functools import partial
 from typing import Final
 
 from ..aio.server.runtime import Runtime
+from ..core.roles import Leader
 from ..core.state import SNAPSHOTS_KNOWN
+from ..core.summary import SESSION_IDLE_NS
 from .gate import Gate
 from .injector import MS, Injector, fault
 from .operator_faults import request_snapshot
@@ -25,14 +27,17 @@ SLOW_COMMAND_NS: Final = 6 * MS
 
 @fault("depose", (1_000, 10_000), weight=2)
 def _depose(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
-    """One leader after the other is isolated until it is replaced. It must truncate its newest entries."""
+    """One leader after the other is isolated, and must truncate its newest entries. Sessions may expire."""
     if len(injector.hosts()) < 3:
         return None
     world, is_active = injector.world, True
 
     async def depose() -> None:
         while is_active:
-            if (leader := world.leader()) is not None:
+            if (leader := world.leader()) is not None and injector.may_age_log and chance.random() < 0.3:
+                _expire_sessions(leader)
+                await world.sleep(0.3 * chance.random())
+            if is_active and (leader := world.leader()) is not None:
                 heal = injector.isolate(leader)
                 leader.gate.enter(partial(_append_noop, leader.running._started()))
                 await world.sleep(0.5 * chance.random())  # Its clients append entries too.
@@ -48,6 +53,13 @@ def _depose(injector: Injector, chance: random.Random) -> Callable[[], object] |
 
     _ = world.task(depose())
     return undo
+
+
+def _expire_sessions(leader: Host) -> None:
+    """Make the next entry so much later that all sessions expire, without simulating that time."""
+    role = leader.raft.state.role
+    assert isinstance(role, Leader), "only a leader has a time for the log"
+    role.epoch_ns += SESSION_IDLE_NS
 
 
 def _append_noop(runtime: Runtime) -> None:
