@@ -172,3 +172,40 @@ def test_sorted_page_is_a_part_of_the_range(monkeypatch):
         for order, expected in (kv.SortOrder.ASCEND, whole), (kv.SortOrder.DESCEND, whole[::-1]):
             page = ranged(store, *ends, revision=revision, limit=limit, sort_order=order)
             assert (page.kvs, page.more, page.count) == (expected[:limit], len(whole) > limit, len(whole))
+
+
+def test_compacted_space_is_free_at_once():
+    store, quota_bytes = Store(), 100_000
+    small, large = (
+        with_limits(encode(kv.PutRequest(key=b"a", value=bytes(size))), 0, quota_bytes)
+        for size in (100, 9_000)
+    )
+    while not ask(store, "put", small).code:
+        pass
+    ask(store, "compact", kv.CompactionRequest(revision=store.latest))
+    for _ in range(10):
+        assert (ask(store, "put", large).code, store.used_bytes < quota_bytes) == (0, True)
+
+
+def test_leases_count_as_keys(monkeypatch):
+    monkeypatch.setattr(keys, "FREE_KEYS", 1)
+    store = Store()
+    for id in range(1, 6):
+        ask(store, "grant", kv.LeaseGrantRequest(id=id, ttl=60))
+    assert store.used_bytes == 4 * keys.KEY_BYTES_MIN
+
+
+@pytest.mark.parametrize("compares", [False, True])
+def test_examined_values_of_one_key_are_limited(compares, monkeypatch):
+    monkeypatch.setattr(costs, "EXAMINED_MAX", 0)
+    store = Store()
+    put(store, b"a", bytes(100_000))
+    compare = kv.Compare(key=b"a", target=kv.CompareTarget.VALUE)
+    read = kv.RequestOp(
+        request_range=kv.RangeRequest(key=b"a", sort_target=kv.SortTarget.VALUE, keys_only=True)
+    )
+    for count, code in (4, 0), (5, 8):
+        request = (
+            kv.TxnRequest(compare=[compare] * count) if compares else kv.TxnRequest(success=[read] * count)
+        )
+        assert ask(store, "txn", request).code == code

@@ -95,12 +95,12 @@ def examines_too_much(history: History, request: TxnRequest, *, is_command: bool
 def _scans(request: TxnRequest, is_command: bool) -> Iterator[tuple[bytes, bytes, bool, bool]]:
     """The ranges that may be read completely, whether at an earlier revision, and whether with their values."""
     for condition in request.compare:
-        if condition.range_end:
+        if condition.range_end or condition.target == CompareTarget.VALUE:
             yield condition.key, condition.range_end, False, condition.target == CompareTarget.VALUE
     for each in (*request.success, *request.failure):
         if (read := each.request_range) is None:
             yield from _scans(each.request_txn, is_command) if each.request_txn else ()
-        elif read.range_end:
+        elif read.range_end or read.sort_target == SortTarget.VALUE:
             is_cheap = read.count_only or (read_limit(read) and not is_command and not read.sort_target)
             if read.revision > 0 or not is_cheap:
                 yield read.key, read.range_end, read.revision > 0, read.sort_target == SortTarget.VALUE

@@ -84,6 +84,10 @@ class Limits:
         self._reserved_bytes = self._quota_bytes = _UNLIMITED
         return request
 
+    def fits(self, size_bytes: int) -> bool:
+        """Whether a store of this size is within the quota."""
+        return size_bytes <= self._quota_bytes
+
     def check_space(self, used_bytes: int, added_bytes: int) -> None:
         """Raises EtcdError if a write would exceed the quota."""
         if used_bytes + added_bytes <= self._quota_bytes:
