@@ -21,7 +21,7 @@ def framed(message):
 
 @cache
 def _block(path):
-    method = "POST" if path.startswith("/etcd") else "GET"
+    method = "POST" if "." in path else "GET"
     return headers(1, (":method", method), REQUEST[1], (":path", path), ("content-type", "application/grpc"))[
         9:
     ]
@@ -57,10 +57,13 @@ class Channel(asyncio.Protocol):
 
     def connection_made(self, transport):
         self.transport = transport
+        transport.write(PREFACE + raw(4, 0, 0))
+        if self._reads:
+            self.read_all()
+
+    def read_all(self):
         huge = HUGE.to_bytes(4, "big")
-        transport.write(
-            PREFACE + (raw(4, 0, 0, b"\0\4" + huge) + raw(8, 0, 0, huge) if self._reads else raw(4, 0, 0))
-        )
+        self.transport.write(raw(4, 0, 0, b"\0\4" + huge) + raw(8, 0, 0, huge))
 
     def connection_lost(self, exc):
         for id in list(self._calls):

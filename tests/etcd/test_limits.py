@@ -15,11 +15,13 @@ from tests.levels import by_level
 from tests.processes.waiting import eventually, run
 from totora.core.versions import RULES
 from totora.etcd import EtcdError
-from totora.etcd.server import events, services, watches
+from totora.etcd.server import events, sender, services, watches
 from totora.etcd.store import Store, limits
 from totora.etcd.wire import kv, transcoding
 from totora.etcd.wire.gateway_json import plain
+from totora.etcd.wire.health import HealthCheckRequest
 from totora.etcd.wire.protobuf import decode, encode
+from totora.http import buffers
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 
@@ -185,3 +187,52 @@ def test_json_in_portions_is_the_same(monkeypatch):
     for body in bodies:
         out = b"".join(transcoding.json_parts(kv.TxnResponse, body, b"\n\2\x18\7"))
         assert json.loads(out) == plain(decode(kv.TxnResponse, b"\n\2\x18\7" + body))
+
+
+def test_burst_of_small_results(monkeypatch):
+    monkeypatch.setattr(services, "BUFFER_BYTES", 1 << 20)
+    monkeypatch.setattr(sender, "IN_FLIGHT_BYTES_MAX", 1 << 18)
+
+    async def scenario(member, client):
+        await member.kv.put("a", bytes(16_000))
+        async with channel(member.address, reads=False) as slow:
+            calls = slow.start("KV/Range", [get := framed(kv.RangeRequest(key=b"a"))] * 600)
+            for _ in range(20):
+                assert await client.statuses("KV/Range", [get]) == {"0"}
+            slow.read_all()
+            assert {await call.status for call in calls} == {"0"}
+
+    monkeypatch.setattr(buffers, "READ_BYTES_MIN", 0)
+    served(scenario, quota_bytes=8 << 20)
+
+
+@pytest.mark.parametrize("wanted", [ALL, {"key": b"a"}])
+def test_slow_reader_does_not_delay_others(wanted, monkeypatch):
+    monkeypatch.setattr(services, "BUFFER_BYTES", 4 << 20)
+    monkeypatch.setattr(sender, "IN_FLIGHT_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr(buffers, "READ_BYTES_MIN", 0)  # It is just fast enough to stay connected.
+
+    async def scenario(member, client):
+        for key in "abcdef":
+            await member.kv.put(key, bytes(800_000))
+        async with channel(member.address, reads=False) as slow:
+            calls = slow.start("KV/Range", [framed(kv.RangeRequest(**wanted))] * 20)
+            await eventually("a response has begun", lambda: calls[0].data)
+            assert await client.statuses("KV/Range", [framed(kv.RangeRequest(key=b"a"))] * 8) == {"0"}
+            [call] = client.start("Watch/Watch", [watch(**ALL, start_revision=1)])
+            await eventually("the history arrives", lambda: len(call.data) > 4_800_000)
+            assert not any(each.status.done() for each in calls)
+
+    served(scenario, quota_bytes=8 << 20)
+
+
+def test_request_of_a_long_stream_stays_counted(monkeypatch):
+    monkeypatch.setattr(services, "BUFFER_BYTES", 1 << 20)
+
+    async def scenario(member, client):
+        request = framed(HealthCheckRequest(service="a" * 300_000))
+        calls = client.start("/grpc.health.v1.Health/Watch", [request] * 20)
+        await eventually("all are answered", lambda: all(call.data or call.status.done() for call in calls))
+        assert sum(bool(call.data) for call in calls) <= 10
+
+    served(scenario, quota_bytes=8 << 20)

@@ -71,7 +71,7 @@ def test_large_responses_wait_for_readers(kind, continues):
     buffers = Buffers(1 << 20)
     first, second = Client(kind, buffers), Client(kind, buffers)
     first.exchange.reply(200, (), bytes(5 << 20))
-    assert (second.exchange.has_room(100), second.exchange.has_room(1 << 20)) == (True, False)
+    assert (second.exchange.has_room(1 << 20), second.exchange.has_room(5 << 20)) == (True, False)
     for _ in range(25):
         buffers.check()
         if continues:
@@ -90,3 +90,19 @@ def test_largest_account_ends_at_the_limit(kind, use):
         use(large)
         assert max(buffers.request_bytes, buffers.response_bytes) <= 3 << 20
     assert (len(large.evictions), small.evictions) == (1, [])
+
+
+@pytest.mark.parametrize("others_wait", [False, True])
+def test_client_may_send_its_requests_one_after_the_other(kind, others_wait):
+    buffers = Buffers(2 * UPLOAD_BYTES)
+    first, second = Client(Http2Connection, buffers), Client(kind, buffers)
+    first.send()
+    for id in 3, 5:
+        first.connection.receive(headers(id) + raw(0, 0, id, bytes(16_000)) * 3, 0.0)
+    if others_wait:
+        second.send()
+    for _ in range(2 * STALL_CHECKS_MAX):
+        buffers.check()
+        if others_wait:
+            first.send()
+    assert first.evictions == []

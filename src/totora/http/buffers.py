@@ -1,20 +1,29 @@
 """`Buffers`: limits the memory for the requests and responses of all connections of a server.
 
 Large requests and responses wait while memory is scarce. A client that makes others wait must keep sending or
-reading, or it is disconnected. Small ones never wait: beyond a higher limit, the connection with most of them ends.
+reading, or it is disconnected. Beyond a higher limit, the connection that uses most memory ends.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Callable
 from operator import attrgetter
 from typing import Final, Protocol
 
-__all__ = ["BUFFER_BYTES", "STALL_CHECK_S", "Account", "Buffers", "Upload"]
+__all__ = ["BUFFER_BYTES", "LARGE_BYTES", "SMALL_BYTES", "STALL_CHECK_S", "Account", "Buffers", "Upload"]
 
 BUFFER_BYTES: Final = 32 << 20
 """The default size of large requests, and of unread responses, from which further ones wait."""
+
+SMALL_BYTES: Final = 32 << 10
+"""Requests and responses up to this size never wait for other clients."""
+
+LARGE_BYTES: Final = 4 << 20
+"""Larger responses cannot use the reserve of a full buffer."""
+
+UNREAD_BYTES: Final = 256 << 10
+"""A client with less unread data keeps up with its responses."""
 
 UPLOAD_BYTES: Final = 2 << 20
 """The assumed size of a large request."""
@@ -23,19 +32,21 @@ STALL_CHECK_S: Final = 0.5
 STALL_CHECKS_MAX: Final = 5
 SENT_BYTES_MIN: Final = 64 << 10
 READ_BYTES_MIN: Final = 1 << 20
-"""While others wait, a client must send or read this much within this many checks. Checks are counted instead of
-time, so that a pause of this process is not blamed on clients.
+"""While others wait, a client must send this much for each large request, or read this much, within this many checks.
+Checks are counted instead of time, so that a pause of this process is not blamed on clients.
 """
 
 UPLOAD_CHECKS_MAX: Final = 120
-"""The same for a large request while nobody waits."""
+"""The same for a large request while no other client waits."""
+
+ANSWER_CHECKS_MAX: Final = 20
+"""A complete large request makes others wait only for so long. It may never end, for example if it waits for a lock."""
 
 
 class Upload(Protocol):
     """A request with a large body."""
 
     account: Account
-    body_bytes: int
     is_received: bool
 
     def resume(self) -> None:
@@ -44,14 +55,13 @@ class Upload(Protocol):
 
 
 class _Progress:
-    """Counts the checks since a number of bytes has changed enough."""
+    """Counts the checks since a number of bytes has grown enough."""
 
-    def __init__(self, step_bytes: int) -> None:
-        self._step_bytes = step_bytes
-        self._bytes = self.checks = 0
+    def __init__(self, now_bytes: int = 0) -> None:
+        self._bytes, self.checks = now_bytes, 0
 
-    def check(self, now_bytes: int) -> int:
-        if abs(now_bytes - self._bytes) >= self._step_bytes:
+    def check(self, now_bytes: int, step_bytes: int) -> int:
+        if now_bytes - self._bytes >= step_bytes:
             self._bytes, self.checks = now_bytes, 0
         self.checks += 1
         return self.checks
@@ -62,15 +72,20 @@ class Buffers:
 
     size_bytes: see BUFFER_BYTES.
     request_bytes, response_bytes: the sums of all accounts.
+    reserve_end_bytes: the size of the buffer for responses with its reserve, see `Account.has_room`.
+    waiting: the accounts that wait for room for a response.
     """
 
     def __init__(self, size_bytes: int = BUFFER_BYTES) -> None:
         self.size_bytes: Final = size_bytes
+        self.reserve_end_bytes: Final = size_bytes * 3 // 2
         self.request_bytes = self.response_bytes = 0
         self.accounts: Final[set[Account]] = set()
-        self._uploads: dict[Upload, _Progress] = {}
+        self._uploads: dict[Upload, int] = {}
+        """The number of checks since each request was complete."""
+        self._senders: dict[Account, _Progress] = {}
         self._queued: OrderedDict[Upload, None] = OrderedDict()
-        self._waiting: dict[Callable[[], None], None] = {}
+        self.waiting: Final[dict[Account, None]] = {}
 
     # -- requests
 
@@ -88,21 +103,17 @@ class Buffers:
     def end_upload(self, upload: Upload) -> None:
         """The request is answered or cancelled."""
         self._queued.pop(upload, None)
-        self._uploads.pop(upload, None)
+        if self._uploads.pop(upload, None) is not None and upload.is_received:
+            self._senders.pop(upload.account, None)  # It may have lacked only a few bytes.
         self._resume_uploads()
 
     def _resume_uploads(self) -> None:
         while self._queued and len(self._uploads) * UPLOAD_BYTES < self.size_bytes:
             upload, _ = self._queued.popitem(last=False)
-            self._uploads[upload] = _Progress(SENT_BYTES_MIN)
+            self._uploads[upload] = 0
             upload.resume()
 
     # -- responses
-
-    @property
-    def is_full(self) -> bool:
-        """Whether large responses must wait."""
-        return self.response_bytes >= self.size_bytes
 
     def cost(self, size_bytes: int) -> int:
         """How much a response counts. One of any size makes others wait, but does not end its connection."""
@@ -110,37 +121,36 @@ class Buffers:
 
     def add_responses(self, size_bytes: int) -> None:
         """Count memory for responses. The size is negative if it is freed."""
-        self.response_bytes += size_bytes
-        if size_bytes > 0 and self.response_bytes > 3 * self.size_bytes:
+        before = self.response_bytes
+        self.response_bytes = after = before + size_bytes
+        if size_bytes > 0 and after > 3 * self.size_bytes:
             max(self.accounts, key=attrgetter("response_bytes")).evict("it has too many unread responses")
-        elif self._waiting and not self.is_full:
-            waiting, self._waiting = self._waiting, {}
-            for drained in waiting:
-                drained()
-
-    def wait(self, drained: Callable[[], None]) -> None:
-        """Call a function once when `is_full` becomes false. It must not write at once."""
-        self._waiting[drained] = None
-
-    def cancel(self, drained: Callable[[], None]) -> None:
-        """Undo `wait`."""
-        self._waiting.pop(drained, None)
+        elif after < self.size_bytes <= before or after < self.reserve_end_bytes <= before:
+            for account in list(self.waiting):
+                account.wake()
 
     # -- slow clients
 
     def check(self) -> None:
         """Disconnect the clients that keep others waiting. Call it every STALL_CHECK_S."""
-        checks_max = STALL_CHECKS_MAX if self._queued else UPLOAD_CHECKS_MAX
-        for upload, progress in list(self._uploads.items()):
-            if progress.check(upload.body_bytes) <= checks_max:
-                continue
-            if not upload.is_received:
-                upload.account.evict("it sends a request too slowly")
-            elif progress.checks > 4 * STALL_CHECKS_MAX:
-                self.end_upload(upload)  # It may wait for ever, for example for a lock.
-        if self._waiting:
+        self._check_uploads()
+        if self.waiting:
             for account in [each for each in self.accounts if each.response_bytes]:
                 account.check_reading()
+
+    def _check_uploads(self) -> None:
+        # A client may send its requests in any order, so they count together.
+        queued = {upload.account for upload in self._queued}
+        unfinished = Counter(each.account for each in self._uploads if not each.is_received)
+        self._senders = {each: self._senders.get(each) or _Progress(each.sent_bytes) for each in unfinished}
+        for account, progress in self._senders.items():
+            checks_max = STALL_CHECKS_MAX if queued - {account} else UPLOAD_CHECKS_MAX
+            if progress.check(account.sent_bytes, unfinished[account] * SENT_BYTES_MIN) > checks_max:
+                account.evict("it sends a request too slowly")
+        for upload in [each for each in self._uploads if each.is_received]:
+            self._uploads[upload] += 1
+            if self._uploads[upload] > ANSWER_CHECKS_MAX:
+                self.end_upload(upload)
 
 
 class Account:
@@ -148,14 +158,16 @@ class Account:
 
     disconnect: closes the connection soon. Takes the reason.
     read_bytes: how much data the client has read that had to wait for it.
+    sent_bytes: how much of large requests it has sent.
     """
 
     def __init__(self, buffers: Buffers, disconnect: Callable[[str], None]) -> None:
         self.buffers: Final = buffers
         self._disconnect = disconnect
-        self.request_bytes = self.response_bytes = self.read_bytes = 0
+        self.request_bytes = self.response_bytes = self.read_bytes = self.sent_bytes = 0
         self.is_closed = False
-        self._reading = _Progress(READ_BYTES_MIN)
+        self._reading = _Progress()
+        self._waiting: dict[Callable[[], None], None] = {}
         buffers.accounts.add(self)
 
     def add_requests(self, size_bytes: int) -> None:
@@ -171,10 +183,41 @@ class Account:
                 self._reading.checks = 0
             self.response_bytes += size_bytes
             self.buffers.add_responses(size_bytes)
+            if self._waiting and self.response_bytes < UNREAD_BYTES <= self.response_bytes - size_bytes:
+                self.wake()
+
+    def has_room(self, size_bytes: int) -> bool:
+        """Whether there is memory for a response. A full buffer has a reserve, so that a slow client delays itself."""
+        buffers = self.buffers
+        if buffers.response_bytes < buffers.size_bytes:
+            return True
+        has_reserve = buffers.response_bytes < buffers.reserve_end_bytes
+        keeps_up = self.response_bytes < UNREAD_BYTES
+        if size_bytes <= SMALL_BYTES:
+            return keeps_up or has_reserve
+        return keeps_up and has_reserve and size_bytes <= LARGE_BYTES
+
+    def wait(self, drained: Callable[[], None]) -> None:
+        """Call a function once when `has_room` may have become true. It must not write at once."""
+        self._waiting[drained] = self.buffers.waiting[self] = None
+
+    def cancel(self, drained: Callable[[], None]) -> None:
+        """Undo `wait`."""
+        if self._waiting:
+            self._waiting.pop(drained, None)
+            if not self._waiting:
+                del self.buffers.waiting[self]
+
+    def wake(self) -> None:
+        """Call the functions that wait."""
+        waiting, self._waiting = self._waiting, {}
+        self.buffers.waiting.pop(self, None)
+        for drained in waiting:
+            drained()
 
     def check_reading(self) -> None:
         """Disconnect the client if it has read too little since the last calls."""
-        if self._reading.check(self.read_bytes) > STALL_CHECKS_MAX:
+        if self._reading.check(self.read_bytes, READ_BYTES_MIN) > STALL_CHECKS_MAX:
             self.evict("it reads responses too slowly")
 
     def evict(self, reason: str) -> None:
@@ -189,3 +232,4 @@ class Account:
         self.add_responses(-self.response_bytes)
         self.is_closed = True
         self.buffers.accounts.discard(self)
+        self.wake()

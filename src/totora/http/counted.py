@@ -5,17 +5,13 @@ from __future__ import annotations
 from abc import abstractmethod
 from typing import Final
 
-from .buffers import Account
+from .buffers import SMALL_BYTES, Account
 from .exchange import Exchange, Request
-from .protocol import FULL_BYTES
 
 __all__ = ["CountedExchange"]
 
 EXCHANGE_BYTES: Final = 3_000
 """The memory for an open request and its handler, without headers and body."""
-
-SMALL_BYTES: Final = 32 << 10
-"""Requests and responses up to this size never wait for other clients."""
 
 
 class CountedExchange(Exchange):
@@ -33,10 +29,9 @@ class CountedExchange(Exchange):
     """Whether the response is complete, or the client has gone."""
 
     def __init__(self, request: Request, account: Account) -> None:
-        super().__init__(request)
-        self.account = account
-        self._charged_bytes = self._unwritten_bytes = 0
-        self.charge(EXCHANGE_BYTES + request.size_bytes)
+        super().__init__(request, account)
+        self._charged_bytes, self._unwritten_bytes = EXCHANGE_BYTES + request.size_bytes, 0
+        account.add_requests(self._charged_bytes)
 
     @property
     def is_large(self) -> bool:
@@ -66,14 +61,16 @@ class CountedExchange(Exchange):
         elif size_bytes <= SMALL_BYTES < before:
             self.account.buffers.end_upload(self)
             self.resume()
+        elif SMALL_BYTES < before < size_bytes and not self.is_paused:
+            self.account.sent_bytes += size_bytes - before
 
     def has_room(self, size_bytes: int) -> bool:
         account = self.account
         if self.is_full or account.is_closed:
             return False
-        if not account.buffers.is_full or (size_bytes <= SMALL_BYTES and account.response_bytes < FULL_BYTES):
+        if account.has_room(size_bytes):
             return True
-        account.buffers.wait(self.report_drained)
+        account.wait(self.report_drained)
         return False
 
     def close(self) -> None:
@@ -81,11 +78,10 @@ class CountedExchange(Exchange):
         if self._unwritten_bytes:
             self.charge_response(-self._unwritten_bytes)
         self.is_closed = True
-        buffers = self.account.buffers
         self.account.add_requests(-self._charged_bytes)
-        buffers.cancel(self.report_drained)
+        self.account.cancel(self.report_drained)
         if self.is_large:
-            buffers.end_upload(self)
+            self.account.buffers.end_upload(self)
 
     @abstractmethod
     def resume(self) -> None:

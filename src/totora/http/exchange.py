@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from .buffers import Account
+
 __all__ = ["Exchange", "Handler", "Headers", "Request"]
 
 Headers = Iterable[tuple[str, str]]
@@ -53,8 +55,8 @@ class Exchange(ABC):
     on_closed: called once if the client has gone, or has cancelled the request, before the response was complete.
     """
 
-    def __init__(self, request: Request) -> None:
-        self.request = request
+    def __init__(self, request: Request, account: Account) -> None:
+        self.request, self.account = request, account
         self.on_data: Callable[[bytes], None] = _ignore
         self.on_end: Callable[[], None] = _ignore
         self.on_drained: Callable[[], None] = _ignore

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import AsyncGenerator, Callable, Iterator
 from functools import partial
 from typing import Final, cast
@@ -12,7 +13,7 @@ import msgspec
 
 from ...aio.api.futures import new_future, settle
 from ...errors import NodeStopped
-from ...http.exchange import Exchange, Request
+from ...http.exchange import Exchange
 from ...monitoring.exposition import TEXT, to_text
 from ..wire.gateway_json import requests_from_json
 from ..wire.kv import WatchRequest, WatchResponse
@@ -103,16 +104,27 @@ def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -
         _refuse(exchange, EtcdError(Code.INVALID_ARGUMENT, str(error)))
         return
 
-    origin, line = exchange.request, partial(_line, method.response)
+    line = partial(_line, method.response)
     if method.name == "Watch":
         _watch(services, exchange, cast("list[WatchRequest]", requests))
     elif method.name == "LeaseKeepAlive":
-        send_all(exchange, _HEADERS, _renewals(services, requests, origin), line, _refuse, _end)
+        size_bytes = sum(map(sys.getsizeof, requests)) + len(body)
+        send_all(exchange, size_bytes, _HEADERS, _renewals(services, requests, exchange), line, _refuse, _end)
     elif method.name == "Observe":
-        send_all(exchange, _HEADERS, services.observe(encode(requests[0]), origin), line, _refuse, _end)
+        send_all(
+            exchange,
+            len(body),
+            _HEADERS,
+            services.observe(encode(requests[0]), exchange),
+            line,
+            _refuse,
+            _end,
+        )
     else:
         respond = partial(_respond, exchange, method.response)
-        pending = services.call(method.name, encode(requests[0]), origin, respond, partial(_refuse, exchange))
+        pending = services.call(
+            method.name, encode(requests[0]), exchange, respond, partial(_refuse, exchange)
+        )
         cancel_on_close(exchange, pending)
 
 
@@ -127,12 +139,12 @@ def _respond(exchange: Exchange, kind: type[Message], header: bytes, rest: bytes
     body.end()
 
 
-async def _renewals(services: Services, requests: list[Message], origin: Request) -> AsyncGenerator[bytes]:
+async def _renewals(services: Services, requests: list[Message], exchange: Exchange) -> AsyncGenerator[bytes]:
     def renew(request: Message) -> asyncio.Future[bytes]:
         response: asyncio.Future[bytes] = new_future()
         done = partial(settle, response)
         services.call(
-            "LeaseKeepAlive", encode(request), origin, lambda header, rest: done(header + rest), done
+            "LeaseKeepAlive", encode(request), exchange, lambda header, rest: done(header + rest), done
         )
         return response
 

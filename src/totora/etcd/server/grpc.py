@@ -130,11 +130,13 @@ class _Unary:
             _refuse(exchange, EtcdError(Code.INTERNAL, "grpc: the request contains no message"))
         elif method.service == "Health":
             statuses = services.probes.serving_status(request, follow=method.name == "Watch")
-            send_all(exchange, _HEADERS, statuses, _framed, _refuse, _end)
+            send_all(exchange, len(request), _HEADERS, statuses, _framed, _refuse, _end)
         elif method.name == "Observe":
-            send_all(exchange, _HEADERS, services.observe(request, exchange.request), _framed, _refuse, _end)
+            send_all(
+                exchange, len(request), _HEADERS, services.observe(request, exchange), _framed, _refuse, _end
+            )
         else:
-            pending = services.call(method.name, request, exchange.request, self._respond, self._refuse)
+            pending = services.call(method.name, request, exchange, self._respond, self._refuse)
             cancel_on_close(exchange, pending)
 
     def _respond(self, header: bytes, rest: bytes) -> None:
@@ -188,9 +190,9 @@ class _Renewing:
         return not self._is_over and len(self._pending) < RENEWALS_MAX and not self._exchange.is_full
 
     def _renew(self, message: bytes) -> None:
-        services, origin = self._services, self._exchange.request
-        self._user = self._user or services.logged_in(origin)
-        pending = services.call("LeaseKeepAlive", message, origin, self._respond, self._end, self._user)
+        services, exchange = self._services, self._exchange
+        self._user = self._user or services.logged_in(exchange.request)
+        pending = services.call("LeaseKeepAlive", message, exchange, self._respond, self._end, self._user)
         if pending is not None:
             self._pending.add(pending)
             self._exchange.charge(size_bytes := RENEWAL_BYTES + len(message))

@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from ...aio.api.futures import new_future, settle
 from ...errors import Overloaded
+from ...http.buffers import LARGE_BYTES, Account
 from ...machines.replicated import Call
 from ...session.requests import Stale
 from ..store import Answer, Store
@@ -22,7 +24,7 @@ from ..store.limits import RESERVE_MORE, with_limits
 from ..wire.status import Code, EtcdError
 from .admission import Admission
 
-__all__ = ["ANYBODY", "REQUEST_BYTES_MAX", "Outcome", "Sender", "User"]
+__all__ = ["ANYBODY", "CLIENT", "REQUEST_BYTES_MAX", "Outcome", "Sender", "User"]
 
 Outcome: TypeAlias = Answer | Awaitable[Answer]
 
@@ -35,15 +37,15 @@ PART_BYTES: Final = 900_000
 SMALL_BYTES: Final = 16 << 10
 """The memory that a request first reserves for its result."""
 
-LARGE_BYTES: Final = 4 << 20
-"""Smaller results never wait behind larger ones."""
-
 IN_FLIGHT_BYTES_MAX: Final = 8 << 20
 """Maximum size of the requests and results of each class. Small requests have twice as much."""
 
 WAIT_S: Final = 30.0
 ATTEMPTS_MAX: Final = 8
 """A request fails with 'too many requests' if it waits longer for memory, or is sent more often without effect."""
+
+CLIENT: Final[ContextVar[Account | None]] = ContextVar("client", default=None)
+"""The connection that gets the results of the current call; None: this process."""
 
 _Send: TypeAlias = Callable[[int], Awaitable[Answer]]
 """Sends a request. Takes the number of bytes that are reserved for its result."""
@@ -68,20 +70,18 @@ class Sender:
     """Sends requests to the state machine. Methods are called as in `Store`.
 
     quota_bytes: the store refuses writes that would make it larger.
-    drain: waits until clients have read enough of earlier results.
     """
 
-    def __init__(
-        self, store: Store, quota_bytes: int, drain: Callable[[], Awaitable[None]] | None = None
-    ) -> None:
-        self._store, self._drain = store, drain
+    def __init__(self, store: Store, quota_bytes: int) -> None:
+        self._store = store
         self.quota_bytes = quota_bytes
-        self._small = Admission(2 * IN_FLIGHT_BYTES_MAX)
+        self._small = Admission(2 * IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
         # Serializable reads must not wait behind requests that need a majority.
-        self._serializable = Admission(IN_FLIGHT_BYTES_MAX)
-        self._uploads = Admission(IN_FLIGHT_BYTES_MAX)
-        self._results = Admission(IN_FLIGHT_BYTES_MAX)
-        self._large_results = Admission(IN_FLIGHT_BYTES_MAX)
+        self._serializable = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
+        self._uploads = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
+        self._results = _Results(
+            Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES), Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES + 1)
+        )
         self._plain: Final[dict[str, Call[[bytes], Answer]]] = {
             method.__name__: method
             for method in (
@@ -113,23 +113,9 @@ class Sender:
     # -- memory
 
     def _begin(self, send: _Send, request_bytes: int, if_small: Admission) -> Awaitable[Answer]:
-        request = _Request(partial(self._repeat, send, request_bytes))
-        admission = if_small if request_bytes <= SMALL_BYTES else self._uploads
-        # A request is in memory twice: as it arrived, and as an entry.
-        request.attempt(admission, 2 * request_bytes + SMALL_BYTES, partial(send, SMALL_BYTES))
+        request = _Request(send, request_bytes, self._results)
+        request.attempt(if_small if request_bytes <= SMALL_BYTES else self._uploads, SMALL_BYTES)
         return request.answer
-
-    def _repeat(self, send: _Send, request_bytes: int, request: _Request, result_bytes: int) -> None:
-        async def send_later() -> Answer:
-            if self._drain is not None:
-                await self._drain()
-            if request.answer.done():
-                raise asyncio.CancelledError
-            return await send(reserved_bytes)
-
-        reserved_bytes = result_bytes + result_bytes // 4 + SMALL_BYTES  # The result can grow meanwhile.
-        admission = self._results if result_bytes <= LARGE_BYTES else self._large_results
-        request.attempt(admission, 2 * request_bytes + reserved_bytes, send_later)
 
     # -- calls of the store
 
@@ -166,59 +152,84 @@ class Sender:
         raise displaced
 
 
+class _Results(NamedTuple):
+    """Where requests wait that are sent again. Results up to LARGE_BYTES never wait behind larger ones."""
+
+    medium: Admission
+    large: Admission
+
+
 class _Request:
-    """A request until its answer. Once it is sent, its memory stays reserved even if the caller has gone.
+    """A request until its answer. Once it is sent, its memory stays reserved even if the caller has gone."""
 
-    repeat: makes the next attempt, for a result of the given size.
-    """
+    _admission: Admission
+    _reserved_bytes: int
+    _size_bytes: int
 
-    def __init__(self, repeat: Callable[[_Request, int], None]) -> None:
+    def __init__(self, send: _Send, request_bytes: int, results: _Results) -> None:
         self.answer: Final[asyncio.Future[Answer]] = new_future()
-        self._repeat = repeat
+        self._send, self._request_bytes, self._results = send, request_bytes, results
+        self._client = CLIENT.get()
         self._attempts = 0
 
-    def attempt(self, admission: Admission, size_bytes: int, send: Callable[[], Awaitable[Answer]]) -> None:
-        """Call `send` as soon as the memory is free."""
+    def attempt(self, admission: Admission, reserved_bytes: int) -> None:
+        """Send the request as soon as there is memory for it, and for a result of this size."""
         self._attempts += 1
-        if admission.try_acquire(size_bytes):
-            self._send(admission, size_bytes, send)
+        self._admission, self._reserved_bytes = admission, reserved_bytes
+        # A request is in memory twice: as it arrived, and as an entry.
+        self._size_bytes = 2 * self._request_bytes + reserved_bytes
+        if admission.try_acquire(self._client, self._size_bytes):
+            self._start()
         else:
-            self._wait(admission, size_bytes, send)
+            self._wait()
 
-    def _wait(self, admission: Admission, size_bytes: int, send: Callable[[], Awaitable[Answer]]) -> None:
+    def _wait(self) -> None:
         def start() -> None:
             timer.cancel()
-            self._send(admission, size_bytes, send)
+            self._start()
 
         def forget(_: object) -> None:
             timer.cancel()
-            admission.cancel(start)
+            self._admission.cancel(self._client, start)
 
         timer = self.answer.get_loop().call_later(WAIT_S, settle, self.answer, requests_too_many())
         self.answer.add_done_callback(forget)
         try:
-            admission.wait(size_bytes, start)
+            self._admission.wait(self._client, self._size_bytes, start)
         except Overloaded as error:
             settle(self.answer, error)
 
-    def _send(self, admission: Admission, size_bytes: int, send: Callable[[], Awaitable[Answer]]) -> None:
+    def _start(self) -> None:
         if not self.answer.done():  # A request that was refused must not take effect.
             try:
-                asyncio.ensure_future(send()).add_done_callback(partial(self._done, admission, size_bytes))
+                asyncio.ensure_future(self._send(self._reserved_bytes)).add_done_callback(self._done)
                 return
             except Exception as error:
                 settle(self.answer, error)
-        self.answer.get_loop().call_soon(admission.release, size_bytes)
+        self.answer.get_loop().call_soon(self._admission.release, self._size_bytes)
 
-    def _done(self, admission: Admission, size_bytes: int, sent: asyncio.Future[Answer]) -> None:
+    def _done(self, sent: asyncio.Future[Answer]) -> None:
+        release, size_bytes, is_small = self._admission.release, self._size_bytes, self._attempts == 1
         if sent.cancelled():
             self.answer.cancel()
         elif isinstance(error := sent.exception(), Exception):
             settle(self.answer, error)
         elif (answer := sent.result()).code != RESERVE_MORE:
             settle(self.answer, answer)
-        elif self._attempts < ATTEMPTS_MAX:
-            self._repeat(self, int(answer.body))
         else:
+            self._repeat(int(answer.body))
+        if is_small:
+            release(size_bytes)
+        else:
+            # The response must count in the buffers first. Through a task, that takes two iterations of the loop.
+            call_soon = sent.get_loop().call_soon
+            call_soon(lambda: call_soon(release, size_bytes))
+
+    def _repeat(self, result_bytes: int) -> None:
+        if self._attempts >= ATTEMPTS_MAX:
             settle(self.answer, requests_too_many())
-        admission.release(size_bytes)
+            return
+        admission = self._results.medium if result_bytes <= LARGE_BYTES else self._results.large
+        self.attempt(
+            admission, result_bytes + result_bytes // 4 + SMALL_BYTES
+        )  # The result can grow meanwhile.

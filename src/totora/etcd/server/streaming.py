@@ -16,6 +16,7 @@ __all__ = ["cancel_on_close", "send_all"]
 
 def send_all(
     exchange: Exchange,
+    request_bytes: int,
     headers: Headers,
     responses: AsyncGenerator[bytes],
     frame: Callable[[bytes], bytes],
@@ -24,6 +25,7 @@ def send_all(
 ) -> None:
     """Send responses until there are no more, or the client goes.
 
+    request_bytes: the memory for the request, which `responses` keeps until the end.
     frame: turns a response into a part of the body.
     refuse: answers with an error before the first response.
     end: ends the body, with or without an error.
@@ -37,6 +39,7 @@ def send_all(
                 if not has_begun:
                     has_begun = True
                     exchange.begin(200, headers)
+                    exchange.charge(request_bytes)
                 exchange.write(frame(response))
                 del response  # It may be large, and the next one may take long.
                 while exchange.is_full:
