@@ -1,5 +1,6 @@
 """`check_upgrade` and `totora check-upgrade` predict the start of a new release, and change no data."""
 
+import asyncio
 import json
 
 import pytest
@@ -73,6 +74,21 @@ def test_commands_without_a_checksum_do_not_pass(tmp_path):
     with pytest.raises(ConfigurationError, match="no checksum"):
         check_upgrade(tmp_path, objects_of(CHANGED))
     assert "no checksum" in check_upgrade(tmp_path, objects_of(CHANGED), allow_unchecked=True).unchecked
+
+
+def test_a_backup_under_load_passes(tmp_path):
+    async def write(bookings):
+        while True:
+            await bookings.hold("Bob", 1)
+
+    async def back_up(cluster):
+        writer = asyncio.create_task(write(cluster.objects[1][0]))
+        folder = await cluster.backup()
+        writer.cancel()
+        return folder
+
+    backup = saved(after_work(back_up), tmp_path) / "backup"
+    assert check_upgrade(backup, objects_of(CHANGED)).unchecked is None
 
 
 def test_migrations_are_tried(tmp_path):
