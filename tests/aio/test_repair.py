@@ -98,7 +98,10 @@ def test_results_are_recorded_at_a_clean_stop(tmp_path):
     run(scenario())
 
 
-@pytest.mark.parametrize("error", [MemoryError(), OSError(errno.ENOSPC, "full"), LocalFailure("no database")])
+@pytest.mark.parametrize(
+    "error",
+    [MemoryError(), OSError(errno.ENOSPC, "full"), LocalFailure("no database"), asyncio.CancelledError()],
+)
 def test_local_failure_stops_the_node_and_can_be_skipped(error, tmp_path, caplog):
     async def scenario():
         addresses = free_addresses(1)
@@ -107,7 +110,8 @@ def test_local_failure_stops_the_node_and_can_be_skipped(error, tmp_path, caplog
             with pytest.raises(RaftError) as raised:
                 await node.apply(0)
             assert not isinstance(raised.value, CommandFailed)
-            assert await node.stopped() is error
+            cause = await node.stopped()
+            assert error in (cause, cause.__cause__)
         (failure,) = (record.fields for record in caplog.records if record.event == "local_failure")
         assert failure["command"] == "int"
         settings = replace(QUICK, skip_entries=(failure["index"],))
@@ -123,5 +127,9 @@ def test_which_errors_are_local():
     wrapped = ValueError()
     wrapped.__cause__ = full.value
     assert is_local(wrapped, 4)
+    while_handling = ValueError()
+    while_handling.__context__ = full.value
+    assert is_local(while_handling, 4)
+    assert not is_local(while_handling, 4, outer=full.value)
     assert not is_local(PermissionError(errno.EACCES, "no"), 4)
     assert not is_local(OSError(errno.ENOSPC, "full"), 3), "old entries keep their effect"

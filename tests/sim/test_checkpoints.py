@@ -1,11 +1,13 @@
 """Tests that a new release does not silently execute the commands of an old one."""
 
+from random import Random
+
 import pytest
 
 from tests.levels import by_level
 from tests.sim.bookings import Service, release
-from totora import Baseline, ReplayMismatch
-from totora.aio.server import checkpoints
+from totora import Baseline, ReplayMismatch, Replicated, command
+from totora.aio.server import calls, checkpoints
 from totora.machines.objects import Objects
 from totora.sim.world import Host
 
@@ -142,22 +144,75 @@ def test_saved_state_outranks_a_majority_that_replayed(seed):
         assert service.seats() == [[8]] * 3
 
 
-def test_record_outranks_a_majority_that_replayed():
+@pytest.mark.parametrize("restarts", [False, True])
+def test_record_outranks_a_majority_that_replayed(restarts):
     with Service() as service:
         service.deploy(release()).ask(3, "book", 8)
         service.advance(8).lose_checkpoints(1, 2).stop(3).deploy(release(), 1, 2, skew=1)
         assert service.seats() == [[9]] * 2
+        if restarts:
+            assert service.stop(1, 2).deploy(release(), 1, 2).status(1).diverged
         assert service.deploy(release(), 3).advance(3).seats() == [[8]] * 3
 
 
-def test_previous_release_continues_from_its_own_checkpoint():
-    class Bookings(release()):
-        unknown: int = 5
+def counting(step):
+    """A release whose checkpoints `release()` cannot restore."""
 
+    class Bookings(release()):
+        calls: int = 0
+
+        @command
+        def reserve(self, seats: int) -> None:
+            self.seats.append(seats)
+            self.calls += step
+
+    return Bookings
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize("steps", [[1], [1, 2]])
+def test_previous_release_continues_from_its_own_state(steps, has_snapshot):
     with Service(1) as service:
         service.deploy(release()).ask(1, "book", 8)
-        service.stop(1).deploy(Bookings).ask(1, "book", 1)
-        assert service.stop(1).deploy(release()).seats() == [[8, 1]]
+        if has_snapshot:
+            service.advance(8).call(lambda node: node.snapshot())
+        for step in steps:
+            service.stop(1).deploy(counting(step)).ask(1, "book", step)
+        assert service.stop(1).deploy(release()).seats() == [[8, *steps]]
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_second_release_without_checkpoints_restarts_and_reports(size):
+    with Service(size) as service:
+        for limit in 10, 9:
+            service.deploy(release(limit, is_exact=False)).ask(1, "book", 8)
+            service.advance(8).stop(*service.ids)
+        assert "Bookings.book" in service.deploy(release(9, is_exact=False), 1, skew=1).status(1).diverged
+
+
+def test_old_results_are_not_saved_for_ever(monkeypatch):
+    class Noise(Replicated):
+        @command
+        def make(self, size: int) -> bytes:
+            return Random(0).randbytes(size)
+
+    monkeypatch.setattr(calls, "OLD_RESULTS_BYTES_MAX", 1_000)
+    monkeypatch.setattr(checkpoints, "RESULTS_CHECKPOINTS", 2)
+    with Service(1) as service:
+        disk, is_large = service.deploy(Noise).host(1).disk, []
+        for size in 10_000, 1, 1:
+            service.ask(1, "make", size)
+            (name,) = service.advance(8).files(1, ".checkpoint")
+            is_large.append(len(disk.names[name].data) > 10_000)
+        assert is_large == [True, True, False]
+
+
+def test_failing_checkpoints_keep_the_budget(monkeypatch):
+    monkeypatch.setattr(checkpoints, "UNIT_BYTES", 1)
+    monkeypatch.setattr(checkpoints, "COMPLAIN_EVERY_NS", 1)
+    with Service(1) as service:
+        service.deploy(release(), skew=0.5).ask(1, "reserve", 8)
+        assert len(service.advance(30).events("checkpoint_failed")) == 1
 
 
 def test_previous_release_without_checkpoints_starts_again():

@@ -66,6 +66,20 @@ def test_unmarked_edit_stops_a_rolling_upgrade():
         assert service.advance(8).status(1).quarantined
 
 
+def test_difference_is_found_if_all_restart_before_the_mark():
+    with Service() as service:
+        service.deploy(release(), 2, 3).deploy(release(4), 1).settle().ask(2, "reserve", 8)
+        service.settle().stop(1, 2, 3).deploy(release(4))
+        assert service.advance(8).status(1).quarantined
+
+
+def test_quarantine_lasts_if_the_node_missed_commands():
+    with Service() as service:
+        service.deploy(release(), 2, 3).deploy(release(4), 1).settle().ask(2, "book", 8)
+        service.advance(8).stop(1).ask(2, "book", 1)
+        assert service.deploy(release(4), 1).advance(8).status(1).quarantined
+
+
 def test_wrong_snapshot_is_not_passed_on():
     with Service() as service:
         service.deploy(release(), 2, 3).deploy(release(), 1, skew=1).ask(2, "book", 8)

@@ -7,11 +7,12 @@ A batch is executed as a whole before its results are returned.
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain, islice, takewhile
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol, TypeAlias, TypeVar, cast
 
 from ...config import Settings
 from ...core.batch import Batch, Kind
@@ -23,6 +24,7 @@ from ...errors import (
     ConfigurationError,
     DecodeFailed,
     InvalidRequest,
+    LocalFailure,
     OutcomeUnknown,
     Overloaded,
     ProtocolError,
@@ -225,12 +227,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._pauses -= 1
         self.wake()
 
-    def capture(self) -> StateParts:
+    def capture(self, results_after: LogIndex = 0) -> StateParts:
         """Begin a snapshot of the current state. Raises the errors of the state machine."""
         machine = self.machine
         assert isinstance(machine, SnapshotMachine), "snapshots are asked of machines that take them"
         capture = cast("Objects", machine).capture() if self.signature.has_objects else CustomCapture(machine)
-        return StateParts(chain((self.time.part(),), self._kept.parts(), (_BETWEEN,)), capture, self.program)
+        head = chain((self.time.part(),), self._kept.parts(results_after), (_BETWEEN,))
+        return StateParts(head, capture, self.program)
 
     def suspend(self) -> None:
         """Execute and answer nothing until `restored`, because another thread uses the state machine."""
@@ -427,7 +430,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _apply(self, payloads: Iterable[memoryview]) -> None:
         """The work for each entry. Everything that can be done once for a batch is done elsewhere."""
         read, apply = self._commands.read, self._apply_unless_skipped if self._skipped else self.machine.apply
-        done = self._outcomes.append
+        done, outer = self._outcomes.append, sys.exception()
         run = self._run if self.signature.has_objects else None
         if run is not None:
             RUNNING[run] = None
@@ -435,7 +438,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             for payload in payloads:
                 try:
                     done(apply(read(payload)))
-                except Exception as error:
+                except BaseException as error:
+                    if not isinstance(error, Exception) or is_local(error, self._rules, outer):
+                        self._fail_locally(self.applied_index + 1, self.name_of(payload), error)
                     done(self._failed(payload, error))
         finally:
             if run is not None:
@@ -459,14 +464,20 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._logged.allows((event, *fields.values()), self._clock.now_ns()):
             self._log("warning", event, **fields, index=self.applied_index + 1)
 
+    def _fail_locally(self, index: LogIndex, name: str, error: BaseException) -> NoReturn:
+        """Stop the node, because other nodes may not get this error."""
+        self._log("error", "local_failure", index=index, command=name, cause=type(error).__name__)
+        note = f"in entry {index} ({name}); if it stops every node, see Settings.skip_entries"
+        if not isinstance(
+            error, Exception | SystemExit | KeyboardInterrupt
+        ):  # The event loop would ignore it.
+            raise LocalFailure(f"{type(error).__name__} {note}") from error
+        error.add_note(note)
+        raise error
+
     def _failed(self, payload: memoryview, error: Exception) -> RaftError:
-        """The outcome of a command that has raised an error. Raises errors that other nodes may not get."""
+        """The outcome of a command that has raised an error."""
         index = self.applied_index + 1
-        if is_local(error, self._rules):
-            name = self.name_of(payload)
-            self._log("error", "local_failure", index=index, command=name, cause=type(error).__name__)
-            error.add_note(f"in entry {index} ({name}); if it stops every node, see Settings.skip_entries")
-            raise error
         try:
             self._commands.decode(payload)
         except ValueError as wrong:
@@ -487,9 +498,12 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.command_index = self.changed_index = self._first_index - 1
         self.batch_count += 1
         self._is_in_batch = False
-        results, digests = encode_with_digests(
-            outcomes, has_arguments=self._rules < KIND_RULES, is_canonical=self._rules >= CHECKED_RULES
-        )
+        try:
+            results, digests = encode_with_digests(
+                outcomes, has_arguments=self._rules < KIND_RULES, is_canonical=self._rules >= CHECKED_RULES
+            )
+        except MemoryError as error:
+            self._fail_locally(first_index, f"the results up to entry {self.command_index}", error)
         self._kept.add(first_index, results)
         self.digests.applied(first_index, digests)
         if self._run.has_omitted_result:

@@ -26,6 +26,9 @@ RESULTS_MAX: Final = 65_536
 RESULTS_BYTES_MAX: Final = 16 << 20
 """The number and size of the latest results that are kept. The oldest batch may exceed the limit."""
 
+OLD_RESULTS_BYTES_MAX: Final = 1 << 20
+"""Without this limit, a node with little work would write all results again with each checkpoint."""
+
 PART_BATCHES: Final = 256
 """The results of this many batches are one part of a snapshot."""
 
@@ -67,7 +70,7 @@ class Query:
 
 
 class KeptResults:
-    """The results of the latest commands. They depend only on the log, so all nodes keep the same ones."""
+    """The results of the latest commands."""
 
     def __init__(self) -> None:
         self._batches: deque[tuple[LogIndex, Results]] = deque()
@@ -97,11 +100,18 @@ class KeptResults:
                 ]
         return None
 
-    def parts(self) -> Iterator[bytes]:
-        """All results at this call, in parts that are encoded when they are needed."""
-        batches = list(self._batches)
+    def parts(self, after: LogIndex = 0) -> Iterator[bytes]:
+        """The results at this call, in parts that are encoded when they are needed.
+
+        after: those up to this entry are left out as far as the total exceeds `OLD_RESULTS_BYTES_MAX`.
+        """
+        batches, start, size_bytes = list(self._batches), 0, self._size_bytes
+        while size_bytes > OLD_RESULTS_BYTES_MAX and batches[start][0] <= after:
+            size_bytes -= batches[start][1].size_bytes
+            start += 1
         return (
-            _ENCODER.encode(batches[at : at + PART_BATCHES]) for at in range(0, len(batches), PART_BATCHES)
+            _ENCODER.encode(batches[at : at + PART_BATCHES])
+            for at in range(start, len(batches), PART_BATCHES)
         )
 
     def restore(self, parts: Iterable[bytes]) -> None:

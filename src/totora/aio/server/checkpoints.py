@@ -34,6 +34,9 @@ MARK_WAIT_NS: Final = 1_500_000_000
 STOP_NS: Final = 15_000_000_000
 """The checkpoint at a clean stop is given up after this time."""
 
+RESULTS_CHECKPOINTS: Final = 12
+"""A result is part of at least this many checkpoints, for clients that repeat a request."""
+
 REQUESTS_MAX: Final = 16
 PIN_NS: Final = 60_000_000_000
 """A checkpoint is kept for this time after a peer or a client has asked for it."""
@@ -45,7 +48,7 @@ class Checkpoints:
     """The checkpoints of one node.
 
     may_save: false while the state may be the wrong result of a replay, or is being replaced.
-    quarantine: see `Label`.
+    quarantine, mismatch: see `Label`.
     """
 
     def __init__(self, context: Context, opened: Opened) -> None:
@@ -53,9 +56,13 @@ class Checkpoints:
         self.files = opened.checkpoints
         self.is_enabled = context.applier.takes_snapshots and not opened.volatile
         self.may_save: Callable[[], bool] = lambda: True
-        self.quarantine = self._saved_quarantine = None if opened.label is None else opened.label.quarantine
+        label = opened.label or Label(context.program)
+        self.quarantine = label.quarantine
+        self.mismatch = label.mismatch if context.raft.neighbours else None
+        self._saved_label = self._label
         self.newest = opened.checkpoint
-        self._former = opened.former_checkpoint
+        self._former = opened.former_checkpoints
+        self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
         self._pinned: dict[Snapshot, int] = {}
         self._requests = deque[tuple[LogIndex, Callable[[Snapshot | None], None]]]()
         self._changed_ns = FAR_NS
@@ -74,6 +81,10 @@ class Checkpoints:
         )
 
     @property
+    def _label(self) -> Label:
+        return Label(self._context.program, self.quarantine, self.mismatch)
+
+    @property
     def interval_ns(self) -> int:
         return self._scaled(INTERVAL_NS)
 
@@ -84,7 +95,7 @@ class Checkpoints:
     def has_changes(self) -> bool:
         """Whether there is something to save."""
         is_newer = self._applier.changed_index > max(self.index, self._lossy_index)
-        return self.is_enabled and (is_newer or self.quarantine != self._saved_quarantine)
+        return self.is_enabled and (is_newer or self._label != self._saved_label)
 
     # -- taking one
 
@@ -96,7 +107,7 @@ class Checkpoints:
 
     def _is_due(self) -> bool:
         applier, now = self._applier, self._context.clock.now_ns()
-        if self.quarantine != self._saved_quarantine:
+        if self._label != self._saved_label:
             return self.is_enabled
         if not self.is_enabled or applier.changed_index <= max(self.index, self._lossy_index):
             self._changed_ns = FAR_NS
@@ -123,19 +134,20 @@ class Checkpoints:
 
         def taken(job: Job) -> None:
             if not job.is_cancelled:
-                self._saved_quarantine = label.quarantine
+                self._saved_label = label
                 self._taken(index, job)
             done(job)
 
         self._changed_ns, self._batches = FAR_NS, applier.batch_count
         self._version = program_of(applier.time.version)
-        label = Label(context.program, self.quarantine)
+        label = self._label
         create = partial(self.files.create, index, applier.time.term, label)
-        context.taker.start(Job(create, taken, must_be_exact=True))
+        context.taker.start(Job(create, taken, must_be_exact=True, results_after=self._recent_indexes[0]))
 
     def _taken(self, index: LogIndex, job: Job) -> None:
         if job.snapshot is not None:
             self.newest = job.snapshot
+            self._recent_indexes.append(index)
             self._remove_older(job.snapshot)
         elif job.failure is None:
             self._lossy_index = index
@@ -148,8 +160,7 @@ class Checkpoints:
         context, now = self._context, self._context.clock.now_ns()
         self._pinned = {each: until_ns for each, until_ns in self._pinned.items() if until_ns > now}
         keep, durable_index = {newest, *self._pinned}, context.raft.log.durable_index
-        if self._former is not None and self._former.last_included_index >= context.snapshot_index:
-            keep.add(self._former)
+        keep.update(each for each in self._former if each.last_included_index >= context.raft.log.base_index)
 
         def remove() -> None:
             # After a crash, a checkpoint is only usable if the log has its last entry.
@@ -200,5 +211,6 @@ class Checkpoints:
 
     def replaced(self, checkpoint: Snapshot) -> None:
         """The checkpoint of another member has replaced all of this node."""
-        self.newest, self._former, self._lossy_index = checkpoint, None, 0
-        self.quarantine = self._saved_quarantine = None
+        self.newest, self._former, self._lossy_index = checkpoint, (), 0
+        self.quarantine = self.mismatch = None
+        self._saved_label = self._label

@@ -18,8 +18,11 @@ _CODES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS, errno.EMFIL
 _SQLITE: Final = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_CORRUPT", "SQLITE_CANTOPEN")
 
 
-def is_local(error: BaseException, rules: int) -> bool:
-    """Whether this error, or one that it was raised from, must stop the node."""
+def is_local(error: BaseException, rules: int, outer: BaseException | None = None) -> bool:
+    """Whether this error, or one that led to it, must stop the node.
+
+    outer: the error that the thread was handling before the command began, which does not count.
+    """
     if rules < LOCAL_RULES:
         return isinstance(error, MemoryError | LocalFailure)
     for _ in range(CAUSES_MAX):
@@ -29,7 +32,8 @@ def is_local(error: BaseException, rules: int) -> bool:
             or str(vars(error).get("sqlite_errorname")).startswith(_SQLITE)
         ):
             return True
-        if error.__cause__ is None:
+        cause = error.__cause__ if error.__suppress_context__ else error.__context__
+        if cause is None or cause is outer:
             break
-        error = error.__cause__
+        error = cause
     return False

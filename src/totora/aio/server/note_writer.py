@@ -7,6 +7,7 @@ from typing import Final
 
 from ...core.batch import HEADER_BYTES, join_payloads
 from ...types import FAR_NS, LogIndex, Term
+from ..system.program import LIBRARY_ONLY
 from .checkpoints import Checkpoints
 from .comparing import Comparer
 from .context import Context
@@ -38,11 +39,19 @@ class NoteWriter:
         if now >= self._results_ns:
             self.request_results()
         if now >= self._mark_ns:
-            self.request_mark(applier.command_index)
+            self.request_mark(self._command_index)
         has_results = len(applier.digests) > 0 and applier.command_index > self._results_index
         self._results_ns = min(self._results_ns, now + QUIET_NS) if has_results else FAR_NS
-        has_commands = applier.command_index > max(self._mark_index, self._comparer.mark_index)
+        has_commands = self._command_index > max(self._mark_index, self._comparer.mark_index)
         self._mark_ns = min(self._mark_ns, now + self._checkpoints.interval_ns) if has_commands else FAR_NS
+
+    @property
+    def _command_index(self) -> LogIndex:
+        """The last command that needs a mark. The members may have stopped before they compared a restored state."""
+        applier, raft = self._applier, self._context.raft
+        if applier.command_index or not raft.neighbours or self._context.program == LIBRARY_ONLY:
+            return applier.command_index
+        return min(applier.restored_index, raft.log.summary.last_user_index)
 
     def request_results(self) -> None:
         """Write the digests of all results so far."""

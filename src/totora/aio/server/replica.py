@@ -59,6 +59,7 @@ class Replica:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
         later = (batch for batch in recovered.tail if batch.first_index > self._applier.applied_index)
         notes = {batch.first_index: note for batch in later if (note := note_in(batch)) is not None}
+        self.auditor.wrote_last_note = bool(notes) and notes[max(notes)].program == context.program
         if not any(map(comparer.is_foreign, notes.values())):
             return
 

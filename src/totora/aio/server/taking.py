@@ -18,6 +18,7 @@ from ...core.summary import Snapshot
 from ...errors import SnapshotFailed, StorageError
 from ...ports import Clock, Worker
 from ...storage.snapshots import SnapshotWriter
+from ...types import LogIndex
 from .applier import AnyApplier
 from .parts import Piece, StateParts
 
@@ -39,6 +40,7 @@ class Job:
     create: opens the file; None: only the checksums are wanted.
     done: called once, at the end.
     must_be_exact: write no file if it would not restore every value.
+    results_after: see `KeptResults.parts`.
 
     snapshot: the finished file. failure: why there is none; None: it was not wanted, or the job was cancelled.
     checksums: of the state; empty: it was not read to its end.
@@ -50,11 +52,13 @@ class Job:
         done: Callable[[Job], None],
         *,
         must_be_exact: bool = False,
+        results_after: LogIndex = 0,
     ) -> None:
         self._create = create
         self._writer: SnapshotWriter | None = None
         self.done = done
         self.must_be_exact = must_be_exact
+        self.results_after = results_after
         self.snapshot: Snapshot | None = None
         self.failure: str | None = None
         self.checksums: dict[str, int] = {}
@@ -153,7 +157,7 @@ class Taker:
     def _capture(self, job: Job) -> None:
         assert self._applier is not None, "only a state machine is captured"
         if job.state is None:
-            job.state = self._applier.capture()
+            job.state = self._applier.capture(job.results_after)
         if not job.state.capture.step():
             job.pieces = job.state.pieces()
             self._resume(job)
@@ -212,6 +216,8 @@ class Taker:
             job.failure = (
                 error.why if isinstance(error, SnapshotFailed) else str(error) or type(error).__name__
             )
+        if job.state is not None and self._applier is not None:  # A failed attempt counts for the budget too.
+            self._applier.state_bytes = max(self._applier.state_bytes, job.state.size_bytes)
         if job.snapshot is None:
             self._keeper.submit(job.abandon, ignore)
         job.done(job)
