@@ -97,7 +97,7 @@ def test_without_file_descriptors_few_connections_may_say_nothing(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, they would use the descriptors that other members need to connect again."""
-    monkeypatch.setattr("totora.aio.system.real.refill", lambda: False)
+    monkeypatch.setattr("totora.aio.system.real.has_spare", lambda: False)
 
     async def scenario() -> None:
         async with node_alone(caplog.records, patient=True) as host:

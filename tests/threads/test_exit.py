@@ -32,7 +32,7 @@ def closed_cleanly(folder: Path) -> bool:
     text = (folder / IDENTITY).read_bytes().splitlines()[0]
     identity = msgspec.json.decode(text, type=Identity)
     found = recover(RealDisk(str(folder)), bytes.fromhex(identity.store_id), identity.configuration)
-    return found is not None and found.marked
+    return found is not None and found.marked_index is not None
 
 
 @pytest.mark.parametrize(

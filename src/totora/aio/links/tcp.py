@@ -462,6 +462,7 @@ class Links:
             self._dialled_lost(end)
         elif isinstance(end, Accepted):
             self._unidentified.pop(end, None)
+            self._client_buffers.remove(end)
             if end in self._probes:
                 self._probes.pop(end).cancel()
             hello = self._accepted.pop(end, None)
@@ -502,7 +503,6 @@ class Links:
 
     def _accepted_lost(self, end: Accepted, hello: Hello) -> None:
         if hello.role == "client":
-            self._client_buffers.remove(end)
             self._observer.client_lost(end)
             return
         self._received_bytes[hello.node_id] += end.received_bytes
