@@ -28,7 +28,7 @@ ONCE_VIOLATED = (
     200_782,
     200_836,
 )
-"""Seeds that found faults.
+"""Seeds that found faults. Their runs change with the simulator, so they need not reach the same states.
 
 The faults were: a tail that was never synced was used after `kill -9`. A link accepted a stream after it was closed. A
 response over UDP was ignored because the round trip took longer than two heartbeats. A follower behind a slow link got the
