@@ -37,7 +37,7 @@ def _depose(injector: Injector, chance: random.Random) -> Callable[[], object] |
             if (leader := world.leader()) is not None and injector.may_age_log and chance.random() < 0.3:
                 _expire_sessions(leader)
                 await world.sleep(0.3 * chance.random())
-            if is_active and (leader := world.leader()) is not None:
+            if not injector.quiet and (leader := world.leader()) is not None:
                 heal = injector.isolate(leader)
                 leader.gate.enter(partial(_append_noop, leader.running._started()))
                 await world.sleep(0.5 * chance.random())  # Its clients append entries too.
