@@ -525,18 +525,17 @@ def test_6_a_member_moves() -> None:
 # -- safety
 
 
-def test_6_in_joint_consensus_neither_majority_decides_alone() -> None:
-    """This applies to commits and to elections."""
+@pytest.mark.parametrize("group", [{1, 4, 5}, {1, 2, 3}], ids=["new", "old"])
+def test_6_in_joint_consensus_neither_majority_decides_alone(group: set[int]) -> None:
     c = led(joiners=2)
     ask(c, [wanted(4), wanted(5)], [2, 3])
     c.deliver(lambda e: not c.nodes[1].configuration.voters_old)
     assert shapes(c)[-1] == ({1, 2, 3}, {1, 4, 5}, {1, 2, 3, 4, 5})
-    c.messages.clear()
     at = c.nodes[1].log.last_index
-    for group in ({1, 4, 5}, {1, 2, 3}):
-        c.partition(group, {1, 2, 3, 4, 5} - group)
-        c.advance(150)
-        assert c.nodes[1].commit_index < at
+    c.partition(group, {1, 2, 3, 4, 5} - group)
+    c.advance(150)
+    assert {id for id, node in c.nodes.items() if node.log.durable_index >= at} == group
+    assert c.nodes[1].commit_index < at
     meet_again(c)
     c.advance(400)
     assert c.nodes[1].commit_index >= at

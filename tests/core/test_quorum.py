@@ -60,6 +60,10 @@ def test_the_committed_index_is_the_highest_that_a_quorum_holds(
     assert committed_index(among, match_index) == highest
 
 
+def test_learners_do_not_commit() -> None:
+    assert committed_index(configuration(frozenset({1, 2, 3})), dict.fromkeys((1, 4, 5, 6, 7), 9)) == 0
+
+
 @given(sets, st.one_of(st.just(frozenset[int]()), sets))
 def test_any_two_quorums_meet(voters: frozenset[int], voters_old: frozenset[int]) -> None:
     """Safety depends on this: two disjoint sets of servers are never both a quorum."""

@@ -124,6 +124,13 @@ def test_it_is_what_a_plain_dictionary_would_be(seed: int) -> None:
             one.pass_time(model.age_ns)
 
 
+def test_changes_begin_after_the_revision() -> None:
+    one = Dictionary()
+    for key in "abc":
+        one.put.direct(key, b"")
+    assert [item.key for item in one.changes_since.direct(1)[1]] == ["b", "c"]
+
+
 def test_an_answer_holds_so_many_items_and_so_many_bytes() -> None:
     one = Dictionary()
     for number in range(PAGE_MAX + 1):

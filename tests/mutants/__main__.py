@@ -6,10 +6,11 @@ import argparse
 import os
 import statistics
 import sys
+from collections.abc import Iterator
 from concurrent.futures import as_completed
 
 from tests.mutants import BUGS, Bug
-from tests.mutants.hunt import SEEDS_MAX, hunt
+from tests.mutants.hunt import SEEDS_MAX, Catch, hunt
 from tests.mutants.named_tests import locations, problem_of
 from totora.sim.workers import Workers
 
@@ -32,18 +33,30 @@ def run_tests(bugs: list[Bug]) -> bool:
     return not any(problems)
 
 
-def count_runs(bugs: list[Bug], seeds: range, jobs: int) -> bool:
-    runs = []
-    with Workers(jobs) as workers:
-        for done in as_completed([workers.submit(hunt, bug.name, seeds) for bug in bugs]):
-            catch = done.result()
-            if catch.seed is not None:
-                runs.append(catch.runs)
-            found = "not found" if catch.seed is None else f"seed {catch.seed}"
-            print(f"{catch.name:49} {found:>10} {catch.runs:5} runs  {dict(catch.violated)}", flush=True)
-    print(f"{len(runs)} of {len(bugs)} bugs found", end="")
+def search(bugs: list[Bug], seeds: range, jobs: int, seconds: float | None) -> Iterator[Catch]:
+    """Yield the results of the searches that end in time. The limit also interrupts a run."""
+    workers = Workers(jobs)
+    try:
+        for done in as_completed([workers.submit(hunt, bug.name, seeds) for bug in bugs], seconds):
+            yield done.result()
+    except TimeoutError:
+        print(f"stopped after {seconds:g} s")
+    finally:
+        workers.kill()
+
+
+def report(catches: Iterator[Catch]) -> bool:
+    runs, missed = [], 0
+    for catch in catches:
+        if catch.seed is None:
+            missed += 1
+        else:
+            runs.append(catch.runs)
+        found = "not found" if catch.seed is None else f"seed {catch.seed}"
+        print(f"{catch.name:49} {found:>10} {catch.runs:5} runs  {dict(catch.violated)}", flush=True)
+    print(f"{len(runs)} of {len(runs) + missed} bugs found", end="")
     print(f", the median within {statistics.median(runs):g} runs" if runs else "")
-    return len(runs) == len(bugs)
+    return not missed
 
 
 def main() -> int:
@@ -52,6 +65,8 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--seeds", type=int, default=SEEDS_MAX, help="maximum number of runs for each bug")
     parser.add_argument("--first-seed", type=int, default=0, help="the seed of the first run")
+    parser.add_argument("--first-bug", type=int, default=0, help="rotate the list of bugs by this number")
+    parser.add_argument("--seconds", type=float, help="stop after this time; a missed bug is then no error")
     parser.add_argument("--tests", action="store_true", help="run the named tests instead of random runs")
     parser.add_argument("--list", action="store_true", help="describe the bugs, and run nothing")
     options = parser.parse_args()
@@ -67,7 +82,9 @@ def main() -> int:
         return 0 if run_tests(bugs) else 1
     bugs = [bug for bug in bugs if options.names or bug.violates]
     seeds = range(options.first_seed, options.first_seed + options.seeds)
-    return 0 if count_runs(bugs, seeds, options.jobs) else 1
+    first = options.first_bug % len(bugs)
+    found_all = report(search(bugs[first:] + bugs[:first], seeds, options.jobs, options.seconds))
+    return 0 if found_all or options.seconds is not None else 1
 
 
 if __name__ == "__main__":

@@ -28,13 +28,13 @@ class InvalidPatch(Exception):
 
 @dataclass(frozen=True)
 class Bug:
-    """A seeded bug. It names a property of random runs that must fail, or tests, or both.
+    """A seeded bug. It names tests that must fail, and may name a property of random runs.
 
     breaks: the rule that the bug breaks, in words.
     source: the document that states the rule, or a project that had this bug.
     violates: the property that random runs report, as in `Report.broken`. Several, if either check may come first.
-    tests: the names of tests that must fail, each of them.
-    unlikely: why random runs rarely find the bug. CI then relies on `tests`.
+    tests: the names of tests that must fail, each of them. Whether they do must not depend on real time.
+    unlikely: why random runs rarely find the bug.
     workload: what the clients do in the random runs. Default: the seed chooses.
     """
 

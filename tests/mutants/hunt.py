@@ -10,6 +10,7 @@ from functools import cache
 from typing import Final
 
 from tests.mutants import BUGS
+from tests.mutants.bug import InvalidPatch
 from totora.sim.simulation import Plan, simulate
 
 __all__ = ["SEEDS_MAX", "Catch", "hunt", "plan_of"]
@@ -23,7 +24,7 @@ class Catch:
 
     seed: the first seed that finds the bug; None if none does.
     runs: the number of runs, including the last one.
-    violated: the number of runs that violated each property.
+    violated: the number of runs that violated each property, or in which the patch crashed.
     """
 
     name: str
@@ -38,15 +39,19 @@ def plan_of(name: str, seed: int) -> Plan:
 
 
 def hunt(name: str, seeds: Iterable[int] = range(SEEDS_MAX)) -> Catch:
-    """Find a run that fails only with the bug. If the bug names no property, any counts. Raises InvalidPatch."""
+    """Find a run that fails only with the bug. If the bug names no property, any counts."""
     bug, catch = BUGS[name], Catch(name)
     # A run that ends at a violation leaves coroutines that are never awaited.
     warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning)
     for seed in seeds:
         plan = plan_of(name, seed)
-        with bug.plant():
-            broken = simulate(plan).broken
         catch.runs += 1
+        try:
+            with bug.plant():
+                broken = simulate(plan).broken
+        except InvalidPatch as error:
+            catch.violated[str(error)] += 1
+            continue
         if broken is None:
             continue
         catch.violated[broken] += 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from dataclasses import replace
 
@@ -13,7 +12,7 @@ import pytest
 
 from tests.mutants import AREAS, BUGS, Bug
 from tests.mutants.bug import InvalidPatch
-from tests.mutants.hunt import SEEDS_MAX, hunt
+from tests.mutants.hunt import hunt
 from tests.mutants.named_tests import ROOT, locations
 from totora.core import quorum
 
@@ -23,40 +22,49 @@ pytestmark = [
     pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
 ]
 
-LIKELY = [bug.name for bug in BUGS.values() if bug.violates and not bug.unlikely]
-SEARCHES = 8
+FREQUENT = (
+    "vote_not_persisted",
+    "vote_leaves_before_it_is_durable",
+    "consent_claimed_without_it",
+    "pre_vote_counted_as_vote",
+    "read_without_a_majority",
+    "leader_counts_itself_before_its_sync",
+    "condition_not_checked",
+    "write_not_synced",
+)
+"""Bugs that most runs find. Any change of the code alters the runs, so a test for others would fail by chance."""
 
 
-def rotation():
-    """A number that increases with each commit, or with each day if the history is not available."""
-    with suppress(OSError, subprocess.CalledProcessError):
-        commits = int(subprocess.check_output(["git", "rev-list", "--count", "HEAD"], cwd=ROOT))
-        if commits > 1:
-            return commits
-    return int(time.time()) // 86_400
-
-
-@pytest.mark.ci
-@pytest.mark.timeout(6 * SEEDS_MAX)
-@pytest.mark.parametrize("number", range(SEARCHES))
-def test_random_runs_find_bug(number):
-    """No seed is stored, because any change alters the runs. A few are enough, and `SEEDS_MAX` are allowed."""
-    catch = hunt(LIKELY[(rotation() + number * len(LIKELY) // SEARCHES) % len(LIKELY)])
-    assert catch.seed is not None, catch
-
-
-@pytest.mark.ci
-@pytest.mark.parametrize("area", [area for area, bugs in AREAS.items() if any(bug.tests for bug in bugs)])
-def test_named_tests_fail(area):
-    command = [sys.executable, "-m", "tests.mutants", "--tests", *(bug.name for bug in AREAS[area])]
+def run(*arguments):
+    command = [sys.executable, "-m", "tests.mutants", *arguments]
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert ended.stdout.count("detects it") == sum(len(bug.tests) for bug in AREAS[area])
+    return ended.stdout
+
+
+@pytest.mark.ci
+def test_random_runs_find_frequent_bugs():
+    for name in FREQUENT:
+        catch = hunt(name, range(30))
+        assert catch.seed is not None, catch
+
+
+@pytest.mark.ci
+def test_time_limit_ends_a_search():
+    """Nodes have no priorities in random runs, so this bug is never found."""
+    assert "stopped after 1 s" in run("learner_preferred", "--seeds", "1000000", "--seconds", "1")
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("area", AREAS)
+def test_named_tests_fail(area):
+    output = run("--tests", *(bug.name for bug in AREAS[area]))
+    assert output.count("detects it") == sum(len(bug.tests) for bug in AREAS[area])
 
 
 @pytest.mark.parametrize("bug", BUGS.values(), ids=list(BUGS))
 def test_patch_applies_and_is_checked(bug):
-    assert bug.tests or bug.name in LIKELY
+    assert bug.tests
     assert set(bug.tests) <= locations().keys()
     before = {function: function.__code__ for function in bug.sources()}
     with bug.plant():
@@ -74,6 +82,12 @@ def test_crash_of_a_patch_does_not_count(wrong):
     bug = Bug("crash", "", "", [(quorum._majority, "len(voters)", wrong)])
     with pytest.raises(InvalidPatch, match="crashed"), bug.plant(), suppress(Exception):
         quorum._majority([1])
+
+
+def test_search_continues_after_a_crash(monkeypatch):
+    monkeypatch.setitem(BUGS, "crash", Bug("crash", "", "", [(quorum._majority, "len(voters)", "unknown")]))
+    catch = hunt("crash", range(2))
+    assert (catch.seed, catch.runs) == (None, 2)
 
 
 def test_other_property_does_not_count(monkeypatch):

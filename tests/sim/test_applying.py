@@ -11,6 +11,27 @@ from totora.sim import Cluster
 from totora.sim.key_value import Get, KeyValue, Put
 
 
+class Echo:
+    def apply(self, command: int) -> int:
+        return command
+
+    query = apply
+
+
+def test_commands_of_one_batch_get_their_own_results():
+    with Cluster(1, machine=Echo) as cluster:
+        cluster.start().settle()
+        assert cluster.call(lambda node: asyncio.gather(*map(node.apply, range(3)))) == [0, 1, 2]
+
+
+def test_query_waits_for_committed_commands():
+    with Cluster(3, machine=KeyValue) as cluster:
+        leader = cluster.start().settle().leader()
+        for n in range(5):
+            cluster.apply(Put("k", n), at=leader)
+            assert cluster.query(Get("k"), at=min(cluster.others(leader))) == n
+
+
 def test_snapshot_arrives_within_a_batch(monkeypatch):
     """The commands of the interrupted batch get their results from the snapshot."""
     monkeypatch.setattr(applier, "SLICE_STEPS_MAX", 4)

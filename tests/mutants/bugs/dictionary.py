@@ -17,6 +17,7 @@ BUGS: Final = (
         [(Dictionary.put.function, "if revision != (0 if item is None else item.revision):", "if False:")],
         violates=["the dictionary is linearizable"],
         workload="dict",
+        tests=["test_it_is_what_a_plain_dictionary_would_be"],
     ),
     Bug(
         "end_of_a_former_value_kept",
@@ -25,6 +26,7 @@ BUGS: Final = (
         [(Dictionary._put, "elif former.end_ns and not end_ns:", "elif False:")],
         violates=["an item without a time to live does not expire", "all dictionaries are the same"],
         workload="dict",
+        tests=["test_it_is_what_a_plain_dictionary_would_be"],
     ),
     Bug(
         "ends_forgotten_at_a_restart",
@@ -33,6 +35,7 @@ BUGS: Final = (
         [(Dictionary.prepare, "if item.end_ns", "if False")],
         violates=["the dictionary is linearizable", "all dictionaries are the same"],
         workload="dict",
+        tests=["test_it_is_what_a_plain_dictionary_would_be"],
     ),
     Bug(
         "change_told_twice",
@@ -40,6 +43,7 @@ BUGS: Final = (
         "etcd's watches",
         [(Dictionary.changes_since.function, "revision + 1 - first :", "max(revision - first, 0) :")],
         violates=["N steps"],
+        tests=["test_changes_begin_after_the_revision"],
         workload="dict",
     ),
 )

@@ -89,6 +89,7 @@ BUGS: Final = (
             )
         ],
         violates=["HandleRequestVoteRequest"],
+        tests=["test_5_4_1_a_vote_goes_only_to_a_log_at_least_as_up_to_date"],
     ),
     Bug(
         "half_is_a_majority",
@@ -144,6 +145,7 @@ BUGS: Final = (
             )
         ],
         violates=["BecomeLeader"],
+        tests=["test_9_6_pre_votes_that_come_after_the_election_began_do_not_count"],
     ),
     Bug(
         "own_vote_counted_before_it_is_durable",
@@ -180,6 +182,7 @@ BUGS: Final = (
             )
         ],
         violates=["BecomeLeader"],
+        tests=["test_5_1_a_server_that_hears_of_a_higher_term_in_a_response_follows"],
     ),
     Bug(
         "vote_asked_for_with_the_committed_log",
@@ -193,6 +196,7 @@ BUGS: Final = (
             )
         ],
         violates=["RequestVote"],
+        tests=["test_5_2_a_candidate_enters_the_next_term_votes_for_itself_and_asks_everyone"],
     ),
     Bug(
         "refused_pre_vote_teaches_no_term",

@@ -31,6 +31,7 @@ BUGS: Final = (
         "thesis 4.1",
         [(membership._may_step, "max(latest_index, leader.first_index)", "leader.first_index")],
         violates=["Configuration"],
+        tests=["test_a_cancellation_waits_for_the_step_before_it"],
     ),
     Bug(
         "joint_consensus_left_out",
@@ -38,6 +39,7 @@ BUGS: Final = (
         "paper 6",
         [(Configuration.joint, "voters_old=self.voters", "voters_old=frozenset()")],
         violates=["Configuration"],
+        tests=["test_6_a_new_voter_learns_the_log_then_both_majorities_agree"],
     ),
     Bug(
         "joint_consensus_of_the_new_set_twice",
@@ -45,6 +47,7 @@ BUGS: Final = (
         "paper 6",
         [(Configuration.joint, "voters_old=self.voters", "voters_old=voters")],
         violates=["Configuration"],
+        tests=["test_6_a_new_voter_learns_the_log_then_both_majorities_agree"],
     ),
     Bug(
         "old_majority_not_asked_for_a_commit",
@@ -58,6 +61,7 @@ BUGS: Final = (
             )
         ],
         violates=["AdvanceCommitIndex"],
+        tests=["test_6_in_joint_consensus_neither_majority_decides_alone"],
     ),
     Bug(
         "new_majority_not_asked_for_a_commit",
@@ -71,6 +75,7 @@ BUGS: Final = (
             )
         ],
         violates=["AdvanceCommitIndex"],
+        tests=["test_6_in_joint_consensus_neither_majority_decides_alone"],
     ),
     Bug(
         "old_majority_not_asked_for_a_vote",
@@ -93,6 +98,7 @@ BUGS: Final = (
             )
         ],
         violates=["AdvanceCommitIndex"],
+        tests=["test_learners_do_not_commit"],
     ),
     Bug(
         "learners_stand_for_election",
@@ -124,6 +130,7 @@ BUGS: Final = (
         "paper 6",
         [(membership.advance_change, "_append(state, leader, configuration.settled())", "return")],
         violates=["not within N virtual seconds"],
+        tests=["test_6_a_new_voter_learns_the_log_then_both_majorities_agree"],
     ),
     Bug(
         "change_of_an_earlier_leader_dropped",
@@ -137,6 +144,7 @@ BUGS: Final = (
             )
         ],
         violates=["not within N virtual seconds"],
+        tests=["test_6_a_new_leader_carries_the_change_on"],
     ),
     Bug(
         "removed_leader_stays",
@@ -175,6 +183,7 @@ BUGS: Final = (
             )
         ],
         violates=["not within N virtual seconds"],
+        tests=["test_who_knows_of_later_members_of_this_cluster_is_let_in"],
     ),
     Bug(
         "streams_of_a_former_member_kept",

@@ -80,6 +80,7 @@ BUGS: Final = (
             )
         ],
         violates=["ReadIndex"],
+        tests=["test_6_4_reads_that_arrive_during_a_round_share_the_next"],
     ),
     Bug(
         "read_before_it_is_committed_here",
@@ -87,6 +88,7 @@ BUGS: Final = (
         "thesis 6.4",
         [(ReadIndexes.accepted, "self.committed(commit_index)", "self.committed(read_index)")],
         violates=["a stale read"],
+        tests=["test_a_confirmed_read_waits_until_as_much_is_committed_here"],
     ),
     Bug(
         "query_of_the_local_state",
@@ -100,6 +102,7 @@ BUGS: Final = (
             )
         ],
         violates=["a stale read"],
+        tests=["test_a_node_that_is_cut_off_answers_for_as_long_as_was_asked_for"],
     ),
     Bug(
         "query_before_what_it_must_see_is_applied",
@@ -107,7 +110,7 @@ BUGS: Final = (
         "etcd 3.5 post-mortem",
         [(Applier.query, "if index <= self.applied_index and", "if index and")],
         violates=["the history is not linearizable"],
-        tests=["test_a_query_sees_what_was_acknowledged_before_it_through_another_node"],
+        tests=["test_query_waits_for_committed_commands"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -166,6 +169,7 @@ BUGS: Final = (
             )
         ],
         violates=["the history is not linearizable"],
+        tests=["test_commands_of_one_batch_get_their_own_results"],
     ),
     Bug(
         "pause_of_reads_forgotten",

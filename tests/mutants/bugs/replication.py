@@ -49,6 +49,7 @@ BUGS: Final = (
             )
         ],
         violates=["State Machine Safety", "AppendAccepted"],
+        tests=["test_5_3_receiver_3_what_agrees_before_a_conflict_stays"],
     ),
     Bug(
         "previous_entry_not_compared",
@@ -116,6 +117,7 @@ BUGS: Final = (
         "paper 5.2, Figure 2",
         [(replication.on_append_entries, "up_to=verified", "up_to=0")],
         violates=["Durability"],
+        tests=["test_5_3_receiver_4_entries_that_are_not_in_the_log_are_appended"],
     ),
     Bug(
         "heartbeat_answered_before_its_term_is_durable",
@@ -175,6 +177,7 @@ BUGS: Final = (
             )
         ],
         violates=["AdvanceCommitIndex"],
+        tests=["test_stale_ack"],
     ),
     Bug(
         "next_index_never_goes_back",
@@ -188,6 +191,7 @@ BUGS: Final = (
             )
         ],
         violates=["N steps"],
+        tests=["test_5_3_failure_lowers_the_next_index_and_tries_again"],
     ),
     Bug(
         "no_op_left_out",

@@ -104,6 +104,7 @@ BUGS: Final = (
             )
         ],
         violates=["it was said to be without effect, and is in the log"],
+        tests=["test_refusal_after_appending_is_unknown"],
     ),
     Bug(
         "refusal_after_appending_taken_for_certain",
@@ -139,6 +140,7 @@ BUGS: Final = (
             (Proposal.hand_over_again, "self.handed, self.request_id = False, 0", "self.handed = False"),
         ],
         violates=["told before it is committed"],
+        tests=["test_who_loses_the_office_says_that_it_does_not_know"],
     ),
     Bug(
         "place_of_a_joined_request",
@@ -146,6 +148,7 @@ BUGS: Final = (
         "paper 8",
         [(Proposals._appended, "first_index += len(request.payloads)", "first_index += 1")],
         violates=["an acknowledged entry is lost"],
+        tests=["test_requests_that_wait_are_joined_into_one_unit"],
     ),
     Bug(
         "condition_not_checked",
@@ -153,6 +156,8 @@ BUGS: Final = (
         "the guide, guarantees",
         [(proposals.proposed, "if event.condition is not None and", "if False and")],
         violates=["a condition (N, N) did not hold at N"],
+        tests=["test_a_condition_that_fails_at_a_single_node_holds_up_nothing_behind_it"],
+        workload="log",
     ),
     Bug(
         "mismatch_told_without_a_majority",
@@ -183,6 +188,7 @@ BUGS: Final = (
         "paper 5.2, openraft io_ordering",
         [(Scheduler.may_leave, "send.after <= self._durable", "send.after <= self._writing")],
         violates=["Durability"],
+        tests=["test_no_message_leaves_before_its_write"],
     ),
     Bug(
         "one_write_releases_all_messages",
@@ -196,6 +202,7 @@ BUGS: Final = (
             )
         ],
         violates=["Durability"],
+        tests=["test_no_message_leaves_before_its_write"],
     ),
     Bug(
         "pause_of_proposals_forgotten",

@@ -62,6 +62,7 @@ BUGS: Final = (
             )
         ],
         violates=["Durability"],
+        tests=["test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows"],
     ),
     Bug(
         "log_not_begun_anew_on_disk",
@@ -69,6 +70,7 @@ BUGS: Final = (
         "etcd#1763",
         [(State.reset_to_snapshot, "self._stage().base = base", "self._stage()")],
         violates=["Persist"],
+        tests=["test_7_who_lacks_what_is_compacted_gets_a_snapshot"],
     ),
     Bug(
         "snapshot_taken_too_late",

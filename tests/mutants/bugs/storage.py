@@ -176,6 +176,7 @@ BUGS: Final = (
             )
         ],
         violates=["node N does not start, and its disk is sound", "Restart", "Clean Stop"],
+        tests=["test_an_error_of_any_operation_ends_the_store"],
     ),
     Bug(
         "torn_tail_not_erased",

@@ -63,6 +63,7 @@ BUGS: Final = (
             )
         ],
         violates=["RequestVote"],
+        tests=["test_5_2_a_candidate_enters_the_next_term_votes_for_itself_and_asks_everyone"],
     ),
     Bug(
         "consent_replaces_the_log",
