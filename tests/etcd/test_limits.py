@@ -115,6 +115,19 @@ def test_invalid_messages_end_calls_with_a_status(caplog):
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
+def test_progress_is_reported_after_a_lagging_watch_ends():
+    async def scenario(member, client):
+        await member.kv.put("a", "")
+        await member.kv.compact(await member.kv.put("a", ""))
+        progress = framed(kv.WatchRequest(progress_request=kv.WatchProgressRequest()))
+        [call] = client.start("Watch/Watch", [watch(key=b"a") + watch(key=b"a", start_revision=1) + progress])
+        await eventually(
+            "it is reported", lambda: [each.watch_id for each in responses(call)] == [0, 1, 1, -1]
+        )
+
+    served(scenario)
+
+
 def test_invalid_watches_are_refused(monkeypatch):
     monkeypatch.setattr(watches, "KEYS_BYTES_MAX", 10)
 

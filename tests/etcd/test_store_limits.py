@@ -10,7 +10,7 @@ import pytest
 from tests.etcd.recorded.requests import ask, put, ranged, restored
 from tests.levels import by_level
 from totora.aio.api.execution import marked
-from totora.etcd.store import Store, costs, keys
+from totora.etcd.store import Store, costs, requests
 from totora.etcd.store.limits import RESERVE_MORE, with_limits
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode, encode
@@ -84,10 +84,14 @@ def test_examined_keys_are_limited(rules, count, code, monkeypatch):
 
 
 def test_quota_limits_the_number_of_keys(monkeypatch):
-    monkeypatch.setattr(keys, "FREE_KEYS", 1)
+    monkeypatch.setattr(requests, "FREE_KEYS", 1)
     store = Store()
     for number in range(9):
-        ask(store, "put", with_limits(encode(kv.PutRequest(key=b"%d" % number)), 0, 4 * keys.KEY_BYTES_MIN))
+        ask(
+            store,
+            "put",
+            with_limits(encode(kv.PutRequest(key=b"%d" % number)), 0, 4 * requests.KEY_BYTES_MIN),
+        )
     assert ranged(store).count == 5
 
 
@@ -188,11 +192,11 @@ def test_compacted_space_is_free_at_once():
 
 
 def test_leases_count_as_keys(monkeypatch):
-    monkeypatch.setattr(keys, "FREE_KEYS", 1)
+    monkeypatch.setattr(requests, "FREE_KEYS", 1)
     store = Store()
     for id in range(1, 6):
         ask(store, "grant", kv.LeaseGrantRequest(id=id, ttl=60))
-    assert store.used_bytes == 4 * keys.KEY_BYTES_MIN
+    assert store.used_bytes == 4 * requests.KEY_BYTES_MIN
 
 
 @pytest.mark.parametrize("compares", [False, True])

@@ -73,12 +73,14 @@ class Buffers:
     size_bytes: see BUFFER_BYTES.
     request_bytes, response_bytes: the sums of all accounts.
     reserve_end_bytes: the size of the buffer for responses with its reserve, see `Account.has_room`.
+    max_bytes: beyond this size of requests, or of responses, a connection is closed.
     waiting: the accounts that wait for room for a response.
     """
 
     def __init__(self, size_bytes: int = BUFFER_BYTES) -> None:
         self.size_bytes: Final = size_bytes
         self.reserve_end_bytes: Final = size_bytes * 3 // 2
+        self.max_bytes: Final = 3 * size_bytes
         self.request_bytes = self.response_bytes = 0
         self.accounts: Final[set[Account]] = set()
         self._uploads: dict[Upload, int] = {}
@@ -88,12 +90,6 @@ class Buffers:
         self.waiting: Final[dict[Account, None]] = {}
 
     # -- requests
-
-    def add_requests(self, size_bytes: int) -> None:
-        """Count memory for requests. The size is negative if it is freed."""
-        self.request_bytes += size_bytes
-        if size_bytes > 0 and self.request_bytes > 3 * self.size_bytes:
-            max(self.accounts, key=attrgetter("request_bytes")).evict("it has too many open requests")
 
     def begin_upload(self, upload: Upload) -> None:
         """Call `upload.resume` as soon as there is memory for the whole request."""
@@ -123,7 +119,7 @@ class Buffers:
         """Count memory for responses. The size is negative if it is freed."""
         before = self.response_bytes
         self.response_bytes = after = before + size_bytes
-        if size_bytes > 0 and after > 3 * self.size_bytes:
+        if size_bytes > 0 and after > self.max_bytes:
             max(self.accounts, key=attrgetter("response_bytes")).evict("it has too many unread responses")
         elif after < self.size_bytes <= before or after < self.reserve_end_bytes <= before:
             for account in list(self.waiting):
@@ -171,10 +167,14 @@ class Account:
         buffers.accounts.add(self)
 
     def add_requests(self, size_bytes: int) -> None:
-        """See `Buffers.add_requests`."""
-        if not self.is_closed:
-            self.request_bytes += size_bytes
-            self.buffers.add_requests(size_bytes)
+        """Count memory for requests. The size is negative if it is freed."""
+        if self.is_closed:
+            return
+        buffers = self.buffers
+        self.request_bytes += size_bytes
+        buffers.request_bytes += size_bytes
+        if buffers.request_bytes > buffers.max_bytes and size_bytes > 0:
+            max(buffers.accounts, key=attrgetter("request_bytes")).evict("it has too many open requests")
 
     def add_responses(self, size_bytes: int) -> None:
         """See `Buffers.add_responses`."""

@@ -113,10 +113,15 @@ class _Unary:
     def __init__(self, services: Services, exchange: Exchange, method: Method) -> None:
         self._services, self._exchange, self._method = services, exchange, method
         self._request: bytes | None = None
-        self._messages = _Messages()
+        self._messages: _Messages | None = None
         exchange.on_data, exchange.on_end = self._on_data, self._call
 
     def _on_data(self, data: bytes) -> None:
+        if self._messages is None:
+            if int.from_bytes(data[:5], "big") == len(data) - 5:  # Usually it is one uncompressed message.
+                self._request = data[5:]
+                return
+            self._messages = _Messages()
         self._messages.data += data
         try:
             while (message := self._messages.next()) is not None:

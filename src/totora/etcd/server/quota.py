@@ -30,7 +30,10 @@ class Quota:
     @property
     def is_full(self) -> bool:
         """Whether the alarm is active: from a refused write until the store is smaller than it was then."""
-        used_bytes, refused = self._store.used_bytes, self._store.limits.refused
+        return self._is_full_at(self._store.used_bytes)
+
+    def _is_full_at(self, used_bytes: int) -> bool:
+        refused = self._store.limits.refused
         if refused is None or used_bytes >= self._quota_bytes:
             return used_bytes >= self._quota_bytes
         then_bytes, quota_bytes = refused
@@ -44,9 +47,9 @@ class Quota:
 
     def require_space(self) -> None:
         """Raises EtcdError while the alarm is active."""
-        if self.is_full:
-            raise space_exceeded()
         used_bytes = self._store.used_bytes
+        if self._is_full_at(used_bytes):
+            raise space_exceeded()
         is_near = used_bytes > WARN_AT * self._quota_bytes
         if is_near and not self._has_warned:
             fields = {"node": self._id, "used_bytes": used_bytes, "quota_bytes": self._quota_bytes}

@@ -24,7 +24,7 @@ from ..store.limits import RESERVE_MORE, with_limits
 from ..wire.status import Code, EtcdError
 from .admission import Admission
 
-__all__ = ["ANYBODY", "CLIENT", "REQUEST_BYTES_MAX", "Outcome", "Sender", "User"]
+__all__ = ["ANYBODY", "CLIENT", "REQUEST_BYTES_MAX", "Outcome", "Sender", "User", "future_of"]
 
 Outcome: TypeAlias = Answer | Awaitable[Answer]
 
@@ -64,6 +64,11 @@ class User(NamedTuple):
 
 ANYBODY: Final = User()
 """A request without a user. The state machine refuses it if requests need a user."""
+
+
+def future_of(answer: Awaitable[Answer]) -> asyncio.Future[Answer]:
+    """A faster `asyncio.ensure_future`."""
+    return answer if isinstance(answer, asyncio.Future) else asyncio.ensure_future(answer)
 
 
 class Sender:
@@ -202,7 +207,7 @@ class _Request:
     def _start(self) -> None:
         if not self.answer.done():  # A request that was refused must not take effect.
             try:
-                asyncio.ensure_future(self._send(self._reserved_bytes)).add_done_callback(self._done)
+                future_of(self._send(self._reserved_bytes)).add_done_callback(self._done)
                 return
             except Exception as error:
                 settle(self.answer, error)

@@ -119,6 +119,7 @@ class WatchStream:
             if watch is not None:
                 self._watches.remove(watch)
                 self._reply(WatchResponse(watch_id=watch.id, canceled=True))
+                self.report_progress()
         elif request.progress_request is not None:
             self.wants_progress = True
             self.report_progress()
@@ -160,6 +161,7 @@ class WatchStream:
         del self.watches[watch.id]
         self._watches.remove(watch)
         self._reply(WatchResponse(watch_id=watch.id, canceled=True, compact_revision=compact_revision))
+        self.report_progress()
 
     def report_progress(self) -> None:
         """Answer a request for progress, once all watches are up to date."""
@@ -292,6 +294,8 @@ class Watches:
         if feed.revision == self.revision:
             return
         former, self.revision = self.revision, feed.revision
+        if not self.count:
+            return
         if former + 1 < feed.compacted:
             # A snapshot has replaced the state, and skipped changes.
             for watch in self._all_current():
