@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import tracemalloc
 from itertools import islice
 
 import pytest
@@ -163,6 +164,20 @@ def test_watch_responses_are_split_between_revisions(matches_max, monkeypatch):
                 assert seen == sorted([*range(2, response.header.revision + 1)] * 2)
 
     served(scenario)
+
+
+def test_large_revision_needs_little_more_memory_than_its_response():
+    store = Store()
+    for number in range(2_000):
+        store.put.direct(encode(kv.PutRequest(key=b"%d" % number)))
+    changes = store.events(store.delete_range.direct(encode(kv.DeleteRangeRequest(**ALL))).revision - 1)
+    tracemalloc.start()
+    try:
+        [(part, size_bytes)] = events.split(changes, prev_kv=True)
+        [response] = events.responses(store.feed, b"", part, prev_kv=True, may_fragment=False)
+        assert tracemalloc.get_traced_memory()[1] < 3 * len(response) <= 3 * size_bytes
+    finally:
+        tracemalloc.stop()
 
 
 def test_refused_write_raises_the_alarm_on_all_members():

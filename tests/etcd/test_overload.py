@@ -27,6 +27,7 @@ from totora.core.messages import Propose
 from totora.etcd import Etcd
 from totora.etcd.wire import kv
 from totora.etcd.wire.gateway_json import to_json
+from totora.etcd.wire.health import HealthCheckRequest
 from totora.etcd.wire.protobuf import encode
 from totora.wire import codec
 from totora.wire.client import AskMachine, ReadRanges, TakeSnapshot
@@ -95,6 +96,7 @@ LOADS = {
         lambda c: c.calls("KV/Range", framed(READ_ALL.request_range), 20),
         lambda c: c.calls("KV/Range", framed(kv.RangeRequest(key=b"00")), 500),
         lambda c: c.calls("Watch/Watch", framed(WATCH) * 3, 500),
+        lambda c: c.calls("/grpc.health.v1.Health/Watch", framed(HealthCheckRequest("a" * len(VALUE))), 400),
         lambda c: c.send(post(b"kv/range", READ_ALL.request_range), 5),
         lambda c: c.send(post(b"kv/txn", LARGE)[:-1], 30),
         lambda c: c.send(post(b"watch", WATCH), 20),

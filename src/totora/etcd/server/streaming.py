@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
-from typing import Any
+from typing import Any, Final
 
 from ...http.exchange import Exchange, Headers
 from ..wire.status import Code, EtcdError
 from .refusals import refusal_of
 
 __all__ = ["cancel_on_close", "send_all"]
+
+TASK_BYTES: Final = 5_000
+"""The memory for a call that waits in a task, for example for a lock."""
 
 
 def send_all(
@@ -65,6 +68,8 @@ def send_all(
 
 def cancel_on_close(exchange: Exchange, pending: asyncio.Future[Any] | None) -> None:
     """Cancel the work for a request when its client goes. None: the request is complete."""
+    if isinstance(pending, asyncio.Task):
+        exchange.charge(TASK_BYTES)
     if pending is not None:
 
         def cancel() -> None:

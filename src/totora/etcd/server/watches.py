@@ -18,7 +18,7 @@ from ..store.feed import Feed
 from ..store.ordered import bounds
 from ..wire.kv import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
 from ..wire.protobuf import encode
-from .events import Events
+from .events import responses, split
 from .headers import Headers
 from .range_index import NO_END, RangeIndex
 
@@ -301,9 +301,8 @@ class Watches:
             for watch in self._all_current():
                 self._lag(watch, former + 1)
             return
-        events = Events(feed)
         for watch, changes in self._match(feed, former).items():
-            if unsent := self._send(watch, changes, events, self.revision):
+            if unsent := self._send(watch, changes, feed, self.revision):
                 self._lag(watch, unsent)
 
     def _match(self, feed: Feed, after: int) -> dict[Watch, list[Change]]:
@@ -318,17 +317,15 @@ class Watches:
                     self._lag(watch, found.pop(watch)[0].revision)
         return found
 
-    def _send(self, watch: Watch, changes: list[Change], events: Events, until: int) -> int:
+    def _send(self, watch: Watch, changes: list[Change], feed: Feed, until: int) -> int:
         """Send the changes up to revision `until` while there is room. Returns the revision to continue at; 0: all are sent."""
-        sent = 0
-        for revisions in events.split(changes, watch.previous):
-            if not watch.stream.has_room(revisions.size_bytes):
-                return changes[sent].revision
-            sent += len(revisions.events)
+        for part, size_bytes in split(changes, prev_kv=watch.previous):
+            if not watch.stream.has_room(size_bytes):
+                return part[0].revision
             # Some clients continue after the revision in the header.
-            header = self._headers.field(until if sent == len(changes) else revisions.last)
+            header = self._headers.field(until if part[-1] is changes[-1] else part[-1].revision)
             start = header + encode(WatchResponse(watch_id=watch.id))
-            for response in revisions.responses(start, may_fragment=watch.fragment):
+            for response in responses(feed, start, part, prev_kv=watch.previous, may_fragment=watch.fragment):
                 watch.stream.send(response)
             watch.was_silent = False
         return 0
@@ -345,22 +342,22 @@ class Watches:
         self._reading = self._loop.call_soon(self._read_history) if self._due else None
         self.deliver()
         feed = self._store.feed
-        events, until_s = Events(feed), self._loop.time() + SLICE_S
+        until_s = self._loop.time() + SLICE_S
         while self._due:
             watch, _ = self._due.popitem(last=False)
             if watch.stream.has_room(0):
-                self._catch_up(watch, feed, events)
+                self._catch_up(watch, feed)
             if self._loop.time() >= until_s:
                 return
 
-    def _catch_up(self, watch: Watch, feed: Feed, events: Events) -> None:
+    def _catch_up(self, watch: Watch, feed: Feed) -> None:
         """Send a watch the next part of the history."""
         if watch.next_revision < feed.compacted:
             watch.stream.cancel(watch, feed.compacted)
             return
         changes = feed.events(watch.next_revision - 1, PORTION)
         until = changes[-1].revision if changes else feed.revision
-        if unsent := self._send(watch, watch.select(changes), events, until):
+        if unsent := self._send(watch, watch.select(changes), feed, until):
             self._lag(watch, unsent)
             del self._due[watch]  # `drained` continues.
         elif until < self.revision:

@@ -59,14 +59,10 @@ class Feed:
 
     def event(self, change: Change, *, prev_kv: bool = False) -> bytes:
         """The encoded `Event` of a change. prev_kv: include the version before, unless that revision is compacted."""
-        return b"".join(self.event_parts(change, prev_kv=prev_kv))
-
-    def event_parts(self, change: Change, *, prev_kv: bool) -> list[bytes]:
-        """The parts of `event`, without a copy of the values."""
         kind = b"\x08\x01\x12" if change.is_deletion else b"\x12"
         if prev_kv and change.previous is not None and change.revision > self.compacted:
-            return [kind, change.version.data, b"\x1a", change.previous.data]
-        return [kind, change.version.data]
+            return b"".join((kind, change.version.data, b"\x1a", change.previous.data))
+        return kind + change.version.data
 
 
 class Listeners:
