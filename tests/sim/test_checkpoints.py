@@ -25,6 +25,23 @@ def test_clean_stop_keeps_the_state_and_the_history(seed):
         assert {service.status(id).first_index for id in service.ids} == {1}
 
 
+@each_seed
+def test_stopping_leader_without_a_successor_sends_its_commit_index(seed):
+    with Service(seed=seed) as service:
+        leader = service.deploy(release()).settle().leader()
+        absent, follower = sorted(service.others(leader))
+        service.stop(absent).ask(leader, "reserve", 8)
+        service.stop(leader, follower).deploy(release(4), absent, follower)
+        assert service.seats() == [[8]] * 2
+
+
+def test_replayed_state_is_not_saved_before_its_comparison():
+    with Service() as service:
+        service.deploy(release()).settle().stop(3).ask(1, "reserve", 8)
+        service.stop(1, 2).deploy(release(4)).expect(lambda: service.events("diverged"), "it is compared")
+        assert service.kill(3).deploy(release(4), 3).ask(3, "all") == [8]
+
+
 def test_crash_after_the_window_keeps_the_state():
     with Service() as service:
         service.deploy(release()).ask(1, "reserve", 8)

@@ -109,9 +109,11 @@ class Comparer:
                 self._context.guard(self._compare_states)
                 applier.wake()  # A leader writes its notes when the applier rests.
 
-        if must_wait:  # No read may see the result of a replay before this comparison.
+        if must_wait:  # The result of a replay is neither read nor saved before this comparison.
             applier.pause()
-        self._checkpoints.take(taken)
+            self._context.taker.start(Job(None, taken))
+        else:
+            self._checkpoints.take(taken)
 
     def _compare_states(self) -> None:
         if self._recorded is None or not self.checksums:

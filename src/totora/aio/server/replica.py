@@ -170,7 +170,8 @@ class Replica:
         context, raft = self.context, self.context.raft
         if not self.checkpoints.is_enabled:
             return
-        if raft.log.summary.last_user_index > raft.commit_index and raft.leader_id in context.engine.linked:
+
+        async def exchange_commit_index() -> None:
             with suppress(RaftError):
                 await context.wait(partial(read_index, self._answer_ns / 1e9), self._answer_ns)
 
@@ -178,10 +179,17 @@ class Replica:
             self._applier.pause()
             done()
 
+        if raft.log.summary.last_user_index > raft.commit_index and raft.leader_id in context.engine.linked:
+            await exchange_commit_index()
         if not self._is_stopped:
             await context.wait(
                 lambda done: self._applier.at(raft.commit_index, partial(pause, done)), DRAIN_NS
             )
+        has_followers = raft.role_name == "leader" and bool(context.engine.linked)
+        if has_followers and context.program != LIBRARY_ONLY and self.checkpoints.has_changes:
+            await (
+                exchange_commit_index()
+            )  # Their last checkpoints must include what this node has acknowledged.
 
     def stop(self) -> None:
         """The node stops."""
