@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from tests.levels import by_level
-from totora import Replicated, SnapshotFailed, command
+from totora import Replicated, command
 from totora.machines import Buckets, Objects, scan
 from totora.machines.state import PART
 
@@ -217,21 +217,6 @@ def test_a_loss_is_named(hint, value, loss):
     _, (found,) = restart(holder(rows=(list[hint], [value])))
     assert found.startswith("Shop.rows[...]")
     assert loss in found
-
-
-@dataclass
-class Folder:
-    parent: "Folder | None"
-    children: "list[Folder]"
-
-
-def test_a_cycle_is_named():
-    root = Folder(None, [])
-    root.children.append(Folder(root, []))
-    with pytest.raises(
-        SnapshotFailed, match=r"Shop\.root and Shop\.root\.children\[\.\.\.\]\.parent are one"
-    ):
-        restart(holder(root=(Folder | None, root)))
 
 
 def test_buckets_changed_in_place_during_a_snapshot():

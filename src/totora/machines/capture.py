@@ -12,9 +12,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 from zlib import crc32
 
+from ..errors import SnapshotFailed
 from .buckets import Buckets
 from .checksums import add_checksums
 from .corrections import Path, encode_corrections
+from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .own import is_ready_made
 from .replicated import Replicated
 from .scan import Scan
@@ -36,6 +38,8 @@ class Capture:
         self._parts = deque[Iterable[bytes]]([self._head])
         self._scan = Scan()
         self._sums: dict[Path, dict[str, int]] = {}
+        self._trees: dict[Path, str] = {}
+        """The attributes with cycles, each with the suffix of its checksums."""
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
         """A sentence for each kind of value that a restart would change. Complete after the last part."""
@@ -55,7 +59,7 @@ class Capture:
 
     def verify(self, part: bytes) -> None:
         """Check that a restart can read this part, and add it to the checksums."""
-        if part in self._head:
+        if part in self._head or part == MARKER:
             return
         name, stored, value = PART.decode(part)
         kind = type(self.objects[name])
@@ -63,6 +67,7 @@ class Capture:
         if attribute is None:
             return
         sums, label = self._sums.setdefault((name, stored), {}), f"{name}.{stored}"
+        label += self._trees.get((name, stored), "")
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
         for start, piece in attribute.pieces(name, value):
             if not by_bytes:
@@ -84,17 +89,38 @@ class Capture:
     def _each_part(self) -> Iterator[bytes]:
         while self._parts:
             yield from self._parts.popleft()
+        if self._trees and self.losses:  # Earlier releases keep the log of such a state, which is exact.
+            raise SnapshotFailed(self.losses[0])
         yield from encode_corrections(self._scan.corrections)
 
     def _capture(self) -> Iterator[None]:
         for name, replica in self.objects.items():
             for attribute in state_of(type(replica)).attributes.values():
                 path, value = (name, attribute.stored), getattr(replica, attribute.name)
-                self._sums[path] = {".".join(path): 0}
-                if isinstance(value, Buckets):
-                    yield from self._capture_buckets(attribute, path, value)
-                else:
-                    yield from self._capture_value(attribute, path, value)
+                yield from self._capture_attribute(attribute, path, value)
+
+    def _capture_attribute(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
+        is_buckets = isinstance(value, Buckets)
+        if is_buckets:
+            self._scan.reached(value, attribute.label, path)
+        may_have_cycle = attribute.layout.is_recursive and attribute.has_mutable_items
+        if may_have_cycle and (
+            yield from has_cycle(value.frozen() if is_buckets else [value], attribute.layout)
+        ):
+            yield from self._capture_tree(attribute, path, dict(value) if is_buckets else value)
+        else:
+            self._sums[path] = {".".join(path): 0}
+            yield from (self._capture_buckets if is_buckets else self._capture_value)(attribute, path, value)
+
+    def _capture_tree(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
+        tree = SpanningTree(attribute)
+        copy = yield from tree.build(value, path)
+        self._trees[path] = tree_suffix(attribute)
+        self._parts.append([MARKER])
+        self._scan.corrections.extend(tree.links)
+        self._scan.originals = tree.originals
+        yield from self._capture_value(attribute, path, copy)
+        self._scan.originals = {}
 
     def _capture_value(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
         for part in attribute.translated(attribute.part(path[0], value, sort_sets=self._sort_sets)):
@@ -104,7 +130,6 @@ class Capture:
         yield from self._scanned(attribute, path, value)
 
     def _capture_buckets(self, attribute: Attribute, path: Path, buckets: Buckets[Any]) -> Iterator[None]:
-        self._scan.reached(buckets, attribute.label, path)
         is_builtin = is_ready_made(type(self.objects[path[0]]))
         if not buckets and not is_builtin:
             # Without a part, it would get the initial value of the program that restores it.

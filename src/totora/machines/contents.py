@@ -15,6 +15,7 @@ from ..core.version_numbers import includes, program_of
 from ..errors import ConfigurationError, SnapshotFailed
 from .capture import Capture
 from .corrections import PREFIX, Correction, Path, correct, decode_corrections
+from .cycles import MARKER
 from .replicated import Replicated, prepare
 from .state import PART, state_of
 from .unsaved import require_saved
@@ -86,6 +87,8 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
     corrections: list[Correction] = []
     first_parts: dict[Path, Any] = {}
     for part in parts:
+        if part == MARKER:
+            continue
         name, stored, value = PART.decode(part)
         if name not in objects:
             raise ConfigurationError(f"the snapshot holds an object {name!r}: add it to objects=")

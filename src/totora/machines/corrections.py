@@ -17,6 +17,7 @@ from uuid import UUID
 
 import msgspec
 
+from ..errors import ConfigurationError
 from .buckets import Buckets
 from .layout import Access, Branch, Layout, Variant
 from .replicated import Replicated
@@ -26,12 +27,14 @@ __all__ = [
     "PREFIX",
     "Converted",
     "Correction",
+    "Link",
     "Path",
     "Shared",
     "conversion",
     "correct",
     "decode_corrections",
     "encode_corrections",
+    "replaced",
     "variant_for",
 ]
 
@@ -64,7 +67,14 @@ class Converted(msgspec.Struct, tag=1, array_like=True, gc=False):
     data: Any = None
 
 
-Correction: TypeAlias = Shared | Converted
+class Link(msgspec.Struct, tag=2, array_like=True, gc=False):
+    """The value at a path is a placeholder for another object in the same attribute (`cycles`)."""
+
+    path: Path
+    target: Path
+
+
+Correction: TypeAlias = Shared | Converted | Link
 
 
 def _by_name(*kinds: type) -> dict[str, type]:
@@ -139,18 +149,25 @@ def correct(
     """Correct the decoded states. Paths into attributes and fields that this program lacks are skipped.
 
     first_parts: the decoded value of the first part of each attribute.
+
+    Raises ConfigurationError if a link is lost.
     """
     editor = _Editor(objects, first_parts)
     shared: dict[Path, list[Path]] = {}
     for correction in corrections:
         if isinstance(correction, Shared):
             shared.setdefault(correction.first, [correction.first]).append(correction.path)
-        else:
+        elif isinstance(correction, Converted):
             editor.edit(correction.path, partial(_convert, correction))
+    links = [each for each in corrections if isinstance(each, Link)]
+    for link in links:
+        editor.link(link)
     for paths in shared.values():
         first = partial(_first_of_class, {})
         for path in paths:
             editor.edit(path, first)
+    for link in links if shared else ():  # Its target may have been replaced by that of another attribute.
+        editor.link(link)
 
 
 def _first_of_class(firsts: dict[type, Any], value: Any) -> Any:
@@ -167,7 +184,29 @@ class _Editor:
         self._keys: dict[int, tuple[object, list[Any]]] = {}
         """Dictionaries with their keys, by their IDs."""
 
-    def edit(self, path: Path, change: Callable[[Any], Any]) -> None:
+    def link(self, link: Link) -> None:
+        attribute = state_of(type(self._objects[link.path[0]])).stored.get(link.path[1])
+        if attribute is None or self.edit(link.path, lambda _: self._target(link, attribute.label)):
+            return
+        # The placeholder may equal the default, so the comparison of the schemas has not noticed the loss.
+        records = attribute.schema.records
+        if not any(each.in_order or name in link.path[2:] for each in records for name, _ in each.removed):
+            raise ConfigurationError(
+                f"{attribute.label}: a field was removed from `{_format(link.path)}`: declare that with "
+                "@evolved(removed=...)"
+            )
+
+    def _target(self, link: Link, label: str) -> Any:
+        found: dict[type, Any] = {}
+        if not self.edit(link.target, partial(_first_of_class, found)):
+            raise ConfigurationError(
+                f"{label}: a field was removed from `{_format(link.target)}`, where the snapshot has an object "
+                "that is still in use: empty that field in a @migration, and remove it in a later release"
+            )
+        return found.popitem()[1]
+
+    def edit(self, path: Path, change: Callable[[Any], Any]) -> bool:
+        """Replace the value at a path. False: this program has no such path."""
         # TypeError: the members of a set were decoded as lists. The writer has reported that as a loss.
         with suppress(LookupError, TypeError):
             replica = self._objects[path[0]]
@@ -175,6 +214,8 @@ class _Editor:
             value, layout = getattr(replica, attribute.name), attribute.layout
             steps = self._adapted(value, layout, path[:2], path[2:])
             setattr(replica, attribute.name, self._edited(value, layout, steps, change))
+            return True
+        return False
 
     def _adapted(self, value: Any, layout: Layout, root: Path, steps: Path) -> Path:
         """The steps into an attribute, which may have changed from dict to Buckets or back."""
@@ -204,7 +245,7 @@ class _Editor:
         is_attribute = branch.access is Access.ATTRIBUTE and not isinstance(value, tuple)
         old = getattr(value, key) if is_attribute else value[key]
         new = self._edited(old, branch.layout, path[1:], change)
-        return value if new is old else _replaced(value, key, new)
+        return value if new is old else replaced(value, key, new)
 
     def _step(self, value: Any, layout: Layout, step: Any) -> tuple[Branch, Any]:
         """The branch for a step of a path, and the key, index or attribute name. Raises LookupError."""
@@ -217,7 +258,11 @@ class _Editor:
         raise LookupError(step)
 
 
-def _replaced(value: Any, key: Any, new: Any) -> Any:
+def _format(path: Path) -> str:
+    return ".".join(map(str, path[1:]))
+
+
+def replaced(value: Any, key: Any, new: Any) -> Any:
     """Replace an item or a field. Returns the value, or a copy if it is a tuple."""
     if isinstance(value, tuple):
         return tuple.__new__(type(value), (*value[:key], new, *value[key + 1 :]))

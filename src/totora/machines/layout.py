@@ -52,6 +52,7 @@ class Branch:
     layout: Layout
     name: Any = None
     stored: str | int | None = None
+    is_required: bool = True
 
     def take(self, values: Sequence[Any]) -> Iterator[Any]:
         """What this branch reaches in all of these values, in their order. A missing field is UNSET."""
@@ -105,6 +106,15 @@ class Variant:
         """Whether a value, or anything inside it, is mutable."""
         return any(map(_is_mutable, self.within))
 
+    @cached_property
+    def is_recursive(self) -> bool:
+        """Whether this variant, or one inside it, contains itself."""
+        return any(each in branch.layout.within() for each in self.within for branch in each.branches)
+
+    def fits(self, values: Sequence[Any]) -> bool:
+        """False for tuples of the wrong length, which the verification of a snapshot refuses."""
+        return self.kind is not tuple or self.is_collection or set(map(len, values)) == {len(self.branches)}
+
 
 class Layout(dict[type, Variant]):
     """The variants of an annotation, by their classes."""
@@ -112,6 +122,11 @@ class Layout(dict[type, Variant]):
     def within(self) -> list[Variant]:
         """These variants, and those of all values inside them."""
         return [inner for variant in self.values() for inner in variant.within]
+
+    @cached_property
+    def is_recursive(self) -> bool:
+        """Whether a value may have a cycle."""
+        return any(variant.is_recursive for variant in self.values())
 
 
 def positions_by_class(values: Sequence[Any]) -> dict[type, Sequence[int]]:
@@ -217,6 +232,7 @@ class _Builder:
                 self.layout(field.type),
                 field.name,
                 at if is_array else renamed.get(field.name, field.encode_name),
+                field.required,
             )
             for at, field in enumerate(info.fields)
         )

@@ -101,12 +101,14 @@ class Scan:
 
     losses: a sentence for each kind of value that no correction restores.
     incomparable: the objects and attributes whose decoded values may differ between equal replicas.
+    originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
     """
 
     def __init__(self) -> None:
         self.corrections: Final[list[Correction]] = []
         self.losses: Final[list[str]] = []
         self.incomparable: Final[set[Path]] = set()
+        self.originals: dict[int, object] = {}
         self._seen: dict[int, tuple[Path | None, str]] = {}
         self._alive: list[object] = []
         """The objects in `_seen`, whose IDs must not be used again."""
@@ -124,6 +126,7 @@ class Scan:
 
     def reached(self, value: object, label: str, path: Path | None) -> None:
         """Record that a mutable object is at this path; None: it is within a key or a member of a set."""
+        value = self.originals.get(id(value), value)
         if id(value) not in self._seen:
             self._seen[id(value)] = path, label
             self._alive.append(value)
@@ -149,7 +152,7 @@ class Scan:
             self._convert(chunk, [at for at, each in enumerate(chunk.values) if _has_zone(each)])
         if kind in (list, set, bytearray) or (variant is not None and variant.may_change):
             self._find_shared(chunk)
-        if variant is None or not _fits(chunk.values, variant):
+        if variant is None or not variant.fits(chunk.values):
             return ()
         if kind in (set, frozenset) and variant.kind is list:
             self.incomparable.add(chunk.root[:2])
@@ -198,13 +201,6 @@ def _described(lost: object) -> str:
 
 def _has_zone(value: datetime) -> bool:
     return value.tzinfo is not None and value.tzinfo is not UTC
-
-
-def _fits(values: Sequence[Any], variant: Variant) -> bool:
-    """False for tuples of the wrong length, which the verification of the snapshot refuses."""
-    return (
-        variant.kind is not tuple or variant.is_collection or set(map(len, values)) == {len(variant.branches)}
-    )
 
 
 def _lost_field(records: Sequence[Any], variant: Variant) -> str | None:

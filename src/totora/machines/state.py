@@ -162,7 +162,7 @@ class Attribute:
         except RecursionError as error:
             raise SnapshotFailed(too_deep(self.label, value)) from error
         except (TypeError, ValueError, OverflowError) as error:
-            raise self._failed(owner, error) from error
+            raise self.failed(owner, error) from error
 
     def translated(self, part: bytes) -> Iterator[bytes | None]:
         """Give the renamed fields in a part their first names. Yields None after each step, and then the part."""
@@ -174,7 +174,7 @@ class Attribute:
                     pieces.append(self._to_stored(bytes(piece)))
                     yield None
             except (ValueError, RecursionError) as error:
-                raise self._failed(owner, error) from error
+                raise self.failed(owner, error) from error
             part = _ENCODE((owner, self.stored, msgspec.Raw(join(pieces))))
         yield part
 
@@ -182,7 +182,8 @@ class Attribute:
         view = memoryview(value)
         return split(view) if self._in_pieces and len(view) > LARGE_BYTES else [(0, view)]
 
-    def _failed(self, owner: str, error: Exception) -> SnapshotFailed:
+    def failed(self, owner: str, error: Exception) -> SnapshotFailed:
+        """The error for a value that does not fit the annotation."""
         named = "" if owner == self.label.partition(".")[0] else f" of {owner!r}"
         return SnapshotFailed(
             f"{self.label}{named} is annotated as {self._type}, and contains something else: {error}; "
@@ -200,7 +201,7 @@ class Attribute:
             for start, piece in self._split(value):
                 yield start, self._decode(piece)
         except (ValueError, RecursionError) as error:
-            raise self._failed(owner, error) from error
+            raise self.failed(owner, error) from error
 
     def restore(self, replica: object, value: msgspec.Raw, *, is_first: bool) -> Any:
         """Put the value of a part into the attribute, and return it. Raises ConfigurationError if it has another type.

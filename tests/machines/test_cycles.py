@@ -1,0 +1,166 @@
+"""A state with cycles is restored exactly, or the snapshot fails and says why."""
+
+import random
+from collections import defaultdict
+from dataclasses import dataclass, field, make_dataclass
+from itertools import pairwise
+from typing import Any, NamedTuple, NotRequired, TypedDict
+
+import msgspec
+import pytest
+
+from tests.levels import by_level
+from tests.machines.test_restoring import Booking, Paid, holder, restart
+from totora import ConfigurationError, SnapshotFailed, evolved
+from totora.machines import Buckets, Objects
+from totora.machines.state import PART
+from totora.wire.type_info import fields_of
+
+
+@evolved(renamed={"parent": "above"})
+@dataclass
+class Team:
+    budget: float
+    tags: list[str]
+    parent: "Team | None" = None
+    members: "list[Member]" = field(default_factory=list)
+    games: "dict[int, Game]" = field(default_factory=dict)
+
+
+class Card(TypedDict):
+    owner: NotRequired["Member"]
+
+
+class Member(msgspec.Struct, array_like=True, frozen=True):
+    team: Team
+    card: Card
+
+
+class Game(NamedTuple):
+    teams: tuple[Team, Team]
+    players: tuple[Member, ...]
+
+
+def graph(value, numbers):
+    """The value with the classes of its parts. A mutable one that was seen before is a number."""
+    if not isinstance(value, list | tuple | dict | Buckets | Team | Member):
+        return repr(value)
+    if not isinstance(value, tuple):
+        if id(value) in numbers:
+            return numbers[id(value)]
+        numbers[id(value)] = len(numbers)
+    if names := fields_of(type(value)):
+        inner = [(name, getattr(value, name)) for name in names]
+    else:
+        inner = value.items() if hasattr(value, "items") else enumerate(value)
+    return type(value), [(key, graph(each, numbers)) for key, each in inner]
+
+
+def random_state(chance):
+    pick, tags = chance.choice, [["a"], ["b"], []]
+    teams = [Team(pick([at, at / 2]), pick(tags)) for at in range(5)]
+    members = [Member(pick(teams), {}) for _ in range(4)]
+    for _ in range(chance.randrange(1, 4)):
+        pick(teams).parent = pick(teams)
+        pick(teams).members.append(pick(members))
+        pick(teams).members = pick(teams).members
+        pick(teams).games[chance.randrange(9)] = Game((pick(teams), pick(teams)), (pick(members),))
+        pick(members).card["owner"] = pick(members)
+    untyped = [{}, {}, defaultdict(list)]
+    for key in range(4):
+        pick(untyped)[pick([key, str(key)])] = pick([pick(untyped), (1, pick(untyped)), untyped, pick(tags)])
+    return {
+        "first": pick(teams),
+        "members": Buckets(zip("abc", members, strict=False)),
+        "teams": dict(zip("zyx", teams, strict=False)),
+        "tags": pick(tags),
+        "untyped": untyped,
+    }
+
+
+def test_random_graphs_are_restored():
+    hints = Team | None, Buckets[Member], dict[str, Team], list[str], list[Any]
+    names = list(random_state(random.Random(0)))
+    shop = holder(**{name: (hint, None) for name, hint in zip(names, hints, strict=True)})
+    copy = type(shop)()
+    writer, reader = Objects([shop]), Objects([copy])
+    for seed in range(by_level(quick=12, ci=100)):
+        vars(shop).update(random_state(random.Random(seed)))
+        expected = graph([getattr(shop, name) for name in names], {})
+        reader.restore(writer.capture(sort_sets=seed % 2 == 0).parts())
+        for each in (shop, copy):
+            assert graph([getattr(each, name) for name in names], {}) == expected, seed
+        copy.teams = dict(reversed(copy.teams.items()))
+        checksums = writer.checksums()
+        assert reader.checksums() == checksums, seed
+        copy.first.budget += 1
+        assert reader.checksums() != checksums, seed
+
+
+def ring(size):
+    teams = [Team(0.0, []) for _ in range(size)]
+    for one, other in pairwise([*teams, teams[0]]):
+        one.parent = other
+    return teams
+
+
+def test_a_long_ring_in_a_collection():
+    copy, _ = restart(holder(teams=(list[Team], ring(1_100))))
+    assert all(one.parent is other for one, other in pairwise([*copy.teams, copy.teams[0]]))
+
+
+def test_only_cycles_make_earlier_releases_refuse_a_snapshot():
+    """They refuse a part of an unknown object."""
+    for teams, count in ((ring(2), 2), ([Team(0.0, [])] * 2, 1)):
+        parts = Objects([holder(teams=(list[Team], teams))]).snapshot()
+        assert len({PART.decode(part)[0] for part in parts}) == count
+
+
+def row_class(*names, **options):
+    row = make_dataclass("Row", [("id", int), *((name, Any, None) for name in names)], eq=False, **options)
+    row.__annotations__.update(dict.fromkeys(names, row | None))
+    return row
+
+
+def pair(row):
+    first = row(1)
+    first.next = first.last = row(2, previous=first)
+    return holder(row=(row | None, first))
+
+
+def restored_as(row):
+    parts = Objects([pair(row_class("next", "last", "previous"))]).snapshot()
+    Objects([new := holder(row=(row | None, None))]).restore(parts)
+    return new.row
+
+
+def test_links_survive_edits():
+    edit = evolved(renamed={"back": "previous"}, removed={"last": 2})
+    row = restored_as(edit(row_class("new", "back", "next")))
+    assert (row.next.id, row.next.back, row.new) == (2, row, None)
+
+
+def test_edits_that_lose_links_are_refused():
+    with pytest.raises(ConfigurationError, match=r"row\.next\.previous.*removed="):
+        restored_as(row_class("next", "last"))
+    with pytest.raises(ConfigurationError, match=r"row\.next.*still in use"):
+        restored_as(evolved(removed={"next": 2})(row_class("last", "previous")))
+
+
+@dataclass(eq=False)
+class Person:
+    friends: "set[Person]"
+
+
+def test_cycles_that_cannot_be_saved_are_named():
+    person = Person(set())
+    person.friends.add(person)
+    checked = row_class("next", "last", "previous", namespace={"__post_init__": lambda self: None})
+    for shop, reason in (
+        (holder(it=(Person | None, person)), r"Shop\.it and Shop\.it\.friends\[\.\.\.\] are one"),
+        (holder(it=(Team | None, ring(300)[0])), "refer to it by a key"),
+        (holder(it=(list[Team], ring(2)), booking=(Booking, Paid())), "class Paid"),
+        (pair(checked), r"Row\.__post_init__"),
+    ):
+        with pytest.raises(SnapshotFailed, match=reason):
+            restart(shop)
