@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from totora.aio.system.program import LIBRARY_ONLY, fingerprint_of
+from totora.machines import Objects
 from totora.sim.key_value import KeyValue
 
 FILES = {
@@ -15,23 +16,34 @@ FILES = {
     "rates": "def rate(): return 20",
     "prices": "from .rates import rate\ndef price(): return rate()",
     "views": "TITLE = 50",
+    "rows": """
+import typing, uuid
+class Row(typing.NamedTuple):
+    boot: str = uuid.uuid4().hex
+    def total(self): return 60
+""",
+    "sizes": "import enum\nclass Size(enum.Enum):\n    S = 1\n    def grams(self): return 70",
     "shop": """
 import uuid
 from totora import Replicated, command
 from . import prices, views
 from .config import LIMIT
+from .rows import Row
+from .sizes import Size
 BOOT = uuid.uuid4().hex
 class Shop(Replicated):
     stock: int = 30
+    rows: list[Row]
     @command
-    def sell(self, boot: str = BOOT) -> str:
+    def sell(self, size: Size | None, boot: str = BOOT) -> str:
         return f"{BOOT} {LIMIT} {prices.price()} 40"
 """,
 }
 
 
 @pytest.mark.parametrize(
-    ("value", "matters"), [("10", True), ("20", True), ("30", True), ("40", True), ("50", False)]
+    ("value", "matters"),
+    [("10", True), ("20", True), ("30", True), ("40", True), ("50", False), ("60", True), ("70", True)],
 )
 def test_fingerprint_follows_the_code_in_use(value, matters, tmp_path, monkeypatch):
     def load(new):
@@ -41,7 +53,9 @@ def test_fingerprint_follows_the_code_in_use(value, matters, tmp_path, monkeypat
             (folder / f"{name}.py").write_text(text.replace(value, new))
         monkeypatch.syspath_prepend(folder.parent)
         try:
-            return fingerprint_of([importlib.import_module("store_app.shop").Shop])
+            return fingerprint_of(
+                Objects([importlib.import_module("store_app.shop").Shop()]).signature.classes
+            )
         finally:
             for name in [name for name in sys.modules if name.startswith("store_app")]:
                 del sys.modules[name]

@@ -10,6 +10,7 @@ from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
 from ..errors import ConfigurationError
 from ..wire.catalog import ObjectTypes
 from ..wire.schema_reader import schema_of
+from ..wire.type_info import classes_in
 from ..wire.value_forms import Form
 from .checksums import fingerprint
 
@@ -80,7 +81,7 @@ def signature_of(machine: object) -> Signature:
         frozenset((kind.__module__.partition(".")[0],)),
         version=max([_declared_version(command), *since.values(), *changed.values()]),
         since=since,
-        classes=(kind, *(each for each in get_args(command) or (command,) if isinstance(each, type))),
+        classes=(kind, *classes_in(command)),
         result_types={"apply": fingerprint(result)},
     )
 

@@ -14,7 +14,7 @@ from typing import Any, TypeAlias, cast, get_origin
 import msgspec
 from msgspec import inspect as mi
 
-__all__ = ["RecordInfo", "children", "class_of", "fields_of", "types_in", "walk"]
+__all__ = ["RecordInfo", "children", "class_of", "classes_in", "fields_of", "types_in", "walk"]
 
 RecordInfo: TypeAlias = mi.StructType | mi.DataclassType | mi.TypedDictType | mi.NamedTupleType
 """The type of a record. msgspec describes attrs classes as dataclasses."""
@@ -50,9 +50,17 @@ def types_in(hint: Any) -> list[mi.Type]:
         return []
 
 
-def class_of(info: RecordInfo) -> type:
-    """The class of a record, without type parameters."""
+def class_of(info: RecordInfo | mi.EnumType) -> type:
+    """The class of a record or an enum, without type parameters."""
     return cast(type, get_origin(info.cls) or info.cls)
+
+
+def classes_in(hint: Any) -> list[type]:
+    """The classes of the records and enums in an annotation. One with an unknown name contains none."""
+    try:
+        return [class_of(info) for info in types_in(hint) if isinstance(info, RecordInfo | mi.EnumType)]
+    except NameError:
+        return []
 
 
 def fields_of(kind: type) -> tuple[str, ...]:

@@ -72,7 +72,11 @@ class _Walk:
 
     def _visit_class(self, kind: type) -> None:
         if self._add_module(kind.__module__):
-            self._waiting += (*kind.__bases__, *vars(kind).values())
+            members = dict(vars(kind))
+            if "_field_defaults" in members:
+                # That of a named tuple has no source, so its defaults would count even if they are computed.
+                members.pop("__new__", None)
+            self._waiting += (*kind.__bases__, *members.values())
             public = {name: value for name, value in vars(kind).items() if not name.startswith("__")}
             self._add_parameters(kind, public)
 
