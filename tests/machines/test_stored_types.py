@@ -143,7 +143,23 @@ def test_previous_program_reads_new_snapshots(edit, record):
     assert in_state(list[new], list[old], [new(**{fields[1][0]: 4900})]) == [old(paid=4900)]
 
 
-@everywhere
+@pytest.mark.parametrize("array_like", [False, True])
+def test_state_keeps_omitted_defaults(array_like):
+    """A default may come from the environment, so it can change without an edit."""
+
+    def types(currency):
+        options = {"omit_defaults": True, "array_like": array_like, "frozen": True}
+        price = struct([CENTS, ("currency", str, currency)], **options)
+        evolved(renamed={"cents": "paid"})(price)
+        return price, struct([SEAT, ("price", price, price(5))], **options)
+
+    (old_price, old), (price, new) = types("EUR"), types("USD")
+    assert in_state(old, new, old()) == new(0, price(5, "EUR"))
+    rows = in_state(list[old], list[new], [old(1, old_price()), old(2, old_price(3, "CHF"))])
+    assert rows == [new(1, price(0, "EUR")), new(2, price(3, "CHF"))]
+
+
+@pytest.mark.parametrize("place", ["command", "dict", "set"])
 def test_omitted_default_cannot_change(place):
     old, new = (struct([("currency", str, each)], omit_defaults=True) for each in ("EUR", "USD"))
     with pytest.raises(ConfigurationError, match="had the default 'EUR' and now has 'USD'"):

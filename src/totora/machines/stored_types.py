@@ -14,7 +14,7 @@ from ..wire.catalog import Catalog, ObjectTypes
 from ..wire.compatibility import Comparison, Difference, Use
 from ..wire.defaults import are_equal
 from ..wire.schema import Compound, Record, Schema
-from ..wire.translation import Rewriter, is_default
+from ..wire.translation import Rewriter, ToStored, is_default
 from ..wire.upgrade import Upgrade
 from .contents import attribute_gone
 from .migrations import migrations_of
@@ -130,7 +130,7 @@ class _Adapter(Rewriter):
     """Adapts the stored values of an attribute to its current type.
 
     A field may disappear without a declaration while it has its default everywhere. So the previous program can read
-    the snapshots of one that has added a field.
+    the snapshots of one that has added a field. If a default has changed, omitted fields get the former one.
     """
 
     def __init__(self, former: Schema, attribute: Attribute, next_version: int) -> None:
@@ -138,6 +138,12 @@ class _Adapter(Rewriter):
         self._comparison = Comparison(former, attribute.schema, Use.STATE, next_version)
         self._rounding = self._comparison.rounded.get(None)
         """The change to float in the field that is being read."""
+        to_stored = ToStored(former).rewrite
+        self._omitted = {
+            record: {each.name: to_stored(each.kind, each.default) for each in record.fields if each.default}
+            for record in former.records
+            if record.omits_defaults and self._comparison.defaults
+        }
         super().__init__(former)
 
     def adapt(self, data: bytes) -> bytes:
@@ -159,7 +165,7 @@ class _Adapter(Rewriter):
 
     def _selects(self, kind: Record | Compound | str) -> bool:
         if isinstance(kind, Record):
-            return kind in self._comparison.dropped
+            return kind in self._comparison.dropped or kind in self._omitted
         is_int = (kind if isinstance(kind, str) else kind.kind) == "int"
         return bool(self._comparison.rounded) if is_int else kind in self._comparison.lost
 
@@ -172,6 +178,8 @@ class _Adapter(Rewriter):
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         dropped, outer = self._comparison.dropped.get(record, {}), self._rounding
+        for name, default in self._omitted.get(record, {}).items():
+            values.setdefault(name, default)
         for field in record.fields:
             if field.name not in values:
                 continue

@@ -247,9 +247,10 @@ class Comparison:
                 f"had the default {format_default(former.default)} and now has {format_default(now.default)}"
             )
             self.defaults[path] = Difference(
-                path, change, "keep it, because stored values leave this field out"
+                path, change, "write the former one as a constant, because stored values leave this field out"
             )
-            if may_be_missing:
+            # A snapshot has the defaults of its writer, which the restore fills in.
+            if may_be_missing and not (self._use is Use.STATE and former.default):
                 raise self.defaults[path]
 
     def _same_default(self, former: Field, now: Field) -> bool:
