@@ -96,6 +96,13 @@ def test_a_shared_object_stays_one(first):
         assert not losses
 
 
+@pytest.mark.parametrize("make", [make_dataclass, msgspec.defstruct])
+def test_a_frozen_record_that_compares_by_identity_stays_one(make):
+    row = make("Row", [("id", int)], frozen=True, eq=False)
+    copy, _ = restart(holder(rows=(list[row], [first := row(1)]), first=(row | None, first)))
+    assert copy.first in copy.rows
+
+
 def graph(value, numbers):
     """The value with the classes of its parts, and a number for the identity of each mutable one."""
     if not isinstance(value, list | tuple | dict):
@@ -217,6 +224,12 @@ def test_a_loss_is_named(hint, value, loss):
     _, (found,) = restart(holder(rows=(list[hint], [value])))
     assert found.startswith("Shop.rows[...]")
     assert loss in found
+
+
+@dataclass
+class Folder:
+    parent: "Folder | None"
+    children: "list[Folder]"
 
 
 def test_buckets_changed_in_place_during_a_snapshot():

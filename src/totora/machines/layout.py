@@ -103,7 +103,7 @@ class Variant:
 
     @cached_property
     def may_change(self) -> bool:
-        """Whether a value, or anything inside it, is mutable."""
+        """Whether a value, or anything inside it, is mutable or is compared by identity."""
         return any(map(_is_mutable, self.within))
 
     @cached_property
@@ -241,8 +241,12 @@ class _Builder:
 
 
 def _is_mutable(variant: Variant) -> bool:
-    kind = variant.kind
+    kind: Any = variant.kind
     if variant.record is None or issubclass(kind, tuple | dict):
         return kind in (list, dict, set, bytearray)
     options = getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
-    return options is None or not options.frozen
+    if options is not None:
+        return not (options.frozen and options.eq)
+    # attrs replaces `__delattr__` only in frozen classes.
+    is_frozen = getattr(kind.__delattr__, "__module__", "").startswith("attr.")
+    return not is_frozen or kind.__eq__ is object.__eq__

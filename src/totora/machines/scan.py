@@ -137,7 +137,7 @@ class Scan:
         elif not isinstance(value, tuple | frozenset):
             self._report(
                 f"{first_label} and {label} are one object, and would be two after a restart: use frozen "
-                "records as keys and in sets"
+                "records with eq=True as keys and in sets"
             )
 
     def _check(self, chunk: _Chunk) -> Sequence[Branch]:
