@@ -105,7 +105,7 @@ class Capture:
             self._scan.reached(value, attribute.label, path)
         may_have_cycle = attribute.layout.is_recursive and attribute.has_mutable_items
         if may_have_cycle and (
-            yield from has_cycle(value.frozen() if is_buckets else [value], attribute.layout)
+            yield from has_cycle(list(value.frozen()) if is_buckets else [value], attribute.layout)
         ):
             yield from self._capture_tree(attribute, path, dict(value) if is_buckets else value)
         else:

@@ -5,9 +5,9 @@ contains a spanning tree, and a `Link` for each other reference.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from copy import copy
-from itertools import count, repeat
+from itertools import count, islice, repeat
 from types import NoneType
 from typing import Any, Final
 from zlib import crc32
@@ -16,7 +16,7 @@ import msgspec
 
 from ..errors import SnapshotFailed
 from .corrections import Link, Path, replaced, variant_for
-from .layout import Layout, Variant
+from .layout import Access, Branch, Layout, Variant
 from .state import Attribute
 from .values import in_order, too_deep
 
@@ -31,11 +31,36 @@ DEPTH_MAX: Final = 200
 STEP_VALUES_MAX: Final = 1_024
 
 
-def has_cycle(values: Iterable[Any], layout: Layout) -> Generator[None, None, bool]:
-    """Search these values depth first, in short steps.
+def has_cycle(values: Sequence[Any], layout: Layout) -> Generator[None, None, bool]:
+    """Search these values in short steps.
 
     An attempt to encode them would show a cycle too, but only after it has made hundreds of copies.
     """
+    return (yield from _has_shared(values, layout)) and (yield from _has_back_edge(values, layout))
+
+
+def _has_shared(values: Sequence[Any], layout: Layout) -> Generator[None, None, bool]:
+    """Whether an object is reachable twice. This runs mostly in C, and rules out a cycle in most states."""
+    seen: set[int] = set()
+    stack = [(iter(values), layout)]
+    while stack:
+        rest, layout = stack[-1]
+        chunk = list(islice(rest, STEP_VALUES_MAX))
+        if len(chunk) < STEP_VALUES_MAX:
+            stack.pop()
+        for kind, sample in dict(zip(map(type, chunk), chunk, strict=True)).items():
+            if variant := _recursive_variant(sample, layout):
+                group, before = [each for each in chunk if type(each) is kind], len(seen)
+                seen.update(map(id, group))
+                if len(seen) < before + len(group) or not variant.fits(group):
+                    return True
+                stack += [(each.take(group), each.layout) for each in _recursive_branches(variant)]
+        yield
+    return False
+
+
+def _has_back_edge(values: Sequence[Any], layout: Layout) -> Generator[None, None, bool]:
+    """Whether a depth-first search reaches an object from inside that object."""
     above: dict[int, None] = {0: None}
     seen: set[int] = set()
     stack: list[Iterator[tuple[Any, Layout]]] = [zip(values, repeat(layout))]
@@ -156,10 +181,13 @@ def _recursive_variant(value: Any, layout: Layout) -> Variant | None:
     return variant if variant.fits([value]) else None
 
 
+def _recursive_branches(variant: Variant) -> list[Branch]:
+    return [each for each in variant.branches if each.layout.is_recursive and each.access is not Access.KEYS]
+
+
 def _recursive_values(value: Any, variant: Variant) -> Iterator[tuple[Any, Layout]]:
-    for branch in variant.branches[-1:] if variant.is_collection else variant.branches:
-        if branch.layout.is_recursive:
-            yield from zip(branch.take([value]), repeat(branch.layout))
+    for branch in _recursive_branches(variant):
+        yield from zip(branch.take([value]), repeat(branch.layout))
 
 
 def _children(value: Any, variant: Variant) -> Iterator[tuple[Any, Any, Any, Layout]]:
