@@ -174,7 +174,7 @@ def test_result_in_the_order_of_a_set(cluster):
 
 class Sorted(KeyValue):
     def apply(self, command):
-        self.values["all"] = sorted({command.key, *"bcdefghi"})
+        self.values["all"] = "".join(sorted({command.key, *"bcdefghi"}))
         return {command.key, *"bcdefghi"}
 
 @pytest.mark.simulate(seeds=1, machine=Sorted, entry_type=Command)

@@ -154,6 +154,18 @@ def test_the_restore_of_a_custom_machine_is_checked():
         cluster.close()
 
 
+def test_a_restore_that_fails_is_reported():
+    class Strict(Pairs):
+        def restore(self, parts):
+            self.pairs = msgspec.msgpack.decode(b"".join(parts), type=list[int])
+
+    with Cluster(1, machine=Strict) as cluster:
+        cluster.start().apply(1)
+        with pytest.raises(Divergence, match="could not restart from its own snapshot: ValidationError"):
+            cluster.check()
+        cluster.close()
+
+
 class Stock(Replicated):
     """Version 1 of the program."""
 

@@ -124,7 +124,10 @@ class Replicas:
         parts = _verified_parts(id, replica.machine) if restored.is_like(replica) else None
         if parts is None:
             return
-        restored.machine.restore(iter(parts))
+        try:
+            restored.machine.restore(iter(parts))
+        except Exception as error:
+            raise Divergence(f"node {id} could not restart from its own snapshot: {error!r}") from error
         restored.use_version(replica.version)
         with suppress(Exception):  # A node logs such an error and continues.
             restored.pass_time(replica.age_ns)
