@@ -81,6 +81,8 @@ def main() -> int:
     if options.tests:
         return 0 if run_tests(bugs) else 1
     bugs = [bug for bug in bugs if options.names or bug.violates]
+    if options.seconds is not None and not options.names:
+        bugs = [bug for bug in bugs if not bug.unlikely]  # One of the others could use all the time.
     seeds = range(options.first_seed, options.first_seed + options.seeds)
     first = options.first_bug % len(bugs)
     found_all = report(search(bugs[first:] + bugs[:first], seeds, options.jobs, options.seconds))
