@@ -121,6 +121,26 @@ def test_local_failure_stops_the_node_and_can_be_skipped(error, tmp_path, caplog
     run(scenario())
 
 
+def test_failing_restore_names_the_remedy(tmp_path):
+    class Unreadable(type(adder())):
+        def snapshot(self):
+            return iter([b"three"])
+
+        def restore(self, parts):
+            self.total = int(next(parts))
+
+    async def add(addresses, number):
+        async with Node(1, addresses, machine=Unreadable(), data_dir=tmp_path, settings=QUICK) as node:
+            return await node.apply(number)
+
+    run(add(addresses := free_addresses(1), 3))
+    with pytest.raises(ValueError, match=r"\*\.checkpoint elsewhere"):
+        run(add(addresses, 4))
+    for file in tmp_path.glob("*.checkpoint"):
+        file.unlink()
+    assert run(add(addresses, 4)) == 7
+
+
 def test_which_errors_are_local():
     with closing(sqlite3.connect(":memory:")) as database, pytest.raises(sqlite3.OperationalError) as full:
         database.executescript("pragma max_page_count = 1; create table t (x)")
