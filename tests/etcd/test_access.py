@@ -110,6 +110,8 @@ def expected(case, caller, available):
     """The refusal or the status of a call. available: the needs that the member can meet."""
     if not available or (case.needs == "current" and "current" not in available):
         return UNAVAILABLE
+    if (case.method, caller) == ("Watch", "revoked") and "current" not in available:
+        return UNAVAILABLE
     if case.who != "anybody" and caller in ("anonymous", "revoked"):
         return NO_USER if caller == "anonymous" else NO_TOKEN
     if case.who == "root" and caller == "restricted":
@@ -483,5 +485,39 @@ def test_open_stream_renews_leases_after_its_token_expires(tmp_path, monkeypatch
             await cluster.change("auth/user/changepw", name="bob", password="new")
             call.repeat()
             assert NO_TOKEN in (await call.message(2))["message"]
+
+    run(scenario())
+
+
+def test_lagging_member_does_not_cancel_watches_with_a_new_token(tmp_path):
+    async def scenario():
+        async with cluster_with_users(tmp_path) as cluster:
+            await cluster.disturb(member := await cluster.serving(0.2), "lagging")
+            token = await login(cluster.leader, "bob", "old")
+            async with connected(member.address) as streams:
+                client, case = Client2(*streams), Case("Watch", "", "", {"create_request": OWN})
+                for protocol in PROTOCOLS:
+                    assert await Call(client, protocol, case, token).outcome() == UNAVAILABLE
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_candidate_leaves_the_queue_after_its_login_ends(is_cancelled, tmp_path):
+    async def scenario():
+        async with cluster_with_users(tmp_path) as cluster:
+            leader, token = cluster.leader, cluster.tokens["restricted"]
+            await cluster.change("lease/grant", ID=8, TTL=600)
+            call = asyncio.create_task(
+                asked(leader.address, "lock/lock", {"name": "YQ==", "lease": 8}, token)
+            )
+            await eventually("a candidate", lambda: "a/8" in leader.kv.machine.live)
+            await cluster.change("auth/user/changepw", name="ann", password="new")
+            if is_cancelled:
+                call.cancel()
+            else:
+                await leader.kv.delete("a/1")
+                assert NO_TOKEN in (await call)[2]
+            await eventually("no candidate", lambda: "a/8" not in leader.kv.machine.live)
 
     run(scenario())

@@ -20,6 +20,7 @@ from tests.processes.waiting import run
 from totora import Address, Client, ConfigurationError
 from totora.etcd import Etcd, EtcdError, PutRequest
 from totora.etcd.server import passwords
+from totora.etcd.store import requests
 
 DENIED = 403, 7, "etcdserver: permission denied"
 NO_USER = 400, 3, "etcdserver: user name is empty"
@@ -341,5 +342,20 @@ def test_python_calls_have_the_limits_of_the_node(caller):
                     await refused
             assert len((await kv.get("a")).value) == 1_200_000
             assert await kv.delete("a")
+
+    run(scenario())
+
+
+def test_python_leases_count_against_the_quota(monkeypatch):
+    monkeypatch.setattr(requests, "FREE_KEYS", 0)
+
+    async def scenario():
+        async with serving(quota_bytes=3 * requests.KEY_BYTES_MIN) as [member]:
+            leases = [await member.kv.grant(600) for _ in range(3)]
+            with pytest.raises(EtcdError, match="database space exceeded"):
+                await member.kv.grant(600)
+            assert await member.kv.keep_alive(leases[0])
+            await member.kv.revoke(leases[0])
+            assert await member.kv.grant(600)
 
     run(scenario())

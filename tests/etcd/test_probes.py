@@ -84,3 +84,17 @@ def test_texts_of_probes():
             assert {"etcd_server_quota_backend_bytes 1000", "etcd_debugging_mvcc_keys_total 1"} < set(metrics)
 
     run(scenario())
+
+
+def test_alarm_can_be_disarmed_at_another_member():
+    async def scenario():
+        async with serving(2, quota_bytes=1_000) as [first, second]:
+            assert (await ask(first.address, "/v3/kv/put", {"key": "YQ==", "value": "A" * 2_000}))[0] == 429
+            [alarm] = (await ask(first.address, "/v3/maintenance/alarm"))[1]["alarms"]
+            disarmed = await ask(second.address, "/v3/maintenance/alarm", {**alarm, "action": "DEACTIVATE"})
+            assert [each["alarm"] for each in disarmed[1].get("alarms", ())] == ["NOSPACE"]
+            assert (await ask(second.address, "/v3/kv/put", {"key": "YQ=="}))[0] == 200
+            await first.kv.get("a")
+            assert await ask(first.address, "/v3/maintenance/alarm") == (200, {})
+
+    run(scenario())

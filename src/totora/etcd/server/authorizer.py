@@ -38,10 +38,20 @@ class Authorizer:
 
     async def decide(self, right: Right, origin: Request) -> User:
         """The user. Raises EtcdError if it lacks the right, and RaftError if this member cannot know that."""
-        await self.refresh(right)
+        await self._refresh(right)
         return self.check(right, origin)
 
-    async def refresh(self, right: Right) -> None:
+    async def prepare_stream(self, right: Right, origin: Request) -> None:
+        """Catch up for a stream that `try_now` has not accepted. Raises RaftError or EtcdError if it needs another member.
+
+        Clients give up a watch whose token is refused, so only a member with the current state may refuse one.
+        """
+        if token_of(origin) and self._store.access.rights.is_enabled:
+            await self._readiness.catch_up()
+        else:
+            await self._refresh(right)
+
+    async def _refresh(self, right: Right) -> None:
         """Catch up, because the token or the role may be new. Raises RaftError if that fails and the right needs it."""
         if self._needs_current_state(right):
             await self._readiness.catch_up()

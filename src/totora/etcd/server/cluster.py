@@ -82,14 +82,14 @@ class Maintenance:
         )
 
     def _alarm(self, request: AlarmRequest) -> AlarmResponse:
-        """The alarms. They begin with their cause, so nobody can activate one."""
+        """The alarms. They begin with their cause, so nobody can activate one.
+
+        The member in the request is ignored: all have the same alarm, and a client may have listed it at another one.
+        """
         if request.action == AlarmAction.ACTIVATE:
             raise EtcdError(Code.UNIMPLEMENTED, "totora activates alarms itself")
         alarm = AlarmMember(member_id=self._node.status().id, alarm=AlarmType.NOSPACE)
-        is_asked = request.alarm in (AlarmType.NONE, alarm.alarm) and request.member_id in (
-            0,
-            alarm.member_id,
-        )
+        is_asked = request.alarm in (AlarmType.NONE, alarm.alarm)
         response = AlarmResponse(alarms=[alarm] if self._keys.is_full and is_asked else [])
         if request.action == AlarmAction.DEACTIVATE and is_asked:
             self._keys.disarm()

@@ -1,7 +1,7 @@
 """The services Lock and Election, built from transactions and watches. A lock is an election without a value.
 
 Each candidate has the key `<name>/<lease in hex>`, and the one whose key was created first leads. Go's clients use the same keys
-without these services, so both kinds of clients exclude each other. All requests are made with the rights of the caller.
+without these services, so both kinds of clients exclude each other. Keys are read and written with the rights of the caller.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 from ...errors import NotAppended, OutcomeUnknown, RaftError
 from ..store import Answer
+from ..store.rights import ROOT
 from ..wire import elections, kv
 from ..wire.message import M, Message
 from ..wire.protobuf import decode, encode
@@ -134,7 +135,7 @@ class Elections:
             own, is_first = await asyncio.shield(entering)
             return own.mod_revision if is_first else await self._wait(name, own, user), own
         except (asyncio.CancelledError, EtcdError, RaftError):
-            _ = self._in_background(self._withdraw(name, entering, user))
+            _ = self._in_background(self._withdraw(name, entering))
             raise
 
     async def _enter(self, name: bytes, lease: int, value: bytes, user: User) -> tuple[kv.KeyValue, bool]:
@@ -174,13 +175,13 @@ class Elections:
                 ]
             )
 
-    async def _withdraw(self, name: bytes, entering: Awaitable[tuple[kv.KeyValue, bool]], user: User) -> None:
-        """Delete the key of a call that has failed or was cancelled."""
+    async def _withdraw(self, name: bytes, entering: Awaitable[tuple[kv.KeyValue, bool]]) -> None:
+        """Delete the key of a call that has failed or was cancelled. Root does it, because the login may have ended."""
         with suppress(EtcdError, RaftError):
             own, _ = await entering
             for _ in range(WITHDRAW_ATTEMPTS_MAX):
                 with suppress(NotAppended, OutcomeUnknown):
-                    await self._call("Txn", _withdrawal(name, own), kv.TxnResponse, user)
+                    await self._call("Txn", _withdrawal(name, own), kv.TxnResponse, User(ROOT))
                     return
                 await asyncio.sleep(WITHDRAW_PAUSE_S)
 

@@ -66,7 +66,7 @@ class GuardedWatches:
 
     async def _start(self) -> None:
         try:
-            await self._authorizer.refresh(_RIGHT)
+            await self._authorizer.prepare_stream(_RIGHT, self._origin)
         except (RaftError, EtcdError) as error:
             # The client for Go would give up a watch after the text "no leader".
             self._end(error if isinstance(error, EtcdError) else EtcdError(Code.UNAVAILABLE, _BEHIND))
