@@ -83,6 +83,17 @@ def test_examined_keys_are_limited(rules, count, code, monkeypatch):
         )
 
 
+@pytest.mark.parametrize("first", [READ, WRITE])
+def test_ignored_alternative_of_an_operation_examines_no_keys(first, monkeypatch):
+    examined = []
+    monkeypatch.setattr(requests, "holds", lambda _, condition: examined.append(condition))
+    nested = kv.TxnRequest(compare=[kv.Compare(**ALL)])
+    both = kv.RequestOp(first.request_range, first.request_put, request_txn=nested)
+    answers = [ask(Store(), "txn", kv.TxnRequest(success=[each])) for each in (first, both)]
+    assert answers[0] == answers[1]
+    assert examined == []
+
+
 def test_quota_limits_the_number_of_keys(monkeypatch):
     monkeypatch.setattr(requests, "FREE_KEYS", 1)
     store = Store()
