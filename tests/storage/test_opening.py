@@ -111,6 +111,7 @@ def test_a_log_that_needs_one_is_refused_without() -> None:
 def test_a_machine_that_does_not_take_it_ends_the_start() -> None:
     """The caller gets the error of the machine, and the directory is released unchanged."""
     disk, _ = directory()
+    opened(disk).close()  # Opening the log first adds a missing mark and reserve file.
     before = files_of(disk)
 
     def restore(parts: Iterator[bytes]) -> None:
