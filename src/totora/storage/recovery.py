@@ -256,30 +256,31 @@ def _read(
     reach = kept[0].last_included_index if kept else 0
     newest, tail = _scan_newest(disk, extents[-1])
     scans = {len(extents) - 1: newest}
-    commit_index = _commit_index(extents, newest)
-    begin = _start_of_fold(disk, extents, max(commit_index, reach), configuration, kept)
+    begin = _start_of_fold(disk, extents, max(_commit_index(extents, scans), reach), configuration, kept)
     for at in range(len(extents) - 1):
         if at >= begin.at or not extents[at].sealed:
             scans[at] = _scan_older(disk, extents[at], extents[at + 1].header)
+    commit_index = _commit_index(extents, scans)  # A segment without a footer has it only in its records.
     found = _fold(extents, begin, scans, max(commit_index, reach), threshold)
     found.tail = tail
     return found, commit_index
 
 
-def _commit_index(extents: list[Extent], newest: Scan) -> LogIndex:
-    """Return the highest commit index in the footers and in the records of the newest segment.
+def _commit_index(extents: list[Extent], scans: dict[int, Scan]) -> LogIndex:
+    """Return the highest commit index in the footers and in the records that were read.
 
     Each counts only for the entries that the log had at its position. Earlier releases also stored indexes of entries that
     they had not written yet, and after a crash other entries may have these indexes.
     """
     known = [min(extent.commit_index, extent.last_index) for extent in extents]
-    last_index = extents[-1].first_index - 1
-    for record, batch in newest:
-        if batch is not None:
-            last_index = batch.last_index
-        elif record.type == RecordType.TRUNCATION:
-            last_index = record.truncate_after()
-        known.append(min(record.commit_index, last_index))
+    for at, scan in scans.items():
+        last_index = extents[at].first_index - 1
+        for record, batch in scan:
+            if batch is not None:
+                last_index = batch.last_index
+            elif record.type == RecordType.TRUNCATION:
+                last_index = record.truncate_after()
+            known.append(min(record.commit_index, last_index))
     return max(known)
 
 
