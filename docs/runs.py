@@ -41,8 +41,8 @@ def page_of(run: Run) -> str:
         return recording.page(run.title, cluster.world)
 
 
-def proposal(value: str) -> Callable[[Any], Any]:
-    return lambda node: node.propose(value, timeout_s=60)
+def proposal(value: str, timeout_s: float = 60) -> Callable[[Any], Any]:
+    return lambda node: node.propose(value, timeout_s=timeout_s)
 
 
 def election(cluster: Cluster, note: Note) -> None:
@@ -109,8 +109,11 @@ def figure_7(cluster: Cluster, note: Note) -> None:
     others = sorted(cluster.settle().others(old))
     note(f"Node {old} is the leader. All logs are equal.")
     cluster.partition({old})
-    cluster.spawn(proposal("tea"), at=old)
-    cluster.spawn(proposal("milk"), at=old)
+    for value in (
+        "tea",
+        "milk",
+    ):  # Their callers give up, so that the node does not send them to the next leader.
+        cluster.spawn(proposal(value, timeout_s=0.5), at=old)
     cluster.advance(0.01)
     note(f"Node {old} was cut off. It has got 'tea' and 'milk' from clients, and cannot copy them to anyone.")
     new = cluster.expect(lambda: next((id for id in others if cluster.role(id) == "leader"), None))
@@ -283,10 +286,10 @@ RUNS: Final = {
     "split-vote": Run(
         "A split vote",
         split_vote,
-        settings=Settings(transport="udp", segment_bytes=64 << 10, election_min_s=1.0, election_max_s=1.1),
+        settings=Settings(transport="udp", segment_bytes=64 << 10, election_min_s=1.0, election_max_s=1.02),
     ),
     "pre-vote": Run("Pre-vote after a partition", pre_vote),
-    "figure-7": Run("Figure 7: logs that differ", figure_7, seed=5),
+    "figure-7": Run("Figure 7: logs that differ", figure_7),
     "figure-8": Run(
         "Figure 8: a majority is not enough",
         figure_8,
