@@ -18,7 +18,14 @@ import pytest
 import totora.storage
 from tests.sim.test_durability import restless
 from tests.sim.witness import Witness
-from tests.storage import test_backup, test_identity, test_lost_power, test_reserve, test_snapshot_crashes
+from tests.storage import (
+    test_backup,
+    test_checkpoint_files,
+    test_identity,
+    test_lost_power,
+    test_reserve,
+    test_snapshot_crashes,
+)
 from tests.storage.test_crashes import live_through_power_failures
 from tests.storage.test_each_operation import crash_before
 from totora.sim.disk import MemoryDisk, MemoryFile
@@ -97,6 +104,7 @@ def turns_red() -> bool:
     """
     try:
         test_backup.test_a_backup_is_on_stable_storage()
+        test_checkpoint_files.test_removed_checkpoint_stays_removed()
         test_identity.test_a_promise_is_durable_before_it_is_told()
         test_lost_power.test_a_mark_reaches_the_disk_after_what_it_vouches_for()
         test_reserve.test_a_file_whose_size_was_never_synced_is_not_kept_in_reserve()
