@@ -107,6 +107,37 @@ def test_a_state_machine_is_checked(tmp_path):
     assert check_upgrade(directory(tmp_path), machine=Objects(objects_of(CHANGED))).unchecked is None
 
 
+def account(key, limit=10_000):
+    class Account:
+        total = 0
+
+        def apply(self, amount: int) -> None:
+            self.total += min(amount, limit)
+
+        def query(self, _: None) -> int:
+            return self.total
+
+        def snapshot(self):
+            return iter([json.dumps({key: self.total}).encode()])
+
+        def restore(self, parts):
+            self.total = json.loads(next(parts)).get(key, 0)
+
+    return Account()
+
+
+def test_an_edited_restore_does_not_pass(tmp_path):
+    async def pay():
+        async with Node(1, free_addresses(1), machine=account("paid"), data_dir=tmp_path) as node:
+            await node.apply(4_900)
+
+    run(pay())
+    assert check_upgrade(tmp_path, machine=(kept := account("paid", limit=1))).unchecked is None
+    assert kept.total == 4_900
+    with pytest.raises(ConfigurationError, match=r"restore\(\)"):
+        check_upgrade(tmp_path, machine=account("cents"))
+
+
 def test_a_log_is_checked_from_a_coroutine(tmp_path):
     async def scenario():
         async with Node(1, free_addresses(1), entry_type=str, data_dir=tmp_path) as node:

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from functools import partial
 from os import PathLike
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -137,6 +138,15 @@ def _unchecked(found: Frozen, applier: Applier[Any, Any, Any, Any] | None) -> st
     notes = [note for note in map(note_in, recovered.tail) if note is not None and note.program]
     if applier is None or applier.program in (LIBRARY_ONLY, notes[-1].program if notes else None):
         return None
+    if (
+        applier.takes_snapshots
+        and not applier.signature.has_objects
+        and not _restores_exactly(found, applier)
+    ):
+        return (
+            "after restore() its snapshot differs from the stored one: if you have changed the format, check "
+            "the restored values yourself, and allow an unchecked state"
+        )
     if applier.takes_snapshots:
         covered = [note.mark_index for note in notes]
         covered += [*found.checkpoints(), recovered.snapshot.last_included_index if recovered.snapshot else 0]
@@ -150,6 +160,17 @@ def _unchecked(found: Frozen, applier: Applier[Any, Any, Any, Any] | None) -> st
         f"it executes the commands from entry {first:,} on again, and no checksum of their effect was recorded: "
         "run the previous program, and take a backup or stop it normally"
     )
+
+
+def _restores_exactly(found: Frozen, applier: Applier[Any, Any, Any, Any]) -> bool:
+    """Whether a custom state machine keeps the newest saved state. It has no schemas that a start compares."""
+    states = found.checkpoints()
+    if (snapshot := found.recovered.snapshot) is not None:
+        states.setdefault(snapshot.last_included_index, partial(found.parts, snapshot))
+    try:
+        return not states or applier.restores_exactly(states[max(states)])
+    except Exception:  # The start reports the errors of the state machine.
+        return False
 
 
 def _run(check: Coroutine[Any, Any, tuple[str, ...]]) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import chain, islice, takewhile
+from itertools import chain, dropwhile, islice, takewhile, zip_longest
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol, TypeAlias, TypeVar, cast
 
 from ...config import Settings
@@ -277,6 +277,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             machine.restore(map(count, parts))
         if self.signature.has_objects and last:
             require_same_state(cast("Objects", machine).objects, last[0], self.program)
+
+    def restores_exactly(self, read: Callable[[], Iterator[bytes]]) -> bool:
+        """Restore a custom state machine before its start, and return whether it saves the same parts again."""
+        self.restore(read())
+        self.time.use_version(self.time.version)
+        saved = islice(dropwhile(_BETWEEN.__ne__, parts_of(read())), 1, None)
+        return all(one == other for one, other in zip_longest(saved, self.capture().capture.parts()))
 
     def restored(self, index: LogIndex) -> None:
         """The state contains the entries up to `index`."""
