@@ -152,6 +152,7 @@ class Capture:
     def _scanned(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
         replica = self.objects[path[0]]
         if type(value) is defaultdict and attribute.name in replica.__totora__.derived:
+            self._scan.check_defaults([value], path)
             value = dict(value)  # `prepare()` supplies the factory again.
         if not is_ready_made(type(replica)):
             yield from self._scan.steps(value, attribute.layout, attribute.label, path)

@@ -24,6 +24,7 @@ from .replicated import Replicated
 from .state import state_of
 
 __all__ = [
+    "FACTORIES",
     "PREFIX",
     "Converted",
     "Correction",
@@ -83,7 +84,7 @@ def _by_name(*kinds: type) -> dict[str, type]:
 
 _SCALARS: Final = _by_name(int, str, bytes, bytearray, Decimal, UUID, date, time, timedelta)
 _COLLECTIONS: Final = _by_name(list, tuple, set, frozenset, Counter, OrderedDict)
-_FACTORIES: Final = _by_name(int, float, bool, str, bytes, list, tuple, set, dict, Counter, Decimal)
+FACTORIES: Final = _by_name(int, float, bool, str, bytes, list, tuple, set, dict, Counter, Decimal)
 _DECODED_AS: Final[dict[type, tuple[type, ...]]] = {
     list: (tuple,),
     tuple: (list,),
@@ -114,7 +115,7 @@ def conversion(path: Path, value: Any, layout: Layout) -> Converted | None:
         return None
     if kind is defaultdict:
         factory = value.default_factory
-        return Converted(path, name, factory.__name__) if factory in _FACTORIES.values() else None
+        return Converted(path, name, factory.__name__) if factory in FACTORIES.values() else None
     if kind is OrderedDict and list(value) != list(dict.keys(value)):
         return None  # The encoding need not show the effect of `move_to_end`.
     return Converted(path, name)
@@ -128,7 +129,7 @@ def _convert(correction: Converted, decoded: Any) -> Any:
         return msgspec.convert(data, _SCALARS[kind])
     if kind == "datetime":
         return datetime.fromisoformat(data)
-    return defaultdict(_FACTORIES[data], decoded) if kind == "defaultdict" else _COLLECTIONS[kind](decoded)
+    return defaultdict(FACTORIES[data], decoded) if kind == "defaultdict" else _COLLECTIONS[kind](decoded)
 
 
 def encode_corrections(corrections: Sequence[Correction]) -> Iterator[bytes]:

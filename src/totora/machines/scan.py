@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -16,7 +17,7 @@ from typing import Any, Final
 
 import msgspec
 
-from .corrections import Correction, Path, Shared, conversion, variant_for
+from .corrections import FACTORIES, Correction, Path, Shared, conversion, variant_for
 from .layout import Access, Branch, Layout, Variant, positions_by_class
 from .values import in_order
 
@@ -140,11 +141,18 @@ class Scan:
                 "records with eq=True as keys and in sets"
             )
 
+    def check_defaults(self, values: Iterable[defaultdict[Any, Any]], path: Path) -> None:
+        """A query that reads a missing key adds it on one node only. Do not compare what may have such a key."""
+        if not all(each.default_factory in FACTORIES.values() and all(each.values()) for each in values):
+            self.incomparable.add(path[:2])
+
     def _check(self, chunk: _Chunk) -> Sequence[Branch]:
         """Check the values themselves. Returns the branches to the values inside them."""
         kind = type(chunk.values[0])
         if kind is msgspec.UnsetType:
             return ()
+        if kind is defaultdict:
+            self.check_defaults(chunk.values, chunk.root)
         variant = variant_for(chunk.layout, kind)
         if kind not in chunk.layout:
             self._convert(chunk, range(len(chunk.values)))

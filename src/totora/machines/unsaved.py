@@ -3,22 +3,31 @@
 The state consists of the annotated attributes of a class. An object may have other attributes, for example a logger, or data that
 `prepare()` computes from the state. These are safe as long as no command changes them. So the first calls of each command are
 checked after a start and after each snapshot.
+
+That misses later calls, attributes of the class, and objects of other packages. So each snapshot also compares the
+data that commands refer to with its first value. Other code may have changed it, so a difference is only a loss: it
+prevents checkpoints, but the log is still compacted.
 """
 
 from __future__ import annotations
 
 import dis
 import enum
+import sys
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence, Set
-from functools import cached_property
-from inspect import getattr_static
-from itertools import chain, islice
-from typing import Any, Final, TypeVar
+from functools import cached_property, partial
+from inspect import getattr_static, unwrap
+from itertools import chain, count, islice
+from random import Random
+from types import CodeType, FunctionType
+from typing import Any, Final, TypeVar, cast
+from zlib import crc32
 
 import msgspec
 
 from ..errors import SnapshotFailed
-from .replicated import Call, Replicated
+from .replicated import Call, Method, Replicated, methods_of
 from .running import running_here
 from .state import state_of
 
@@ -30,6 +39,8 @@ CALLS: Final = 16
 LOOK_MAX: Final = 1_000
 """The maximum number of values that are compared before and after a call."""
 
+_LIBRARIES: Final = sys.stdlib_module_names | {"totora"}
+
 K = TypeVar("K")
 
 
@@ -39,6 +50,52 @@ def _known(kind: type[Replicated]) -> frozenset[str]:
     steps = [step for prepare in prepares for step in dis.get_instructions(prepare)]
     made = {step.argval for step in steps if step.opname == "STORE_ATTR"}
     return frozenset({"__totora__", *state_of(kind).attributes, *made})
+
+
+def _used_by_commands(kind: type[Replicated]) -> dict[str, bool]:
+    """The names of attributes in the commands and in the methods that they call, and whether each is assigned."""
+    used: dict[str, bool] = {}
+    waiting: list[object] = [method for method in methods_of(kind) if method.changes]
+    while waiting:
+        code = _code_of(waiting.pop())
+        for step in dis.get_instructions(code) if code else ():
+            if step.opcode not in dis.hasname:
+                waiting.append(step.argval)  # A constant may be the code of an inner function.
+            elif "ATTR" in step.opname or "METHOD" in step.opname:
+                if step.argval not in used:
+                    waiting += (vars(base).get(step.argval) for base in kind.__mro__)
+                used[step.argval] = used.get(step.argval, False) or step.opname == "STORE_ATTR"
+    return used
+
+
+def _code_of(member: object) -> CodeType | None:
+    if isinstance(member, Method | FunctionType | classmethod):
+        return getattr(unwrap(cast(Any, member)), "__code__", None)
+    return member if isinstance(member, CodeType) else None
+
+
+def _checksum(value: object) -> int | None:
+    """The checksum of data. None: it contains something else, such as a function, a logger or a connection."""
+    try:
+        return crc32(msgspec.msgpack.encode(value, enc_hook=partial(_as_data, set())))
+    except Exception:  # The encoder may raise anything for an object of the user.
+        return None
+
+
+def _as_data(seen: set[int], value: Any) -> object:
+    if id(value) in seen:
+        return None
+    seen.add(id(value))
+    if isinstance(value, count):
+        return repr(value)
+    if isinstance(value, Random):
+        return value.getstate()
+    if isinstance(value, deque):
+        return list(value)
+    package = type(value).__module__.partition(".")[0]
+    if callable(value) or isinstance(value, Replicated) or package in _LIBRARIES:
+        raise TypeError("this is no data")
+    return dict(vars(value))
 
 
 def require_saved(replica: Replicated) -> None:
@@ -58,6 +115,32 @@ class Watched:
         self._kind = type(replica)
         self._known = _known(self._kind)
         self._package = self._kind.__module__.partition(".")[0]
+        self._used = _used_by_commands(self._kind)
+        self._first: dict[str, int | None] | None = None
+        """The checksums before the first command."""
+
+    def losses(self) -> list[str]:
+        """A sentence for each attribute that commands may have changed, and that a restart would reset."""
+        if self._first is None:
+            return []
+        return [
+            f"{self._kind.__name__}.{name} has changed, and no snapshot contains it: keep its data in an "
+            "annotated attribute, or assign it in prepare() if a restart may reset it"
+            for name, checksum in self._checksums().items()
+            if checksum is not None and self._first.get(name) not in (None, checksum)
+        ]
+
+    def _checksums(self) -> dict[str, int | None]:
+        """The checksums of the attributes that commands can change, and that no snapshot contains."""
+        names = sorted(self._used.keys() - self._known - self._replica.__totora__.derived)
+        values = {
+            name: getattr_static(self._replica, name, None) for name in names if not self._is_cached(name)
+        }
+        return {
+            name: _checksum(value)
+            for name, value in values.items()
+            if self._used[name] or not isinstance(value, int | float | str | bytes | None)
+        }
 
     def watch(self, table: dict[K, Callable[..., Any]], key: K, run: Callable[..., Any]) -> None:
         """Set `table[key]` to a function that calls `run` and checks the attributes. After the last checked call, `run` itself
@@ -70,6 +153,8 @@ class Watched:
             left -= 1
             if left <= 0:
                 table[key] = run
+            if self._first is None:
+                self._first = self._checksums()
             before = self._look()
             try:
                 return run(*values)

@@ -1,0 +1,137 @@
+"""Tests that checkpoints and comparisons do not harm programs that work without them."""
+
+from collections import defaultdict
+from itertools import count
+from random import Random
+
+import pytest
+
+from tests.sim.bookings import Service
+from totora import Replicated, command, query
+from totora.machines.objects import Objects
+from totora.machines.unsaved import CALLS
+
+
+class Ledger:
+    __module__ = "models"
+
+    def __init__(self):
+        self.total = 0
+
+
+def tickets():
+    """A new class, as in a new process. None of its data is annotated."""
+
+    class Tickets(Replicated):
+        sold = []  # noqa: RUF012 - the mistake under test
+
+        def __init__(self):
+            super().__init__()
+            self.ids, self.chance, self.ledger, self.prizes = count(1), Random(1), Ledger(), 0
+
+        @command
+        def use(self, name: str) -> int:
+            return self._change(name) if name else 0
+
+        def _change(self, name):
+            if name == "sold":
+                self.sold.append(name)
+                return len(self.sold)
+            if name == "ledger":
+                self.ledger.total += 1
+                return self.ledger.total
+            if name == "prizes":
+                self.prizes += 1
+                return self.prizes
+            return next(self.ids) if name == "ids" else self.chance.getrandbits(32)
+
+    return Tickets
+
+
+@pytest.mark.parametrize(
+    ("name", "calls_before"), [("sold", 0), ("ids", 0), ("chance", 0), ("ledger", 0), ("prizes", CALLS)]
+)
+def test_restart_keeps_data_without_an_annotation(name, calls_before):
+    model = tickets()()
+    with Service(1) as service:
+        service.deploy(tickets())
+        for argument in [""] * calls_before + [name]:
+            assert service.ask(1, "use", argument) == model.use.direct(argument)
+        assert service.stop(1).deploy(tickets()).ask(1, "use", name) == model.use.direct(name)
+        assert f"Tickets.{name}" in service.events("not_restorable")[0]["cause"]
+
+
+def test_settings_and_listeners_allow_checkpoints():
+    class Bell(Replicated):
+        def __init__(self):
+            super().__init__()
+            self.listeners, self.is_loud, self.visitors = [], False, []
+
+        @command
+        def ring(self) -> None:
+            for listener in self.listeners:
+                listener(self.is_loud)
+
+    with Service(1) as service:
+        service.deploy(Bell).ask(1, "ring")
+        bell = service.objects[1]
+        bell.listeners.append(lambda _: None)
+        bell.visitors.append("Ann")
+        bell.is_loud = True
+        assert service.stop(1).files(1, ".checkpoint")
+
+
+class Stock(Replicated):
+    counts: dict[str, int]
+
+    @command
+    def add(self, sku: str) -> None:
+        self.counts = self.counts or defaultdict(int)
+        self.counts[sku] += 1
+
+    @query
+    def left(self, sku: str) -> int:
+        return self.counts[sku]
+
+
+class PreparedStock(Stock):
+    def prepare(self):
+        self.counts = defaultdict(lambda: 5, self.counts)
+
+    @command
+    def add(self, sku: str) -> None:
+        self.counts[sku] += 1
+
+
+@pytest.mark.parametrize("kind", [Stock, PreparedStock])
+def test_reading_a_defaultdict_is_no_divergence(kind):
+    with Service() as service:
+        service.deploy(kind).ask(1, "add", "pear")
+        service.ask(1, "left", "plum")
+        assert not service.advance(8).events("diverged")
+
+
+def test_defaultdict_without_defaults_is_compared():
+    (stock := Stock()).add.direct("pear")
+    assert "Stock.counts" in Objects([stock]).checksums()
+
+
+def test_module_of_an_error_is_no_divergence():
+    def started_as(module):
+        error = type("SoldOut", (LookupError,), {"__module__": module})
+
+        class Shop(Replicated):
+            @command
+            def buy(self) -> None:
+                raise error
+
+        return Shop
+
+    async def buy(_):
+        with pytest.raises(LookupError):
+            await service.objects[1].buy()
+
+    with Service() as service:
+        service.deploy(started_as("__main__"), 1, 2).deploy(started_as("shop"), 3).settle()
+        service.call(buy, at=1)
+        assert not service.advance(8).events("diverged")
