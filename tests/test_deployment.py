@@ -183,7 +183,7 @@ def test_three_hosts_as_the_page_says(network: Network, tmp_path: Path) -> None:
     def applied(id: int) -> dict[int, str]:
         """The role of each node, once all have applied the same entries."""
         rows = [line.split() for line in hosts[id].shell(prepare + "totora status").stdout.splitlines()[1:4]]
-        is_level = all(len(row) == 7 for row in rows) and len({row[6] for row in rows}) == 1
+        is_level = all(len(row) >= 7 for row in rows) and len({row[6] for row in rows}) == 1
         return {int(row[0]): row[2] for row in rows} if is_level else {}
 
     with ExitStack() as stack:

@@ -397,8 +397,9 @@ def test_a_leader_of_an_earlier_term_need_not_hold_what_was_committed_since() ->
         voter, late = sorted(cluster.settle().others(old))
         back = cluster.world.ether.link(cluster.host(voter).name, cluster.host(late).name)
         back.delay_ns = 200_000_000, 200_000_000
-        cluster.kill(old)
+        cluster.spawn(lambda node: node.transfer(late), at=old)
         cluster.expect(lambda: cluster.role(late) == "candidate", "it asks for votes", within=60)
+        cluster.kill(old)
         cluster.expect(lambda: cluster.status(voter).term == cluster.status(late).term, "it gets a vote")
         cluster.pause(late).start(old)
         new = cluster.expect(
