@@ -301,8 +301,8 @@ class Cluster:
     # -- snapshots
 
     def take_snapshot(self, id: int, size_bytes: int = 1_000) -> Snapshot:
-        """Write a server's newest checkpoint to its disk as a snapshot."""
-        at = self.found(id, fx.Checkpoint)[-1]
+        """Write the snapshot that was last due to a server's disk."""
+        at = self.found(id, fx.SnapshotDue)[-1]
         snapshot = Snapshot(at.index, at.term, size_bytes, b"%d of term %d" % (at.index, at.term))
         self.files[snapshot] = at.summary
         self.disks[id].keep(snapshot, at.summary)

@@ -69,10 +69,10 @@ def test_7_a_snapshot_is_due_wherever_the_log_passes_a_mark() -> None:
     """The marks depend only on the log, so all servers take snapshots at the same positions and with the same summary."""
     c = cluster()
     fill(c, 8)
-    places = [[(at.index, at.term) for at in c.found(id, fx.Checkpoint)] for id in (1, 2, 3)]
+    places = [[(at.index, at.term) for at in c.found(id, fx.SnapshotDue)] for id in (1, 2, 3)]
     assert places[0] == places[1] == places[2]
     assert len(places[0]) == 3
-    summaries = {at.summary.encode() for id in (1, 2, 3) for at in c.found(id, fx.Checkpoint)}
+    summaries = {at.summary.encode() for id in (1, 2, 3) for at in c.found(id, fx.SnapshotDue)}
     assert len(summaries) == 3
 
 
@@ -83,13 +83,13 @@ def test_7_a_mark_that_is_not_committed_is_none_yet() -> None:
     for _ in range(6):
         c.propose(1, PAYLOAD)
     c.deliver()
-    assert not c.found(1, fx.Checkpoint)
+    assert not c.found(1, fx.SnapshotDue)
     c.heal()
     c.disconnect(1, 2)
     c.connect(1, 2)
     c.deliver()
-    assert len(c.found(1, fx.Checkpoint)) == 1
-    assert c.found(1, fx.Checkpoint)[0].index == c.nodes[1].log.last_index - 1
+    assert len(c.found(1, fx.SnapshotDue)) == 1
+    assert c.found(1, fx.SnapshotDue)[0].index == c.nodes[1].log.last_index - 1
 
 
 def test_7_a_mark_may_be_one_of_age() -> None:
@@ -101,7 +101,7 @@ def test_7_a_mark_may_be_one_of_age() -> None:
         c.propose(1, b"x")
         c.deliver()
     first = c.nodes[1].log.last_index - 4
-    assert [at.index for at in c.found(1, fx.Checkpoint)] == [first, first + 2, first + 4]
+    assert [at.index for at in c.found(1, fx.SnapshotDue)] == [first, first + 2, first + 4]
 
 
 def test_7_a_large_state_is_written_down_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -111,7 +111,7 @@ def test_7_a_large_state_is_written_down_less_often(monkeypatch: pytest.MonkeyPa
     fill(c)
     c.take_snapshot(1, 8 * STEP_BYTES)
     fill(c, 40)
-    often, seldom = ({at.index for at in c.found(id, fx.Checkpoint)} for id in (2, 1))
+    often, seldom = ({at.index for at in c.found(id, fx.SnapshotDue)} for id in (2, 1))
     assert seldom < often
     assert 2 * len(seldom) < len(often)
 
@@ -141,7 +141,7 @@ def test_7_a_snapshot_may_be_asked_for_between_marks() -> None:
     c.partition([1], [2, 3])
     c.propose(1, b"not committed")
     effects = c.step(1, ev.SnapshotRequested(KEY))
-    (due,) = chosen(effects, fx.Checkpoint)
+    (due,) = chosen(effects, fx.SnapshotDue)
     raft = c.nodes[1]
     assert (due.index, due.term) == (raft.commit_index, raft.current_term)
     assert due.index == raft.log.last_index - 1
@@ -149,7 +149,7 @@ def test_7_a_snapshot_may_be_asked_for_between_marks() -> None:
     assert due.summary.log_bytes < raft.log.summary.log_bytes
     snapshot = c.take_snapshot(1)
     assert snapshot.last_included_index == due.index
-    assert chosen(c.step(3, ev.SnapshotRequested(KEY)), fx.Checkpoint)
+    assert chosen(c.step(3, ev.SnapshotRequested(KEY)), fx.SnapshotDue)
     assert c.take_snapshot(3).last_included_index == c.nodes[3].commit_index
 
 
@@ -160,8 +160,8 @@ def test_7_a_snapshot_that_is_asked_for_moves_no_mark() -> None:
     c.step(1, ev.SnapshotRequested(KEY))
     c.take_snapshot(1)
     fill(c, 4)
-    assert [at.index for at in c.found(1, fx.Checkpoint)][1:] == [
-        at.index for at in c.found(2, fx.Checkpoint)
+    assert [at.index for at in c.found(1, fx.SnapshotDue)][1:] == [
+        at.index for at in c.found(2, fx.SnapshotDue)
     ]
 
 
@@ -474,7 +474,7 @@ def test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows() -> 
     assert terms(c.log(3))[-1] == first_term + 1
     fill(c)
     snapshot = c.take_snapshot(1)
-    c.files[snapshot] = c.found(1, fx.Checkpoint)[-1].summary
+    c.files[snapshot] = c.found(1, fx.SnapshotDue)[-1].summary
     effects = c.step(3, ev.SnapshotFetched(snapshot, c.files[snapshot]))
     base = chosen(effects, fx.Persist)[0].base
     assert base is not None
@@ -611,18 +611,18 @@ def test_lost_snapshot_is_not_offered():
     c.advance(200)
     assert follower.snapshot == newest
 
-    def checkpoints_after(event):
-        return [each.index for each in c.step(1, event) if isinstance(each, fx.Checkpoint)]
+    def due_after(event):
+        return [each.index for each in c.step(1, event) if isinstance(each, fx.SnapshotDue)]
 
-    assert checkpoints_after(ev.SnapshotLost(newest)) == [state.commit_index]
-    assert checkpoints_after(ev.SnapshotLost(newest)) == []
+    assert due_after(ev.SnapshotLost(newest)) == [state.commit_index]
+    assert due_after(ev.SnapshotLost(newest)) == []
     c.advance(200)
     assert follower.snapshot == older
-    assert checkpoints_after(ev.SnapshotLost(older)) == [state.commit_index]
-    before = len(c.found(1, fx.Checkpoint))
+    assert due_after(ev.SnapshotLost(older)) == [state.commit_index]
+    before = len(c.found(1, fx.SnapshotDue))
     c.advance((PATIENCE_TIMEOUTS + 1) * c.settings.election_max_s * 1_000)
     assert follower.snapshot is None
-    assert len(c.found(1, fx.Checkpoint)) == before + 1
+    assert len(c.found(1, fx.SnapshotDue)) == before + 1
     c.step(1, ev.Snapshotted(newest))
     c.advance(200)
     assert follower.snapshot == newest

@@ -23,7 +23,6 @@ __all__ = [
     "Became",
     "ChangeRefused",
     "Changed",
-    "Checkpoint",
     "Compact",
     "Effect",
     "Fetch",
@@ -39,6 +38,7 @@ __all__ = [
     "RolledBack",
     "Send",
     "SendChunk",
+    "SnapshotDue",
     "SnapshotRefused",
     "SnapshotStands",
     "Told",
@@ -108,7 +108,7 @@ class Apply(msgspec.Struct):
     commit_index: LogIndex
 
 
-class Checkpoint(msgspec.Struct):
+class SnapshotDue(msgspec.Struct):
     """Take a snapshot up to this entry, which is committed and the last one of its batch (section 7).
 
     Take it when the entry is applied, and report `Snapshotted`. `summary` contains everything except the state of the state
@@ -270,7 +270,7 @@ class Reconfigured(msgspec.Struct):
 
 
 Told: TypeAlias = (
-    Checkpoint
+    SnapshotDue
     | SnapshotStands
     | SnapshotRefused
     | Fetch

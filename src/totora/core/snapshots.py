@@ -1,8 +1,8 @@
 """Snapshots and compaction (section 7; thesis, chapter 5).
 
-    the log passes a mark, or a caller requests a snapshot -> Checkpoint -> Snapshotted -> Compact
+    the log passes a mark, or a caller requests a snapshot -> SnapshotDue -> Snapshotted -> Compact
     a follower needs compacted entries -> InstallSnapshot -> Fetch -> SnapshotFetched -> Install
-    a file is damaged -> SnapshotLost -> Checkpoint, and another file is offered
+    a file is damaged -> SnapshotLost -> SnapshotDue, and another file is offered
 
 Each server takes its own snapshots, at marks that depend only on the log. So the files of different servers are mostly identical,
 and a download can continue from another server. A server keeps its two newest snapshots, and the log after the older one.
@@ -15,12 +15,12 @@ from typing import Final
 from ..types import LogIndex, NodeId
 from .effects import (
     Base,
-    Checkpoint,
     Compact,
     Fetch,
     Install,
     RequestKey,
     SendChunk,
+    SnapshotDue,
     SnapshotRefused,
     SnapshotStands,
 )
@@ -66,7 +66,7 @@ def snapshot_lost(state: State, snapshot: Snapshot) -> None:
                 progress.await_snapshot()
     if snapshot in state.snapshots:
         if snapshot == state.snapshots[-1]:
-            _checkpoint(state)
+            _take_snapshot(state)
         state.snapshots.remove(snapshot)
 
 
@@ -82,14 +82,14 @@ def snapshot_requested(state: State, key: RequestKey) -> None:
     elif index == 0:
         state.emit(SnapshotRefused(key, "nothing is committed yet, as far as this node knows"))
     else:
-        _checkpoint(state)
+        _take_snapshot(state)
 
 
-def _checkpoint(state: State) -> None:
+def _take_snapshot(state: State) -> None:
     """Take a snapshot of all committed entries."""
     index, term = state.commit_index, state.log.term_at(state.commit_index)
     assert term is not None, "what is committed and not compacted is in the log"
-    state.emit(Checkpoint(index, term, state.log.summary.upto(index)))
+    state.emit(SnapshotDue(index, term, state.log.summary.upto(index)))
 
 
 def _compact(state: State) -> None:
@@ -139,7 +139,7 @@ def _await_snapshot(state: State, progress: Progress) -> None:
     progress.await_snapshot()
     if state.now - progress.progress_ns >= _patience_ns(state):
         progress.progress_ns = state.now
-        _checkpoint(state)
+        _take_snapshot(state)
 
 
 def chunk_asked(state: State, event: ChunkAsked) -> None:

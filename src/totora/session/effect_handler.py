@@ -30,7 +30,7 @@ class EffectHandler(SnapshotOutlet, Protocol):
         """Read entries from storage, then call `Engine.entries_read`."""
         ...
 
-    def checkpoint(self, checkpoint: fx.Checkpoint) -> None:
+    def take_snapshot(self, due: fx.SnapshotDue) -> None:
         """Take a snapshot, then call `Engine.snapshotted` or `Engine.snapshot_failed`."""
         ...
 

@@ -2,9 +2,9 @@
 
 Each has an ID, a deadline and exactly one outcome, which `resolve` gets.
 
-Transfers    sent to the leader -> another node leads, or the leader refuses
-Changes      sent to the leader, and again to each new one -> done at an index -> committed on this node
-Checkpoints  sent to the core of this node -> a snapshot that contains the index, or the reason why there is none
+Transfers         sent to the leader -> another node leads, or the leader refuses
+Changes           sent to the leader, and again to each new one -> done at an index -> committed on this node
+SnapshotRequests  sent to the core of this node -> a snapshot that contains the index, or the reason why there is none
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ..errors import (
 )
 from ..types import FAR_NS, LogIndex, NodeId, Term
 
-__all__ = ["PENDING_MAX", "Change", "Changes", "Checkpoints", "Transfers"]
+__all__ = ["PENDING_MAX", "Change", "Changes", "SnapshotRequests", "Transfers"]
 
 PENDING_MAX: Final = 64
 """Limit for each kind of request."""
@@ -191,13 +191,13 @@ class Changes(PendingRequests[Changing]):
 
 
 @dataclass(slots=True, kw_only=True)
-class Checkpoint(_Pending):
+class SnapshotRequest(_Pending):
     """A snapshot that contains the entry at `index`."""
 
     index: LogIndex
 
 
-class Checkpoints(PendingRequests[Checkpoint]):
+class SnapshotRequests(PendingRequests[SnapshotRequest]):
     """Snapshots that this node was requested to take."""
 
     what = "requests for snapshots"
@@ -214,5 +214,5 @@ class Checkpoints(PendingRequests[Checkpoint]):
         for request_id in list(self.under_way):
             self.end(request_id, SnapshotFailed(why))
 
-    def _late(self, request: Checkpoint, why: Callable[[], str]) -> RaftError:
+    def _late(self, request: SnapshotRequest, why: Callable[[], str]) -> RaftError:
         return SnapshotFailed("it is not complete in time, and continues")

@@ -13,7 +13,7 @@ from typing import Final
 
 from ..aio.server.runtime import Runtime
 from ..core.batch import Batch
-from ..core.effects import Checkpoint, Effect, Persist
+from ..core.effects import Effect, Persist, SnapshotDue
 from ..core.events import Event
 from ..core.raft import Raft
 from ..core.summary import LogSummary
@@ -85,7 +85,7 @@ class DerivedState:
             if isinstance(effect, Persist):
                 self._check_write(raft, effect)
         for effect in effects:
-            if isinstance(effect, Checkpoint):
+            if isinstance(effect, SnapshotDue):
                 log = self.log(raft.id, effect.index, effect.term)
                 log.check_summary(raft.id, effect.summary, "for a snapshot")
 

@@ -60,24 +60,24 @@ class Snapshots:
         self._guard = guard
         self._fail = fail
         self._log = log
-        self._taking: fx.Checkpoint | None = None
+        self._taking: fx.SnapshotDue | None = None
         self._incoming: Incoming | None = None
         self._pieces = 0
         self._checking: set[Snapshot] = set()
 
     # -- taking one
 
-    def checkpoint(self, checkpoint: fx.Checkpoint) -> None:
+    def take(self, due: fx.SnapshotDue) -> None:
         """A snapshot is due. If another one is being taken, this one is left out."""
         if self._taking is not None:
             return
-        self._taking = checkpoint
+        self._taking = due
         if self._machine is None:
-            self._begin(checkpoint)
+            self._begin(due)
         else:
-            self._machine.at(checkpoint.index, partial(self._begin, checkpoint))
+            self._machine.at(due.index, partial(self._begin, due))
 
-    def _begin(self, at: fx.Checkpoint) -> None:
+    def _begin(self, at: fx.SnapshotDue) -> None:
         if self._taking is not at:
             return
         if self._machine is not None and self._machine.applied_index != at.index:
@@ -90,7 +90,7 @@ class Snapshots:
             )
             self._taker.start(job)
 
-    def _give_up(self, at: fx.Checkpoint, why: str) -> None:
+    def _give_up(self, at: fx.SnapshotDue, why: str) -> None:
         self._taking = None
         self._log("warning", "snapshot_failed", index=at.index, cause=why)
         self._guard(self._engine.snapshot_failed, why)
@@ -100,7 +100,7 @@ class Snapshots:
         self._taking = None
         self._taker.cancel()
 
-    def _finished(self, at: fx.Checkpoint, job: Job) -> None:
+    def _finished(self, at: fx.SnapshotDue, job: Job) -> None:
         if self._taking is not at:
             return
         if (snapshot := job.snapshot) is None:

@@ -20,10 +20,10 @@ class Taking:
         self.cluster.elect(1)
         self.cluster.advance(150)
         self.host: Host = self.cluster.hosts[1]
-        self.due: list[fx.Checkpoint] = []
+        self.due: list[fx.SnapshotDue] = []
         self.outcomes: list[Snapshot | RaftError] = []
         self.compacted: list[int] = []
-        vars(self.host).update(checkpoint=self.due.append, compact=self.compacted.append)
+        vars(self.host).update(take_snapshot=self.due.append, compact=self.compacted.append)
 
     def ask(self, timeout_ms: int = 5_000) -> None:
         deadline_ns = self.cluster.clock.now + timeout_ms * MS
@@ -33,7 +33,7 @@ class Taking:
         self.cluster.append(1, b"entry")
         self.cluster.settle()
 
-    def take(self, at: fx.Checkpoint) -> Snapshot:
+    def take(self, at: fx.SnapshotDue) -> Snapshot:
         snapshot = Snapshot(at.index, at.term, 100, b"%d" % at.index)
         self.host.engine.snapshotted(snapshot)
         return snapshot
