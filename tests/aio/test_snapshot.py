@@ -127,7 +127,8 @@ def test_what_cannot_be_taken_is_said() -> None:
     run(scenario())
 
 
-def test_the_directory_is_released_if_an_unfinished_snapshot_cannot_be_removed(tmp_path: Path) -> None:
+def test_the_directory_is_released_if_an_unfinished_snapshot_cannot_be_removed(tmp_path, monkeypatch):
+    monkeypatch.setattr("totora.aio.server.checkpoints.STOP_NS", 50_000_000)  # Its checkpoints never end.
     nodes = free_addresses(1)
     unfinished = tmp_path / "snapshot.tmp"
 
