@@ -11,7 +11,7 @@ from tests.etcd.serving import GRPC, Stream, serving, subscribed
 from tests.http.clients import Client2, connected
 from tests.processes.waiting import run
 from totora.etcd import Etcd, EtcdError, Event, EventType, PutRequest
-from totora.etcd.server import watches
+from totora.etcd.server import services, watches
 from totora.etcd.wire.kv import (
     FilterType,
     WatchCancelRequest,
@@ -177,6 +177,31 @@ def test_a_large_revision_arrives_in_fragments() -> None:
             first, last = await stream.next(WatchResponse), await stream.next(WatchResponse)
             assert [len(first.events), len(last.events)] == [2, 1]
             assert (first.fragment, last.fragment) == (True, False)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("fragment", [False, True])
+def test_a_revision_larger_than_the_buffer_cancels_the_watch(fragment, monkeypatch) -> None:
+    monkeypatch.setattr(services, "BUFFER_BYTES", 2 << 20)
+
+    async def scenario() -> None:
+        async with (
+            serving(quota_bytes=16 << 20) as [member],
+            subscribed(member.address, "Watch/Watch") as stream,
+        ):
+            for key in "abc":
+                await member.kv.put(key, bytes(800_000))
+            large, small = await create(stream, fragment=fragment, prev_kv=True), await create(stream)
+            await member.kv.txn([], [PutRequest(key=key) for key in (b"a", b"b", b"c")])
+            sent, ended = await stream.next(WatchResponse), await stream.next(WatchResponse)
+            assert (sent.watch_id, len(sent.events)) == (small.watch_id, 3)
+            assert (ended.watch_id, ended.canceled, ended.compact_revision) == (large.watch_id, True, 6)
+            assert "too large" in ended.cancel_reason
+            # A watch from the past first gets the earlier revisions.
+            await create(stream, fragment=fragment, prev_kv=True, start_revision=4)
+            assert told(await stream.next(WatchResponse)) == [("PUT", b"c")]
+            assert (await stream.next(WatchResponse)).compact_revision == 6
 
     run(scenario())
 

@@ -11,7 +11,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from ..store import Change, Store
 from ..store.feed import Feed
@@ -46,6 +46,14 @@ _COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 _DUPLICATE: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 _EMPTY: Final = "mvcc: watcher range is empty"
 _TOO_MANY: Final = "etcdserver: too many requests"
+_TOO_LARGE: Final = "etcdserver: the events of one revision are too large for a watch: read the keys again"
+
+
+class _Unsent(NamedTuple):
+    """A response that was not sent: its first revision, and about its size."""
+
+    revision: int
+    size_bytes: int
 
 
 class Watch:
@@ -156,11 +164,15 @@ class WatchStream:
     def _reply(self, response: WatchResponse) -> None:
         self.send(self._watches.headed(encode(response)))
 
-    def cancel(self, watch: Watch, compact_revision: int) -> None:
-        """Cancel a watch whose next changes are no longer in the history."""
+    def cancel(self, watch: Watch, compact_revision: int, reason: str = "") -> None:
+        """Cancel a watch that cannot get the changes before `compact_revision`. Clients then read the keys again."""
         del self.watches[watch.id]
         self._watches.remove(watch)
-        self._reply(WatchResponse(watch_id=watch.id, canceled=True, compact_revision=compact_revision))
+        self._reply(
+            WatchResponse(
+                watch_id=watch.id, canceled=True, compact_revision=compact_revision, cancel_reason=reason
+            )
+        )
         self.report_progress()
 
     def report_progress(self) -> None:
@@ -185,10 +197,13 @@ class WatchStream:
 
 
 class Watches:
-    """All watches on one node."""
+    """All watches on one node.
 
-    def __init__(self, store: Store, headers: Headers) -> None:
-        self._store, self._headers = store, headers
+    revision_bytes_max: a watch is cancelled if its events of one revision are larger, because they are encoded at once.
+    """
+
+    def __init__(self, store: Store, headers: Headers, revision_bytes_max: int) -> None:
+        self._store, self._headers, self._revision_bytes_max = store, headers, revision_bytes_max
         self._loop = asyncio.get_running_loop()
         self._by_key: dict[bytes, dict[Watch, None]] = {}
         self._ranges = RangeIndex[Watch]()
@@ -303,7 +318,7 @@ class Watches:
             return
         for watch, changes in self._match(feed, former).items():
             if unsent := self._send(watch, changes, feed, self.revision):
-                self._lag(watch, unsent)
+                self._lag(watch, unsent.revision)
 
     def _match(self, feed: Feed, after: int) -> dict[Watch, list[Change]]:
         """The changes after a revision, for each watch that remains up to date."""
@@ -317,18 +332,18 @@ class Watches:
                     self._lag(watch, found.pop(watch)[0].revision)
         return found
 
-    def _send(self, watch: Watch, changes: list[Change], feed: Feed, until: int) -> int:
-        """Send the changes up to revision `until` while there is room. Returns the revision to continue at; 0: all are sent."""
+    def _send(self, watch: Watch, changes: list[Change], feed: Feed, until: int) -> _Unsent | None:
+        """Send the changes up to revision `until` while there is room. None: all are sent."""
         for part, size_bytes in split(changes, prev_kv=watch.previous):
-            if not watch.stream.has_room(size_bytes):
-                return part[0].revision
+            if size_bytes > self._revision_bytes_max or not watch.stream.has_room(size_bytes):
+                return _Unsent(part[0].revision, size_bytes)
             # Some clients continue after the revision in the header.
             header = self._headers.field(until if part[-1] is changes[-1] else part[-1].revision)
             start = header + encode(WatchResponse(watch_id=watch.id))
             for response in responses(feed, start, part, prev_kv=watch.previous, may_fragment=watch.fragment):
                 watch.stream.send(response)
             watch.was_silent = False
-        return 0
+        return None
 
     # -- the history
 
@@ -357,8 +372,11 @@ class Watches:
             return
         changes = feed.events(watch.next_revision - 1, PORTION)
         until = changes[-1].revision if changes else feed.revision
-        if unsent := self._send(watch, watch.select(changes), feed, until):
-            self._lag(watch, unsent)
+        unsent = self._send(watch, watch.select(changes), feed, until)
+        if unsent and unsent.size_bytes > self._revision_bytes_max:
+            watch.stream.cancel(watch, unsent.revision + 1, _TOO_LARGE)
+        elif unsent:
+            self._lag(watch, unsent.revision)
             del self._due[watch]  # `drained` continues.
         elif until < self.revision:
             self._lag(watch, until + 1)
