@@ -60,7 +60,7 @@ class Exchange(ABC):
         self.on_data: Callable[[bytes], None] = _ignore
         self.on_end: Callable[[], None] = _ignore
         self.on_drained: Callable[[], None] = _ignore
-        self.on_closed: Callable[[], None] = _ignore
+        self.on_closed: Callable[[], object] = _ignore
 
     def release(self) -> None:
         """Forget the functions of the handler. They often refer to the exchange, and would keep it in memory after its end."""

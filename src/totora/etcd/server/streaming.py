@@ -71,8 +71,4 @@ def cancel_on_close(exchange: Exchange, pending: asyncio.Future[Any] | None) -> 
     if isinstance(pending, asyncio.Task):
         exchange.charge(TASK_BYTES)
     if pending is not None:
-
-        def cancel() -> None:
-            pending.cancel()
-
-        exchange.on_closed = cancel
+        exchange.on_closed = pending.cancel
