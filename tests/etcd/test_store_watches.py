@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import tracemalloc
+
 import pytest
 
 from tests.etcd.recorded.requests import ask, put, restored
 from totora.etcd.store import Store
+from totora.etcd.store.watching import next_changes
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode
 from totora.etcd.wire.status import EtcdError
@@ -86,3 +89,19 @@ def test_watches_never_see_the_empty_state_before_a_snapshot_is_restored() -> No
     machine.restore(Objects([store]).snapshot())
     assert seen == [10]
     assert events(other, 2) == events(store, 2)
+
+
+def test_a_python_watch_needs_little_more_memory_than_its_answer() -> None:
+    store = Store()
+    for number in range(2_000):
+        put(store, b"%d" % number, b"")
+    ask(store, "delete_range", kv.DeleteRangeRequest(b"\0", b"\0"))
+    changes = store.events(store.revision - 1)
+    tracemalloc.start()
+    try:
+        answer = next_changes(changes, kv.WatchCreateRequest(b"\0", b"\0"), store.event)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert decode(kv.WatchResponse, answer.body).events == events(store, store.revision - 1, prev_kv=False)
+    assert peak_bytes < 3 * len(answer.body)

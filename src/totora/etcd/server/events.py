@@ -11,6 +11,7 @@ from typing import Final
 
 from ..store import Change
 from ..store.feed import Feed
+from ..store.watching import EVENTS_TAG
 from ..wire.protobuf import varint
 from .sender import REQUEST_BYTES_MAX
 
@@ -22,9 +23,8 @@ MESSAGE_BYTES: Final = 1 << 20
 EVENT_BYTES: Final = 9
 """Maximum size of an event without its versions."""
 
-_EVENTS: Final = b"\x5a"
 _FRAGMENT: Final = b"\x38\x01"
-"""Fields of a WatchResponse."""
+"""Marks a WatchResponse as a fragment."""
 
 
 def split(changes: Sequence[Change], *, prev_kv: bool) -> Iterator[tuple[Sequence[Change], int]]:
@@ -52,7 +52,7 @@ def responses(
     out.write(start)
     for change in changes:
         event = feed.event(change, prev_kv=prev_kv)
-        head = _EVENTS + varint(len(event))
+        head = EVENTS_TAG + varint(len(event))
         if may_fragment and size_bytes and size_bytes + len(head) + len(event) > REQUEST_BYTES_MAX:
             out.write(_FRAGMENT)
             yield out.getvalue()

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from io import BytesIO
 from itertools import groupby
 from operator import attrgetter
 from typing import Final
 
 from ...errors import NotYet
-from ..wire.kv import Event, WatchCreateRequest, WatchResponse
-from ..wire.protobuf import encode, encoded
+from ..wire.kv import WatchCreateRequest
+from ..wire.protobuf import varint
 from .answers import Answer
 from .history import Change
 
-__all__ = ["next_changes"]
+__all__ = ["EVENTS_TAG", "next_changes"]
+
+EVENTS_TAG: Final = b"\x5a"
+"""Precedes the length of each event in an encoded `WatchResponse`."""
 
 PORTION: Final = 1_000
 PORTION_BYTES: Final = 1 << 20
@@ -29,7 +33,7 @@ def next_changes(
     changes: all changes from the start revision on.
     """
     key, end = request.key, request.range_end
-    events: list[Event] = []
+    out = BytesIO()  # One revision can delete all keys, so no object is kept for each event.
     seen = size_bytes = last_revision = 0
     for revision, group in groupby(changes, attrgetter("revision")):
         last_revision = revision
@@ -39,9 +43,9 @@ def next_changes(
             if name == key if not end else name >= key and (end == b"\0" or name < end):
                 event = encode_event(change)
                 size_bytes += len(event)
-                events.append(encoded(Event, event))
+                out.write(EVENTS_TAG + varint(len(event)) + event)
         if seen >= PORTION or size_bytes >= PORTION_BYTES:
             break
-    if not events and seen < PORTION:
+    if not size_bytes and seen < PORTION:
         raise NotYet("nothing has changed in this range")
-    return Answer(last_revision, encode(WatchResponse(events=events)))
+    return Answer(last_revision, out.getvalue())
