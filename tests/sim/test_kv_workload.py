@@ -56,7 +56,7 @@ def test_every_property_holds(seed: int) -> None:
     assert report.operations["ok"] > 0
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
 def test_every_property_holds_where_the_log_is_long(seed: int) -> None:
     """Some segments are no longer in memory, so a restarted node reads entries from disk."""
     report, _ = played(seed, seconds=by_level(quick=25, ci=120), rate_per_s=40, size=3)

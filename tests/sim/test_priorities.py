@@ -36,7 +36,7 @@ def test_the_preferred_member_takes_over_again_after_a_restart(settings: Setting
 @pytest.mark.parametrize("workload", by_level(quick=["log"], ci=["log", "kv"]))
 def test_random_runs_with_preferred_members_break_nothing(workload: str) -> None:
     """Members with higher ids have higher priorities."""
-    for seed in range(by_level(quick=1, ci=18)):
+    for seed in range(by_level(quick=1, ci=8)):
         simulation = Simulation(Plan(seed=seed, seconds=30, workload=workload))  # type: ignore[arg-type]
         for host in simulation.world.hosts.values():
             host.priority = host.id

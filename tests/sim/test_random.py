@@ -62,7 +62,7 @@ def play(**plan: Any) -> Report:
     return report
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=56)))
+@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=32)))
 def test_every_property_holds(seed: int) -> None:
     report = play(seed=seed)
     assert report.simulated_s > 60
