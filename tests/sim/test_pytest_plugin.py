@@ -415,8 +415,8 @@ def test_the_bug_of_the_guide_is_found_and_what_the_guide_shows_is_printed(pytes
         (folder / name).write_text((ROOT / "examples" / name).read_text())
     pytester.makeini("[pytest]\npythonpath = .\n")
     options = ("-W", "error", "examples/test_bank.py", "--simulate-seeds")
-    result = run_pytest(pytester, *options, "2")
-    # seed 1 finds the bug, unless a change of totora has changed the runs
+    result = run_pytest(pytester, *options, "4")
+    # seed 3 finds the bug, unless a change of totora has changed the runs
     if result.ret != pytest.ExitCode.TESTS_FAILED:
         result = run_pytest(pytester, *options, "12")
     result.assert_outcomes(passed=1, failed=1)
