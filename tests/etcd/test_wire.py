@@ -20,7 +20,7 @@ from tests.levels import by_level
 from totora.etcd.wire import auth, cluster, kv
 from totora.etcd.wire.gateway_json import from_json, plain, to_json
 from totora.etcd.wire.message import Field, InvalidMessage, Kind, Message, fields_of
-from totora.etcd.wire.protobuf import DEPTH_MAX, decode, encode, encoded, varint
+from totora.etcd.wire.protobuf import DEPTH_MAX, decode, encode, varint
 
 TYPES: Final[dict[str, type[Message]]] = {
     name: kind
@@ -130,12 +130,6 @@ def test_any_message_can_be_encoded_and_decoded(kind: type[Message], data: st.Da
         decode(kind, binary[:cut])
     except InvalidMessage:
         assert cut < len(binary)
-
-
-def test_a_field_can_contain_an_encoded_message() -> None:
-    pair = kv.KeyValue(key=b"a", version=1)
-    response = kv.PutResponse(prev_kv=encoded(kv.KeyValue, encode(pair)))
-    assert encode(response) == encode(kv.PutResponse(prev_kv=pair))
 
 
 # -- other programs

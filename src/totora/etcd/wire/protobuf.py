@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cache
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, TypeAlias
 
 from msgspec.structs import astuple
 
 from .message import Field, InvalidMessage, Kind, M, Message, fields_of
 
-__all__ = ["DEPTH_MAX", "decode", "encode", "encoded", "field_spans", "varint"]
+__all__ = ["DEPTH_MAX", "decode", "encode", "field_spans", "varint"]
 
 DEPTH_MAX: Final = 32
 """Maximum number of messages within each other. Transactions can be nested."""
@@ -24,12 +24,6 @@ _SIGN: Final = 1 << 63
 _SHORT: Final = tuple(bytes((number,)) for number in range(128))
 _CONTINUED: Final = tuple(bytes((number | 128,)) for number in range(128))
 """Seven bits of a number that continues in the next byte."""
-
-
-def encoded(kind: type[M], data: bytes) -> M:
-    """Use encoded data in place of a message of type `kind`, as a field of another message. Only `encode` accepts it."""
-    assert issubclass(kind, Message)
-    return cast(M, data)
 
 
 def varint(number: int) -> bytes:
@@ -96,8 +90,8 @@ def _text(value: str) -> bytes:
     return _data(value.encode())
 
 
-def _message(value: Message | bytes) -> bytes:
-    return _data(value if type(value) is bytes else encode(cast(Message, value)))
+def _message(value: Message) -> bytes:
+    return _data(encode(value))
 
 
 def _packed(numbers: list[int]) -> bytes:
