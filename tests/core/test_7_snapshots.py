@@ -258,6 +258,15 @@ def test_7_who_lacks_what_is_compacted_gets_a_snapshot() -> None:
     assert c.nodes[3].configuration == c.nodes[1].configuration
 
 
+def test_acknowledgement_waits_for_the_reset_of_the_log():
+    c = left_behind()
+    c.deliver()
+    c.hold(3)
+    (reset,) = chosen(c.fetch(3), fx.Persist)
+    late = AppendEntries(c.nodes[1].current_term, 1, 0, 0, 1, 1, tuple(c.log(1)[:2]))
+    assert [send.after for send in chosen(c.receive(3, 1, late), fx.Send)] == [reset.token]
+
+
 def test_purged_prev_log() -> None:
     """A `prev_log_index` before the snapshot is no conflict: a delayed message removes nothing (openraft#511, databend#7112)."""
     c = left_behind()
