@@ -68,7 +68,7 @@ BUGS: Final = (
         "log_not_begun_anew_on_disk",
         "The engine requests writes that match its state, including the start of the log.",
         "etcd#1763",
-        [(State.reset_to_snapshot, "self._stage().base = base", "self._stage()")],
+        [(State.reset_to_snapshot, "= base, staged.token", "= None, staged.token")],
         violates=["Persist"],
         tests=["test_7_who_lacks_what_is_compacted_gets_a_snapshot"],
     ),

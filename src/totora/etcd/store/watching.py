@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from io import BytesIO
 from itertools import groupby
 from operator import attrgetter
 from typing import Final
@@ -33,7 +32,7 @@ def next_changes(
     changes: all changes from the start revision on.
     """
     key, end = request.key, request.range_end
-    out = BytesIO()  # One revision can delete all keys, so no object is kept for each event.
+    out = bytearray()  # One revision can delete all keys, so no object is kept for each event.
     seen = size_bytes = last_revision = 0
     for revision, group in groupby(changes, attrgetter("revision")):
         last_revision = revision
@@ -43,9 +42,9 @@ def next_changes(
             if name == key if not end else name >= key and (end == b"\0" or name < end):
                 event = encode_event(change)
                 size_bytes += len(event)
-                out.write(EVENTS_TAG + varint(len(event)) + event)
+                out += EVENTS_TAG + varint(len(event)) + event
         if seen >= PORTION or size_bytes >= PORTION_BYTES:
             break
     if not size_bytes and seen < PORTION:
         raise NotYet("nothing has changed in this range")
-    return Answer(last_revision, out.getvalue())
+    return Answer(last_revision, bytes(out))
