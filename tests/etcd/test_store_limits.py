@@ -224,3 +224,28 @@ def test_examined_values_of_one_key_are_limited(compares, monkeypatch):
             kv.TxnRequest(compare=[compare] * count) if compares else kv.TxnRequest(success=[read] * count)
         )
         assert ask(store, "txn", request).code == code
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize(("keys", "value_bytes"), [(10, 0), (1, 9 << 12)])
+def test_keys_that_a_transaction_puts_count_as_examined(keys, value_bytes, is_nested, monkeypatch):
+    monkeypatch.setattr(costs, "EXAMINED_MAX", 50 - costs.PASSES_MAX * keys)
+    puts = [kv.RequestOp(request_put=kv.PutRequest(b"k%d" % n, bytes(value_bytes))) for n in range(keys)]
+    if is_nested:
+        puts = [kv.RequestOp(request_txn=kv.TxnRequest(success=puts))]
+    for begin, count, code in (b"k", 5, 0), (b"k", 6, 8), (b"l", 6, 0):
+        read = kv.RangeRequest(begin, b"m", limit=1, sort_target=kv.SortTarget.VALUE)
+        request = kv.TxnRequest(success=[*puts, *[kv.RequestOp(request_range=read)] * count])
+        assert ask(Store(), "txn", request).code == code
+
+
+def test_counting_few_keys_in_the_past_does_not_copy_the_history():
+    store = Store()
+    for _ in range(2_000):
+        put(store, b"a")
+    tracemalloc.start()
+    try:
+        assert store._history.count_at("a", "b", 2) == 1
+        assert tracemalloc.get_traced_memory()[1] < 8_000
+    finally:
+        tracemalloc.stop()

@@ -12,6 +12,7 @@ from .history import History
 from .ordered import bounds
 from .ranges import Ranges
 from .reading import read_limit, select, sizes_of, versions_in
+from .transactions import operations
 
 __all__ = ["Step", "examines_too_much", "result_bytes", "stored_bytes"]
 
@@ -73,23 +74,44 @@ def _range_bytes(history: History, request: RangeRequest, changes: _Changes, now
     if request.revision > 0 or not changes.ranges.overlaps(begin, end):
         return sum(sizes_of(select(history, request, now).versions, request))
     sizes = sizes_of(versions_in(history, request.key, request.range_end), request)
-    puts = changes.puts[bisect_left(changes.puts, (begin, 0)) : bisect_left(changes.puts, (end, 0))]
+    puts = _within(changes.puts, begin, end)
     sizes += (NUMBERS_BYTES + (len(name) if request.keys_only else size) for name, size in puts)
     return sum(nlargest(request.limit, sizes) if request.limit > 0 else sizes)
 
 
 def examines_too_much(history: History, request: TxnRequest, *, is_command: bool) -> bool:
     """Whether the conditions and ranges in all branches would keep a node busy for too long."""
-    room = EXAMINED_MAX + PASSES_MAX * (len(history.live) + (history.size_bytes >> 12))
-    for key, range_end, is_past, needs_values in _scans(request, is_command):
-        room -= history.names.count(*bounds(key, range_end))
+    scans = list(_scans(request, is_command))
+    if not scans:
+        return False
+    puts = sorted((put.key.decode("latin-1"), len(put.value)) for put in _puts(request))
+    room = EXAMINED_MAX + PASSES_MAX * (len(history.live) + len(puts) + (history.size_bytes >> 12))
+    for key, range_end, is_past, needs_values in scans:
+        begin, end = bounds(key, range_end)
+        added = _within(puts, begin, end)  # A range also reads what its transaction has put.
+        room -= history.names.count(begin, end) + len(added)
         if is_past:
-            room -= history.gone.count(*bounds(key, range_end))
+            room -= history.gone.count(begin, end)
         if needs_values:
             room -= sum(len(each.data) for each in versions_in(history, key, range_end)) >> 12
+            room -= sum(size for _, size in added) >> 12
         if room < 0:
             return True
     return False
+
+
+def _within(puts: list[tuple[str, int]], begin: str, end: str) -> list[tuple[str, int]]:
+    """The part of a sorted list of keys and sizes that is in a range."""
+    return puts[bisect_left(puts, (begin, 0)) : bisect_left(puts, (end, 0))]
+
+
+def _puts(request: TxnRequest) -> Iterator[PutRequest]:
+    """The puts in all branches."""
+    for each in operations((*request.success, *request.failure)):
+        if isinstance(each, PutRequest):
+            yield each
+        elif isinstance(each, TxnRequest):
+            yield from _puts(each)
 
 
 def _scans(request: TxnRequest, is_command: bool) -> Iterator[tuple[bytes, bytes, bool, bool]]:
