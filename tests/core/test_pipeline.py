@@ -365,3 +365,13 @@ def test_entries_that_are_slow_to_arrive_are_not_sent_again() -> None:
     calls = [e.message for e in c.under_way(AppendEntries) if e.to == 3]
     assert sum(bool(m.batches) for m in calls) == 1  # type: ignore[union-attr]
     assert len(calls) > 20
+
+
+def test_lost_response_to_a_probe_does_not_block_the_window():
+    """A heartbeat confirms the position instead, so the entries of the probe must be sent again."""
+    follower = Progress(next_index=5, match_index=4)
+    follower.sent(9, size_bytes=1_000, now=0)
+    follower.confirmed()
+    assert follower.may_send(window_bytes=500)
+    follower.sent(9, size_bytes=1_000, now=1)
+    assert not follower.may_send(window_bytes=500)
