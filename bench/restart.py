@@ -25,7 +25,7 @@ from pathlib import Path
 
 from bench.options import options_of
 from totora import Node, Settings
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Dict
 
 __all__ = ["main"]

@@ -23,7 +23,7 @@ import msgspec
 from bench.folders import scratch
 from bench.options import options_of
 from totora import Node, Replicated, Settings, command
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 __all__ = ["main"]
 

@@ -16,8 +16,8 @@ import yaml  # type: ignore[import-untyped]
 
 from tests.test_pages import ROOT
 from totora import Node
-from totora.cli.demo_cluster import free_addresses
-from totora.cli.node import serve
+from totora.cli.commands.node import serve
+from totora.cli.demo.cluster import free_addresses
 from totora.monitoring import Monitor
 from totora.monitoring.exposition import to_text
 

@@ -21,7 +21,7 @@ import pytest
 
 import totora.objects
 from totora import Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Barriers, Counter, Locks, Queue, Set
 
 REFERENCE: Final = Path(__file__).parents[1] / "docs/reference"

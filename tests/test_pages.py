@@ -16,7 +16,7 @@ import pytest
 
 from tests.levels import by_level
 from tests.programs import Program
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 ROOT: Final = Path(__file__).parents[1]
 PAGES: Final = [

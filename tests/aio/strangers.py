@@ -19,7 +19,7 @@ from totora import Address, Node, Settings
 from totora.aio.links.streams import StreamEnd
 from totora.aio.links.tcp import Links
 from totora.aio.system.rate_limit import CAUSES_MAX
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.wire import codec
 from totora.wire.codec import WireMessage
 from totora.wire.frames import FRAME_BYTES_MAX, FrameReader

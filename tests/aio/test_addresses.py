@@ -9,7 +9,7 @@ import pytest
 from tests.aio.strangers import Stranger, hello
 from tests.processes.waiting import HANG_S, QUICK, eventually, run, running
 from totora import InvalidRequest, Node, Wanted
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.wire.entries import EntryCodec
 from totora.wire.handshake import Welcome, hash_of_list
 

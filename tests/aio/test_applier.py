@@ -33,7 +33,7 @@ from totora import (
 )
 from totora.aio.server import applier
 from totora.aio.server.runtime import Runtime
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.messages import Message, ProposeAccepted
 from totora.session.groups import Appended
 from totora.session.requests import Result

@@ -30,7 +30,7 @@ from totora import (
 from totora.aio.remote import connection
 from totora.aio.remote.client_link import ClientLink
 from totora.aio.remote.client_stream import LATE, ClientEnd
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.messages import RequestVote
 from totora.wire.handshake import Welcome, encode_handshake
 

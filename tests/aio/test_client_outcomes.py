@@ -26,7 +26,7 @@ from totora import (
     Unavailable,
 )
 from totora.aio.remote import questions
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.messages import Propose
 from totora.wire import codec
 from totora.wire.frames import FRAME_BYTES_MAX, FrameReader

@@ -15,7 +15,7 @@ from tests.processes.waiting import run
 from totora import Client, Node, Settings
 from totora.aio.system import descriptors
 from totora.aio.system.descriptors import FOR_FILES, KEPT, LIMITS, hold, opened, raise_limit, refill, release
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core import log
 from totora.errors import Unavailable
 

@@ -17,7 +17,7 @@ from tests.processes.waiting import eventually, run, running
 from totora.aio.system import dialling
 from totora.aio.system.dialling import Dialler
 from totora.aio.system.resolving import Place, look_up
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.types import Address
 
 LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])

@@ -12,7 +12,7 @@ import pytest
 
 from tests.processes.waiting import QUICK, run
 from totora import Client, ConfigurationError, Node, Replicated, command, query
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Counter
 from totora.sim import Cluster
 

@@ -11,7 +11,7 @@ from tests.cli.shell import totora
 from tests.processes.waiting import HANG_S, QUICK, eventually, run
 from totora import Client, ConfigurationError, Node, NodeStopped, Replicated, StorageError, command, query
 from totora.aio.server import directory_watch
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core import log
 from totora.objects import Dict
 

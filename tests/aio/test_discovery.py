@@ -17,7 +17,7 @@ from tests.aio.strangers import Stranger, hello, streams_in_memory
 from tests.processes.waiting import QUICK, eventually, run
 from totora import ConfigurationError, Discovery, Node, NodeStopped, Settings, id_of_host
 from totora.aio.server.discovery import UNIDENTIFIED_MAX, BootstrapRunner
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.configuration import Member
 from totora.types import Address, NodeId
 from totora.wire.entry_types import NodeTypes

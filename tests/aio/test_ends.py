@@ -19,7 +19,7 @@ from tests.aio.strangers import Stranger, hello, streams_in_memory
 from tests.processes.waiting import QUICK, eventually
 from tests.wire.samples import framed
 from totora import Client, Node, NodeStopped, Settings
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import join_payloads
 from totora.core.messages import Propose, ProposeRejected
 from totora.ports import Stream

@@ -14,7 +14,7 @@ import pytest
 
 from tests.processes.waiting import QUICK, eventually, run
 from totora import Client, Node, Replicated, command
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.errors import ConfigurationError
 from totora.wire.entry_types import EntryTypes
 

@@ -14,7 +14,7 @@ from tests.processes.waiting import HANG_S, QUICK, run
 from totora import EntryTooLarge, InvalidRequest, NodeStopped, RaftError
 from totora.aio import Client, Node
 from totora.aio.api.log_api import LogApi
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 Ask = Callable[[LogApi[bytes]], "asyncio.Future[Any]"]
 

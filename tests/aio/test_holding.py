@@ -13,7 +13,7 @@ import pytest
 from tests.logs import events
 from tests.processes.waiting import QUICK, eventually, run
 from totora import Client, LeaseLost, Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Dict, Locks, Queue
 
 

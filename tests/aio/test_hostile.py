@@ -24,7 +24,7 @@ from tests.wire.samples import HANDSHAKES, SAMPLES, any_value, bits_flipped, fra
 from totora import Client, DecodeFailed, Node, Settings
 from totora.aio.links.streams import BUFFERED_BYTES_MAX
 from totora.aio.links.tcp import CLIENTS_MAX, UNIDENTIFIED_FEW, UNIDENTIFIED_MAX
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import join_payloads
 from totora.core.messages import (
     AppendEntries,

@@ -18,7 +18,7 @@ from tests.processes.waiting import QUICK, eventually, run
 from tests.wire.samples import SAMPLES, framed
 from totora import Node
 from totora.aio.links.tcp import Links
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.types import NodeId
 from totora.wire.frames import frame
 from totora.wire.handshake import Refusal, Welcome, encode_handshake

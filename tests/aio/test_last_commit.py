@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.processes.waiting import run
 from totora import Node
 from totora.aio.system.disk import RealDisk
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.storage.frozen import frozen
 
 

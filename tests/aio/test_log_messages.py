@@ -16,7 +16,7 @@ import totora
 from tests.processes.waiting import run
 from totora import Node
 from totora.aio.system.log_messages import EVENTS, message_of
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 LEVELS: Final = {"debug", "info", "warning", "error"}
 

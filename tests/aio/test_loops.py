@@ -15,7 +15,7 @@ from tests.processes.till import Till
 from tests.processes.waiting import HANG_S, run
 from totora import Client, ConfigurationError, Node, NodeStopped
 from totora.aio.api import portal
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Counter
 
 

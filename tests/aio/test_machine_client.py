@@ -24,7 +24,7 @@ from totora import (
     QueryFailed,
     RemoteError,
 )
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 
 class SoldOut(Exception):

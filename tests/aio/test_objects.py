@@ -22,7 +22,7 @@ from totora import (
     command,
     query,
 )
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Change, Counter, Dict, Queue, Set, Versioned
 
 

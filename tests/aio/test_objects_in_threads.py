@@ -13,7 +13,7 @@ import pytest
 
 from tests.processes.waiting import QUICK, eventually_in_thread, run
 from totora import Client, ConfigurationError, DecodeFailed, LeaseLost, Node, NotYet
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.machines.objects import Handle
 from totora.objects import Barriers, Change, Counter, Dict, Held, Jobs, Locks, Queue, Set
 

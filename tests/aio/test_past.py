@@ -11,7 +11,7 @@ import pytest
 from tests.cli.shell import totora
 from tests.processes.waiting import run
 from totora import Compacted, Node, OutOfRange, Replicated, Settings, command, query, state_at
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Locks
 
 

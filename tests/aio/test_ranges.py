@@ -18,7 +18,7 @@ from totora.aio.api import log_api as face_module
 from totora.aio.api import ranges as ranges_module
 from totora.aio.api.log_api import LogApi
 from totora.aio.remote.questions import Questions
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.config import RANGE_BYTES_MAX
 from totora.core.batch import HEADER_BYTES
 from totora.wire.client import ReadRanges

@@ -14,7 +14,7 @@ from tests.aio.test_backup import NOW_NS, copied
 from tests.processes.waiting import QUICK, run, running
 from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, command
 from totora.aio.system.disk import RealDisk
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core import versions
 from totora.machines.objects import Handle
 from totora.objects import Dict, Locks, Queue

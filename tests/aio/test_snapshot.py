@@ -20,7 +20,7 @@ from totora import (
     SnapshotStatus,
     Unavailable,
 )
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.sim.key_value import Command, Get, KeyValue, Put
 from totora.storage.snapshots import snapshot_name
 

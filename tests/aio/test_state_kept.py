@@ -16,8 +16,8 @@ import pytest
 
 from tests.processes.waiting import QUICK, run
 from totora import ConfigurationError, Node, Replicated, SnapshotFailed, command
-from totora.cli.demo_cluster import free_addresses
-from totora.machines.state import Attribute
+from totora.cli.demo.cluster import free_addresses
+from totora.machines.encoding.state import Attribute
 
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)
 
@@ -169,8 +169,8 @@ def test_a_type_that_cannot_be_written_down_is_refused_in_a_new_directory_alone(
             assert await people.add("ann") == 1
         assert len(warned(caplog, "not_restorable")) == 1
         with monkeypatch.context() as patch:
-            patch.setattr("totora.machines.state._STATES", {})
-            patch.setattr("totora.machines.state.unsupported", lambda hint: [])
+            patch.setattr("totora.machines.encoding.state._STATES", {})
+            patch.setattr("totora.machines.encoding.state.unsupported", lambda hint: [])
             async with started(tmp_path, People()) as (_, people):
                 assert await people.add("ann") == 1
         async with started(tmp_path, People()) as (_, people):

@@ -6,7 +6,7 @@ from tests.aio.test_backup import copied, restored
 from tests.processes.waiting import QUICK, run
 from tests.released.release import programs, python
 from totora import Baseline, ConfigurationError, Node, state_at
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Dict
 
 

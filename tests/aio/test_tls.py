@@ -25,7 +25,7 @@ from tests.processes.waiting import HANG_S, eventually, run
 from totora import Client, ConfigurationError, Node, RaftError, RaftNode, Settings, Unavailable
 from totora.aio.links.tcp import Links
 from totora.aio.system import network
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.types import NodeId
 from totora.wire.handshake import encode_handshake
 

@@ -17,7 +17,7 @@ from tests.processes.waiting import eventually, run
 from totora import Client, tls_contexts
 from totora.aio.system import expiry
 from totora.aio.system.tls import current_context, tls_failure
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 DAY = dt.timedelta(days=1)
 

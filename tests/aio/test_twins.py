@@ -14,7 +14,7 @@ from tests.aio.strangers import Stranger, hello
 from tests.processes.waiting import QUICK, eventually, run
 from totora import Node
 from totora.aio.links.tcp import Links
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.wire.entries import EntryCodec
 from totora.wire.handshake import Hello, Refusal, StreamRole, Welcome, hash_of_list
 

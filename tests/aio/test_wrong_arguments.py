@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from totora import ConfigurationError, InvalidRequest, Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Counter, Dict
 
 

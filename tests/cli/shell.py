@@ -15,7 +15,7 @@ from typing import Any, Final
 from tests.processes.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
 from totora import NodeId
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 __all__ = ["TOTORA", "Cluster", "Ended", "environment", "python", "running_cluster", "started", "totora"]
 

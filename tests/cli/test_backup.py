@@ -6,8 +6,8 @@ from pathlib import Path
 
 from tests.cli.shell import Cluster, running_cluster, started, totora
 from tests.cli.test_offline import spoil
-from totora.cli.demo_cluster import free_addresses
-from totora.cli.text import NEW_NUMBERS
+from totora.cli.demo.cluster import free_addresses
+from totora.cli.support.text import NEW_NUMBERS
 
 
 def values(*words: str | Path) -> list[str]:

@@ -13,7 +13,7 @@ import pytest
 from tests.cli.shell import TOTORA, Cluster, environment, running_cluster, started, totora
 from tests.processes.waiting import HANG_S
 from totora import Entry
-from totora.cli.demo_logs import read_log
+from totora.cli.demo.logs import read_log
 
 LARGEST = 1 << 20
 

@@ -16,9 +16,9 @@ from tests.cli.shell import TOTORA, environment, python, started, totora
 from tests.levels import by_level
 from tests.processes.waiting import HANG_S, eventually_in_thread
 from totora import Entry
-from totora.cli.demo import run_demo
-from totora.cli.demo_logs import read_log
-from totora.cli.ending import Failed
+from totora.cli.demo.command import run_demo
+from totora.cli.demo.logs import read_log
+from totora.cli.support.exits import Failed
 
 ENTRIES = by_level(quick=3_000, ci=30_000)
 STORY = [
@@ -206,8 +206,8 @@ def test_a_log_that_is_wrong_fails_the_demo(
 PLANTED = """
 import sys
 from pathlib import Path
-from totora.cli import demo
-from totora.cli.demo_logs import read_log
+from totora.cli.demo import command as demo
+from totora.cli.demo.logs import read_log
 from totora.cli.main import main
 demo.run_demo.__kwdefaults__["read"] = lambda data_dir: read_log(data_dir)[data_dir.name == "node-3":]
 sys.argv = ["totora", "demo", "--json", "--entries", "100"]
@@ -301,8 +301,8 @@ def test_nobody_reads_the_story_to_its_end(folder: Path) -> None:
 
 def test_default_text_is_long_enough() -> None:
     """The text has at least 100,000 entries, from the pages and sources of this project."""
-    from totora.cli.demo import demo
-    from totora.cli.demo_text import load
+    from totora.cli.demo.command import demo
+    from totora.cli.demo.text import load
 
     (entries,) = (option.default for option in demo.params if option.name == "entries")
     assert isinstance(entries, int)

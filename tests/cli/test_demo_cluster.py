@@ -10,7 +10,7 @@ import msgspec
 from tests.cli.test_demo_views import status
 from tests.processes.waiting import run
 from totora import NodeStatus
-from totora.cli.demo_cluster import LocalCluster
+from totora.cli.demo.cluster import LocalCluster
 
 
 class Told(LocalCluster):

@@ -8,8 +8,8 @@ import pytest
 
 from tests.processes.waiting import run
 from totora import Entry, OutcomeUnknown
-from totora.cli.demo_feed import Feed
-from totora.cli.ending import Failed
+from totora.cli.demo.feed import Feed
+from totora.cli.support.exits import Failed
 
 
 class Cluster:

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from totora import Entry
-from totora.cli.demo_verify import FINDINGS_MAX, Finding, compare
+from totora.cli.demo.verify import FINDINGS_MAX, Finding, compare
 
 Log = list[Entry[str]]
 

@@ -11,9 +11,9 @@ import pytest
 from rich.console import Console
 
 from totora import NodeStatus
-from totora.cli.demo import _view as view_for
-from totora.cli.demo_live import LiveView
-from totora.cli.demo_views import Event, JsonView, Mark, PlainView, Scene, View
+from totora.cli.demo.command import _view as view_for
+from totora.cli.demo.live import LiveView
+from totora.cli.demo.views import Event, JsonView, Mark, PlainView, Scene, View
 from totora.types import RoleName
 
 KILLED = Event(5.27, "killed", "kill -9: node 3, the leader, is dead", "kill", {"node": 3})

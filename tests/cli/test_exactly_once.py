@@ -15,7 +15,7 @@ from tests.cli.shell import Cluster, started
 from tests.levels import by_level
 from tests.processes.waiting import HANG_S, eventually_in_thread, run
 from totora import Client, NodeStatus
-from totora.cli.demo_logs import read_log
+from totora.cli.demo.logs import read_log
 
 CHUNK_LINES = 100
 

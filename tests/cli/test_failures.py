@@ -11,7 +11,7 @@ import pytest
 from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
 from tests.processes.waiting import QUICK, run
 from totora import Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 # -- no cluster
 

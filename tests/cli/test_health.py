@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from totora import NodeStatus, PeerStatus, RaftError, Unavailable
-from totora.cli.findings import remarks, trouble
-from totora.cli.status import report
+from totora.cli.commands.status import report
+from totora.cli.support.findings import remarks, trouble
 from totora.types import RoleName
 
 NODES = {1: ("127.0.0.1", 7001), 2: ("127.0.0.1", 7002), 3: ("node-three.example.org", 7003)}

@@ -10,7 +10,7 @@ import pytest
 from tests.cli.shell import Cluster, python, running_cluster, started, totora
 from tests.levels import by_level
 from tests.processes.waiting import eventually_in_thread
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.types import NodeId
 
 
@@ -187,7 +187,7 @@ SIZE, LEFT = by_level(quick=(2, 1), ci=(5, 3))
 """The number of members after the first and the last phase of the tour."""
 TOUR = f"""
 import sys
-from totora.cli import demo_tour
+from totora.cli.demo import tour as demo_tour
 from totora.cli.main import main
 demo_tour.SIZE, demo_tour.LEFT = {SIZE}, {LEFT}
 sys.argv = ["totora", "demo", "--tour", "--json"]

@@ -9,7 +9,7 @@ from threading import Thread
 from tests.aio.certificates import Authority
 from tests.cli.shell import started, totora
 from totora.aio.system.tls import tls_contexts
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.types import format_address
 
 

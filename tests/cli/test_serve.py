@@ -11,7 +11,7 @@ import pytest
 
 from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
 from tests.processes.waiting import HANG_S, eventually_in_thread
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 
 @pytest.fixture(scope="module")

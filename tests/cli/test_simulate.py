@@ -20,7 +20,7 @@ from tests.cli.test_usage import invoke
 from tests.levels import by_level, level
 from tests.mutants.example import BREAKS, BROKEN, planted_everywhere
 from tests.processes.waiting import HANG_S, eventually_in_thread
-from totora.cli.simulate_view import replay_words
+from totora.cli.simulate.view import replay_words
 from totora.sim.faults import FAULTS
 from totora.sim.history import load_history
 from totora.sim.linearizability import check_history
@@ -43,7 +43,7 @@ def simulate(*words: str | Path) -> Ended:
     if level() == "ci":
         return totora("simulate", *words)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("totora.cli.simulate_runs.Workers", InThreads)
+        patch.setattr("totora.cli.simulate.runs.Workers", InThreads)
         result = invoke("simulate", *map(str, words))
     return Ended(result.exit_code, result.stdout, result.stderr)
 
@@ -268,7 +268,7 @@ def test_the_command_that_plays_a_run_again_says_all_of_it(
     plan: Plan, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     played: list[Plan] = []
-    monkeypatch.setattr("totora.cli.simulate.replay", lambda plan, case, **_: played.append(plan))
+    monkeypatch.setattr("totora.cli.simulate.command.replay", lambda plan, case, **_: played.append(plan))
     assert invoke(*shlex.split(replay_words(plan))[1:]).exit_code == 0
     (again,) = played
     assert again == msgspec.structs.replace(plan, faults=again.faults)

@@ -16,7 +16,7 @@ import pytest
 
 from tests.cli.shell import running_cluster, started
 from tests.processes.waiting import HANG_S, eventually_in_thread
-from totora.cli import supervisor
+from totora.cli.support import supervisor
 
 JOB = """
 trap '' HUP

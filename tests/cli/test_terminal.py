@@ -23,7 +23,7 @@ from tests.cli.shell import Cluster, environment, running_cluster
 from tests.processes.waiting import HANG_S
 from tests.programs import Program
 from totora import Entry
-from totora.cli.append_view import Bar, Typed
+from totora.cli.support.append_view import Bar, Typed
 
 STYLE = re.compile(r"\x1b\[[0-9;]*m")
 

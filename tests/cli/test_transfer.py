@@ -10,7 +10,7 @@ import pytest
 
 from tests.cli.shell import Cluster, running_cluster, totora
 from tests.processes.waiting import eventually_in_thread
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 
 @pytest.fixture(scope="module")

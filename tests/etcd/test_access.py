@@ -14,7 +14,7 @@ from tests.etcd.test_logins import asked, enable, login
 from tests.http.clients import Client2, connected
 from tests.processes.waiting import HANG_S, LOOK_S, eventually, run
 from totora import Node, Replicated, Settings
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd
 from totora.etcd.server import passwords, readiness
 from totora.etcd.server.methods import BY_NAME, METHODS, Right

@@ -7,7 +7,7 @@ import pytest
 from tests.etcd.serving import ask, serving
 from tests.processes.waiting import eventually, run
 from totora import ConfigurationError, Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd
 from totora.etcd.server import listener
 

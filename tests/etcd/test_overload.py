@@ -21,7 +21,7 @@ from tests.etcd.channel import channel, framed
 from tests.http.clients import Client1, connected
 from tests.processes.waiting import HANG_S, run
 from totora import Client
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import join_payloads
 from totora.core.messages import Propose
 from totora.etcd import Etcd

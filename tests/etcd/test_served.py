@@ -18,7 +18,7 @@ from tests.http.clients import Client1, connected
 from tests.levels import by_level
 from tests.processes.waiting import eventually, run
 from totora import Address, Client, ConfigurationError
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd, EtcdError
 from totora.etcd.wire import kv
 from totora.etcd.wire.cluster import (

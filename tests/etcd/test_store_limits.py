@@ -14,7 +14,7 @@ from totora.etcd.store import Store, costs, requests
 from totora.etcd.store.limits import RESERVE_MORE, with_limits
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode, encode
-from totora.machines import sorted_keys
+from totora.machines.containers import sorted_keys
 from totora.machines.running import running_here
 
 ALL = {"key": b"\0", "range_end": b"\0"}

@@ -16,7 +16,7 @@ import pytest
 from tests.cli.shell import environment, running_cluster, totora
 from tests.processes.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 ROOT = Path(__file__).parents[2]
 

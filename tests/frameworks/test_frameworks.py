@@ -19,7 +19,7 @@ import pytest
 from tests.cli.shell import environment
 from tests.processes.waiting import HANG_S, QUICK, eventually_in_thread
 from totora import Address, Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.objects import Counter
 
 PROGRAMS: Final = "tests.frameworks.programs"

@@ -7,7 +7,7 @@ import zlib
 
 import pytest
 
-from totora.machines.buckets import BUCKETS, Buckets
+from totora.machines.containers.buckets import BUCKETS, Buckets
 
 
 def test_it_is_a_mapping_like_any_other() -> None:

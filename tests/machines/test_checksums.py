@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 
 from tests.machines.test_restoring import CONTAINERS, RECORDS, Folder, holder, restart
-from totora.machines import Buckets, Objects, pieces, state
-from totora.machines.checksums import differing, fingerprint
+from totora.machines import Buckets, Objects
+from totora.machines.encoding import pieces, state
+from totora.machines.snapshots.checksums import differing, fingerprint
 from totora.wire.results import encode_with_digests
 
 

@@ -13,7 +13,7 @@ from tests.levels import by_level
 from tests.machines.test_restoring import Booking, Paid, holder, restart
 from totora import ConfigurationError, SnapshotFailed, evolved
 from totora.machines import Buckets, Objects
-from totora.machines.state import PART
+from totora.machines.encoding.state import PART
 from totora.wire.type_info import fields_of
 
 

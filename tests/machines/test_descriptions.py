@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from totora import Replicated, command, query
-from totora.machines.buckets import Buckets
+from totora.machines.containers.buckets import Buckets
 from totora.machines.objects import Objects
 from totora.objects import Dict, Locks, Queue
 

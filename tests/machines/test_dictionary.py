@@ -14,11 +14,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from totora.errors import Compacted, NotYet
-from totora.machines import dictionary, sorted_keys
-from totora.machines.deadlines import Deadlines
-from totora.machines.dictionary import PAGE_MAX, Dictionary, Item
+from totora.machines.builtin import dictionary
+from totora.machines.builtin.dictionary import PAGE_MAX, Dictionary, Item
+from totora.machines.containers import sorted_keys
+from totora.machines.containers.deadlines import Deadlines
+from totora.machines.containers.sorted_keys import SortedKeys
 from totora.machines.objects import Objects
-from totora.machines.sorted_keys import SortedKeys
 
 KEYS = [f"{first}/{second}" for first in "ab" for second in range(4)]
 

@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from totora.errors import NotYet
-from totora.machines.barriers import Barriers
-from totora.machines.deadlines import OUTDATED_MAX, Deadlines
-from totora.machines.leases import LeaseHolder
-from totora.machines.locks import Holder, Locks
+from totora.machines.builtin.barriers import Barriers
+from totora.machines.builtin.leases import LeaseHolder
+from totora.machines.builtin.locks import Holder, Locks
+from totora.machines.builtin.queues import Job, Jobs, Queue
+from totora.machines.containers.deadlines import OUTDATED_MAX, Deadlines
 from totora.machines.objects import Objects
-from totora.machines.queues import Job, Jobs, Queue
 from totora.machines.replicated import Replicated
 
 S = 1_000_000_000

@@ -13,9 +13,9 @@ import msgspec
 import pytest
 
 from totora.errors import ConfigurationError
-from totora.machines.buckets import Buckets
+from totora.machines.builtin.plain import Counter
+from totora.machines.containers.buckets import Buckets
 from totora.machines.objects import Objects
-from totora.machines.plain import Counter
 from totora.machines.replicated import Replicated, command, query
 
 

@@ -16,8 +16,9 @@ import pytest
 
 from tests.levels import by_level
 from totora import Replicated, command
-from totora.machines import Buckets, Objects, scan
-from totora.machines.state import PART
+from totora.machines import Buckets, Objects
+from totora.machines.encoding.state import PART
+from totora.machines.snapshots import scan
 
 
 def holder(name="Shop", **attributes):

@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families as read_text
 from tests.http.clients import Client1, Response, connected
 from tests.processes.waiting import QUICK, eventually, run
 from totora import Address, ConfigurationError, Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.monitoring import Monitor
 from totora.objects import Counter
 

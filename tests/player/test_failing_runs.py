@@ -57,7 +57,7 @@ def test_a_replay_that_fails_writes_the_page_beside_its_trace(tmp_path: Path) ->
 def test_a_campaign_writes_the_page_of_the_reduced_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("totora.cli.simulate_runs.Workers", InThreads)
+    monkeypatch.setattr("totora.cli.simulate.runs.Workers", InThreads)
     with planted():
         result = invoke("simulate", "--seeds", SEED, *AGAIN, "--cases", str(tmp_path), "--json")
     shrunk = json.loads(result.stdout.splitlines()[1])

@@ -24,8 +24,8 @@ from totora import (
     append_request,
     index_range,
 )
-from totora.cli.demo_cluster import free_addresses
-from totora.cli.demo_logs import read_log
+from totora.cli.demo.cluster import free_addresses
+from totora.cli.demo.logs import read_log
 
 Pair = tuple[Requests[str], Responses[str]]
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.processes.waiting import run
 from totora import Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 SERVICE: Final = """
 import os, sys

@@ -10,7 +10,7 @@ import pytest
 
 from tests.processes.waiting import QUICK, eventually, run, running
 from totora import ConfigurationError, Node, OutcomeUnknown, RaftError, Unavailable
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.types import Address, NodeId, PeerStatus
 
 

@@ -13,9 +13,9 @@ import pytest
 from tests.levels import by_level
 from tests.processes.waiting import HANG_S, run
 from totora import Client, Entry
-from totora.cli.demo_cluster import LocalCluster, free_addresses
-from totora.cli.demo_logs import read_log
-from totora.cli.demo_verify import compare
+from totora.cli.demo.cluster import LocalCluster, free_addresses
+from totora.cli.demo.logs import read_log
+from totora.cli.demo.verify import compare
 
 CALLERS: Final = 16
 

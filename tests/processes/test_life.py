@@ -22,8 +22,8 @@ from totora import (
     RaftNode,
     Unavailable,
 )
-from totora.cli.demo_cluster import free_addresses
-from totora.cli.demo_logs import read_log
+from totora.cli.demo.cluster import free_addresses
+from totora.cli.demo.logs import read_log
 
 
 def alone(nodes: dict[int, Address] | None = None, **others: Any) -> Node[str]:

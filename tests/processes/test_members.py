@@ -14,9 +14,9 @@ import pytest
 from tests.processes.test_kill import Appends
 from tests.processes.waiting import HANG_S, run
 from totora import Client
-from totora.cli.demo_cluster import LocalCluster, free_addresses
-from totora.cli.demo_logs import read_log
-from totora.cli.demo_verify import compare
+from totora.cli.demo.cluster import LocalCluster, free_addresses
+from totora.cli.demo.logs import read_log
+from totora.cli.demo.verify import compare
 
 
 @pytest.mark.ci  # tests/cli/test_members.py replaces members of real processes at each level.

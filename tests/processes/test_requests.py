@@ -31,7 +31,7 @@ from totora import (
     append_request,
 )
 from totora.aio.api.log_api import LogApi
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import HEADER_BYTES
 
 ENTRY_MAX: Final = QUICK.entry_max_bytes

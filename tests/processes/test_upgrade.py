@@ -15,7 +15,7 @@ from tests.processes.till import NewTill, Till
 from tests.processes.waiting import HANG_S, run
 from tests.programs import Program
 from totora import Client, VersionTooNew
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 CALLERS = 8
 

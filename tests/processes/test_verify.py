@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from totora import Entry
-from totora.cli.demo_verify import compare
+from totora.cli.demo.verify import compare
 
 LINES = ["a", "", "a", "b", "c"]
 

@@ -16,7 +16,7 @@ from tests.processes.waiting import run
 from tests.released.release import CONTENT, data
 from tests.released.stock import Objects
 from totora import Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 
 @asynccontextmanager

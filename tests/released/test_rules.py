@@ -16,7 +16,7 @@ import pytest
 
 from tests.processes.waiting import eventually_in_thread
 from tests.released.release import programs
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 ROOT: Final = Path(__file__).parents[2]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.levels import by_level
-from totora.machines.dictionary import Item
+from totora.machines.builtin.dictionary import Item
 from totora.objects import Versioned
 from totora.sim.dict_workload import Call, DictWorkload, Past, fits
 from totora.sim.simulation import Plan, Simulation

@@ -11,7 +11,7 @@ import pytest
 
 from totora.config import Settings
 from totora.errors import LeaseLost, NotYet
-from totora.machines.locks import Locks as LocksMachine
+from totora.machines.builtin.locks import Locks as LocksMachine
 from totora.objects import Barriers, Held, Jobs, Locks, Queue, Task
 from totora.sim import Cluster
 from totora.sim.cluster import Pending

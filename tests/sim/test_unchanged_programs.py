@@ -9,7 +9,7 @@ import pytest
 from tests.sim.bookings import Service
 from totora import Replicated, command, query
 from totora.machines.objects import Objects
-from totora.machines.unsaved import CALLS
+from totora.machines.snapshots.unsaved import CALLS
 
 
 class Ledger:

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from tests.processes.waiting import HANG_S, QUICK
 from tests.programs import Program
 from totora import Entry, Err, Ok, RaftNode, Requests, Response, Responses, Settings
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.threads import node as threads
 
 __all__ = [

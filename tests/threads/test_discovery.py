@@ -13,7 +13,7 @@ import pytest
 from tests.processes.waiting import HANG_S, QUICK, eventually_in_thread
 from tests.threads.pairs import Pair, drained, node_threads, received, script, values
 from totora import ConfigurationError, Discovery, RaftNode, append_request, index_range
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.types import Address, NodeId
 
 
@@ -104,7 +104,7 @@ from tests.processes.waiting import HANG_S, eventually_in_thread
 from tests.threads.pairs import node_threads
 from tests.threads.test_discovery import start
 from totora import NodeStopped
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 looks = threading.Event()
 

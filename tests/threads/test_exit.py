@@ -11,8 +11,8 @@ import pytest
 
 from tests.threads.pairs import script
 from totora.aio.system.disk import RealDisk
-from totora.cli.demo_cluster import free_addresses
-from totora.cli.demo_logs import read_log
+from totora.cli.demo.cluster import free_addresses
+from totora.cli.demo.logs import read_log
 from totora.storage.identity import IDENTITY, Identity
 from totora.storage.recovery import recover
 
@@ -20,7 +20,7 @@ PRELUDE: Final = """
 import os, sys, threading, warnings
 from tests.processes.waiting import HANG_S, QUICK
 from totora import *
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 def start(folder, **others):
     return RaftNode.start(1, free_addresses(1), entry_type=str, data_dir=folder, settings=QUICK, **others)

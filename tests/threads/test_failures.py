@@ -25,7 +25,7 @@ from totora import (
     index_range,
 )
 from totora.aio.system import disk
-from totora.cli.demo_logs import read_log
+from totora.cli.demo.logs import read_log
 
 _SYNC: Final = disk._sync
 _PWRITEV: Final = disk._pwritev

@@ -14,8 +14,8 @@ import pytest
 from tests.processes.waiting import HANG_S, QUICK, eventually_in_thread
 from tests.threads.pairs import alone, drained, error_in, node_threads, received, thread_of, values
 from totora import ConfigurationError, Err, InvalidRequest, Node, RaftNode, append_request, index_range
-from totora.cli.demo_cluster import free_addresses
-from totora.cli.demo_logs import read_log
+from totora.cli.demo.cluster import free_addresses
+from totora.cli.demo.logs import read_log
 
 
 @pytest.mark.parametrize("form", [dict, list, tuple], ids=["mapping", "list of pairs", "tuple of pairs"])

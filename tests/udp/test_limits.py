@@ -11,7 +11,7 @@ import pytest
 from tests.processes.waiting import run
 from tests.udp.cluster import UDP, running
 from totora import Client, ConfigurationError, EntryTooLarge, Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.config import UDP_BATCH_BYTES_MAX
 from totora.core.batch import HEADER_BYTES
 

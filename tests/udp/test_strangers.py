@@ -20,7 +20,7 @@ from tests.udp.cluster import Faults, Raw, counters, peer, raw_socket, running
 from tests.udp.test_json_datagrams import KINDS, example, with_checksum
 from totora import Node
 from totora.aio.system.rate_limit import CAUSES_MAX
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.core.messages import AppendEntries, RequestVote
 from totora.types import NodeId
 from totora.wire.entries import EntryCodec

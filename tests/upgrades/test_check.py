@@ -12,7 +12,7 @@ from tests.upgrades.deployment import Deployment, history
 from tests.upgrades.edits import EDITS, Edit, method, objects_of
 from tests.upgrades.test_edits import documented
 from totora import ConfigurationError, Node, ReplayMismatch, check_upgrade, state_at
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 from totora.machines import Objects
 
 OLD, CHANGED = EDITS["change a command that returns nothing"].releases("dataclass")

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec import inspect as mi
 
-from totora.machines.values import custom_types
+from totora.machines.encoding.values import custom_types
 from totora.wire.schema_reader import schema_of
 from totora.wire.type_info import fields_of, types_in
 

@@ -21,11 +21,11 @@ from ..wire.schema import Schema
 from ..wire.schema_reader import schema_of
 from ..wire.translation import ToStored
 from ..wire.type_info import types_in
-from .generics import arguments, filled_in
+from .encoding.generics import arguments, filled_in
+from .encoding.values import custom_types, may_change, refused, resolved, spelled
 from .own import is_ready_made
 from .replicated import Method, Replicated
 from .running import running_here
-from .values import custom_types, may_change, refused, resolved, spelled
 
 __all__ = ["CallType", "result_schema"]
 

@@ -5,9 +5,9 @@ Then it is reset.
 from __future__ import annotations
 
 from ..errors import ConfigurationError, SnapshotFailed
-from .capture import Capture
-from .contents import is_used, restore
 from .replicated import Replicated
+from .snapshots.capture import Capture
+from .snapshots.contents import is_used, restore
 
 __all__ = ["begin", "require_free"]
 

@@ -12,7 +12,7 @@ from ..wire.catalog import ObjectTypes
 from ..wire.schema_reader import schema_of
 from ..wire.type_info import classes_in
 from ..wire.value_forms import Form
-from .checksums import fingerprint
+from .snapshots.checksums import fingerprint
 
 __all__ = ["Described", "Signature", "signature_of", "versions_of"]
 

@@ -1,6 +1,6 @@
 """Replicated objects that are ready to use. Pass them to `Node(..., objects=[...])` and `Client(..., objects=[...])`."""
 
-from ..machines.plain import Counter
+from ..machines.builtin.plain import Counter
 from .barriers import Barriers
 from .batteries import Batteries
 from .collections import Change, Dict, Set, Versioned

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from ..machines.barriers import Barriers as Machine
+from ..machines.builtin.barriers import Barriers as Machine
 from ..machines.replicated import Replicated
 from .holding import TTL_S, Keeper, ttl_ns_of
 from .requests import request

@@ -18,7 +18,7 @@ from itertools import pairwise
 from typing import Any, Final, Literal, TypeAlias
 
 from ..errors import NodeStopped, NotAppended, RaftError
-from ..machines.dictionary import Dictionary, Item
+from ..machines.builtin.dictionary import Dictionary, Item
 from ..machines.objects import Objects
 from ..objects import Change, Dict, Versioned
 from ..types import Entry, NodeId

@@ -15,12 +15,12 @@ from typing import Any, Final
 
 from ..aio.node import Node
 from ..errors import NodeStopped, RaftError
-from ..machines.barriers import Barriers as BarriersMachine
-from ..machines.dead_letters import DeadLetters
-from ..machines.leases import LEASES, Leases
-from ..machines.locks import Locks as LocksMachine
+from ..machines.builtin.barriers import Barriers as BarriersMachine
+from ..machines.builtin.dead_letters import DeadLetters
+from ..machines.builtin.leases import LEASES, Leases
+from ..machines.builtin.locks import Locks as LocksMachine
+from ..machines.builtin.queues import Queue as QueueMachine
 from ..machines.objects import Objects
-from ..machines.queues import Queue as QueueMachine
 from ..objects import Barriers, Held, Locks, Queue
 from ..objects.holding import alarm
 from ..types import Entry, NodeId

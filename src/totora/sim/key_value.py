@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from ..machines.buckets import Buckets
+from ..machines.containers.buckets import Buckets
 
 __all__ = ["Append", "Command", "CompareAndSet", "Delete", "Get", "KeyValue", "Put", "Value"]
 

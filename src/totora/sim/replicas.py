@@ -19,11 +19,11 @@ import msgspec
 
 from ..core.version_numbers import includes
 from ..errors import SnapshotFailed
-from ..machines.capture import Capture
 from ..machines.objects import Handle, Objects
 from ..machines.own import is_ready_made
 from ..machines.replicated import Call, Replicated
 from ..machines.signature import signature_of
+from ..machines.snapshots.capture import Capture
 from ..ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ..types import NodeId
 from ..wire.catalog import Catalog

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from tests.etcd.clients.servers import Cluster
 from tests.processes.waiting import HANG_S, eventually_in_thread
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 __all__ = ["Answer", "ControlPlane", "is_installed"]
 

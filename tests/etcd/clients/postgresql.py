@@ -19,7 +19,7 @@ import pytest
 from tests.etcd.clients.guide import find_configuration, replace_addresses
 from tests.etcd.clients.servers import ENVIRONMENT, Cluster, find_program
 from tests.processes.waiting import HANG_S, eventually_in_thread
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 __all__ = ["Database", "Databases"]
 

@@ -12,7 +12,7 @@ from tests.aio.certificates import Authority
 from tests.cli.shell import running_cluster
 from tests.etcd.clients.servers import ENVIRONMENT
 from tests.processes.waiting import HANG_S
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 pytestmark = pytest.mark.ci
 

@@ -9,7 +9,7 @@ import pytest
 import pytest_asyncio
 
 from totora import Node
-from totora.cli.demo_cluster import free_addresses
+from totora.cli.demo.cluster import free_addresses
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

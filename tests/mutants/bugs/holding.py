@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.machines.barriers import Barriers
-from totora.machines.leases import Leases
-from totora.machines.locks import Locks
-from totora.machines.queues import Queue
+from totora.machines.builtin.barriers import Barriers
+from totora.machines.builtin.leases import Leases
+from totora.machines.builtin.locks import Locks
+from totora.machines.builtin.queues import Queue
 from totora.objects.holding import Held, Keeper
 
 __all__ = ["BUGS"]

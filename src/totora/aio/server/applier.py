@@ -31,9 +31,9 @@ from ...errors import (
     RaftError,
     Unavailable,
 )
-from ...machines.footer import require_same_state
 from ...machines.running import RUNNING
 from ...machines.signature import Signature
+from ...machines.snapshots.footer import require_same_state
 from ...ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
 from ...types import LogIndex
 from ...wire.entries import EntryCodec

@@ -9,8 +9,8 @@ from inspect import isgeneratorfunction
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from ...machines.capture import Capture
-from ...machines.footer import footer_of
+from ...machines.snapshots.capture import Capture
+from ...machines.snapshots.footer import footer_of
 from ...ports import SnapshotMachine
 
 __all__ = ["CustomCapture", "Piece", "StateParts", "parts_of", "pieces_of"]

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
-from ...machines import sorted_keys
-from ...machines.sorted_keys import SortedKeys
+from ...machines.containers import sorted_keys
+from ...machines.containers.sorted_keys import SortedKeys
 
 __all__ = ["END", "OrderedKeys", "bounds"]
 

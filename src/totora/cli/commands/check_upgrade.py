@@ -1,0 +1,42 @@
+"""`totora check-upgrade`: tells whether a new release of your program would start with the same state."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from pathlib import Path
+
+import click
+
+from ...aio import upgrade_check
+from ..support.options import json_option
+from ..support.text import escape, to_json
+from .state import import_objects, objects_option, source_option
+
+__all__ = ["check_upgrade"]
+
+
+@click.command("check-upgrade")
+@source_option
+@objects_option
+@click.option(
+    "--allow-unchecked",
+    is_flag=True,
+    help="Succeed if the program starts, although the data lacks the checksums or schemas to compare.",
+)
+@json_option
+def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool) -> None:
+    """Start your objects on a temporary copy of the data, without a network, and run their migrations. Fails
+    with what to declare unless they start with the acknowledged state.
+
+    --json: an object with index, unchecked (a reason or null) and warnings.
+    """
+    report = upgrade_check.check_upgrade(source, import_objects(name), allow_unchecked=allow_unchecked)
+    if as_json:
+        click.echo(to_json(asdict(report)))
+        return
+    for warning in report.warnings:
+        click.echo(f"warning: {escape(warning)}", err=True)
+    if report.unchecked is None:
+        click.echo(f"the program starts with the same state, up to entry {report.index:,}")
+    else:
+        click.echo(f"the program starts, but {report.unchecked}")

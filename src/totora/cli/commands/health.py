@@ -1,0 +1,89 @@
+"""`totora health`: checks a node that was started with --http, for systemd, containers and scripts."""
+
+from __future__ import annotations
+
+import http.client
+import ssl
+import time
+from typing import Final
+
+import click
+
+from ...config import is_loopback
+from ...types import Address, format_address
+from ..support.exits import Failed
+from ..support.options import Seconds, Security, parse_address, security_options
+
+__all__ = ["health"]
+
+PAUSE_S: Final = 0.2
+
+_OTHER: Final = "this is not the --http address of a node"
+_ENCRYPTED: Final = f"{_OTHER}, or it needs --tls-cert, --tls-key and --tls-ca"
+
+
+@click.command()
+@click.argument(
+    "address",
+    metavar="[HOST:PORT]",
+    default="127.0.0.1:8080",
+    callback=lambda context, option, text: parse_address(text),
+)
+@click.option("--live", is_flag=True, help="Check only that the node runs, not that it has caught up.")
+@click.option(
+    "--wait",
+    type=Seconds(),
+    metavar="SECONDS",
+    default=None,
+    help="Wait until the check succeeds, at most this long.",
+)
+@security_options
+def health(address: Address, live: bool, wait: float | None, security: Security) -> None:
+    """Check a node that was started with --http HOST:PORT. Fails if it is not ready. Default: 127.0.0.1:8080.
+
+    A node is ready when it has executed everything that the leader had committed when it last answered. It stays ready during an
+    election.
+    """
+    deadline_s = time.monotonic() + (wait or 0)
+    while True:
+        trouble = _trouble(address, "/livez" if live else "/readyz", security)
+        if trouble is None:
+            click.echo("ok")
+            return
+        if time.monotonic() >= deadline_s:
+            raise Failed(f"{format_address(address)}: {trouble}")
+        time.sleep(PAUSE_S)
+
+
+def _trouble(address: Address, path: str, security: Security) -> str | None:
+    """The reason why the check fails; None: it succeeds."""
+    contexts = security.contexts()
+    if contexts is not None and is_loopback(address[0]):
+        # Only a node that listens on all addresses encrypts its answers on this one.
+        trouble = _ask(address, path, None)
+        if trouble != _ENCRYPTED:
+            return trouble
+    return _ask(address, path, contexts)
+
+
+def _ask(address: Address, path: str, contexts: tuple[ssl.SSLContext, ssl.SSLContext] | None) -> str | None:
+    host, port = address
+    if contexts is None:
+        connection = http.client.HTTPConnection(host, port, timeout=5)
+    else:
+        connection = http.client.HTTPSConnection(host, port, timeout=5, context=contexts[1])
+    try:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        text = response.read(1_000).decode(errors="replace").strip()
+        if response.status not in (200, 503) or not response.headers["content-type"].startswith("text/plain"):
+            return _OTHER
+        return None if response.status == 200 else text
+    except ConnectionRefusedError:
+        return f"nothing listens there: start the node with --http {format_address(address)}"
+    except (http.client.HTTPException, ConnectionResetError, UnicodeError):
+        return _OTHER if contexts is not None else _ENCRYPTED
+    except (OSError, ssl.SSLError) as error:
+        return error.strerror or str(error) or type(error).__name__
+    finally:
+        connection.close()

@@ -1,0 +1,197 @@
+"""`totora members`: lists and changes the members of a cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import click
+import msgspec
+
+from ...aio.api.members import Members
+from ...aio.client import Client
+from ...errors import OutcomeUnknown
+from ...types import Address, Membership, NodeId, NodeStatus, format_address
+from ..support.cluster_options import ClusterOptions, cluster_options
+from ..support.exits import Commands, Failed
+from ..support.options import INDEX, ParamType, Seconds, parse_address
+from ..support.running import ask
+from ..support.text import escape, is_colorful, table, to_json
+
+__all__ = ["members"]
+
+PROGRESS_EVERY_S: Final = 1.0
+STYLES: Final = {"joining": "33", "leaving": "33", "learner": "2"}
+
+
+class _Lease(ParamType[float | None]):
+    """A duration, or "off"."""
+
+    name = "seconds"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float | None:
+        return None if value in ("off", None) else Seconds().convert(value, param, ctx)
+
+
+ADDRESS: Final = click.argument("address", callback=lambda context, option, text: parse_address(text))
+CHANGES: Final = cluster_options(60.0, "Timeout for the command. The change continues after it.")
+
+
+@click.group(cls=Commands)
+def members() -> None:
+    """List the members of the cluster, and add, promote, remove or replace them, or set the leader lease, while it runs.
+
+    First start a new node with `totora node --join`. It receives the log, and votes once it has caught up. If the command times
+    out, the change continues. There is one change at a time.
+    """
+
+
+@members.command("list", short_help="List the members.")
+@cluster_options(5.0)
+def members_list(options: ClusterOptions) -> None:
+    """Print the ID, address and role of each member: voter, learner, or joining and leaving during a change.
+
+    --json: an object with version, is_changing, lease_s and members (id, host, port, role, store_id).
+    """
+    _print(ask(options, lambda client: client.members.list()), options)
+
+
+@members.command("add", short_help="Add a member, or change its address.")
+@click.argument("id", type=INDEX)
+@ADDRESS
+@click.option("--learner", is_flag=True, help="The new member receives the log, but does not vote.")
+@CHANGES
+def members_add(options: ClusterOptions, id: NodeId, address: Address, learner: bool) -> None:
+    """Add node ID at ADDRESS (host:port), which was started with --join. If ID is a member, change its address; it keeps
+    its role. A learner that already has this address is promoted, unless --learner is given.
+
+    The node receives the log, and votes once it has caught up. The progress is printed on stderr.
+
+    --json: as with list.
+    """
+    options.require_encryption(address)
+    _change(options, lambda members: members.add(id, address, voter=False if learner else None), newcomer=id)
+
+
+@members.command("promote", short_help="Turn a learner into a voter.")
+@click.argument("id", type=INDEX)
+@CHANGES
+def members_promote(options: ClusterOptions, id: NodeId) -> None:
+    """Turn learner ID into a voter, once it has caught up.
+
+    --json: as with list.
+    """
+    _change(options, lambda members: members.promote(id), newcomer=id)
+
+
+@members.command("remove", short_help="Remove a member.")
+@click.argument("id", type=INDEX)
+@CHANGES
+def members_remove(options: ClusterOptions, id: NodeId) -> None:
+    """Remove member ID. If it is the leader, another node takes over. The removed node logs that it was removed: stop it.
+
+    Removing a node that is still catching up cancels the change that added it.
+
+    --json: as with list.
+    """
+    _change(options, lambda members: members.remove(id))
+
+
+@members.command("replace", short_help="Replace a member, also a failed one.")
+@click.argument("old", type=INDEX)
+@click.argument("new", type=INDEX)
+@ADDRESS
+@CHANGES
+def members_replace(options: ClusterOptions, old: NodeId, new: NodeId, address: Address) -> None:
+    """Replace member OLD with node NEW at ADDRESS (host:port) in one step, once NEW has caught up. NEW was started with --join.
+    OLD may have failed.
+
+    --json: as with list.
+    """
+    options.require_encryption(address)
+    _change(options, lambda members: members.replace(old, new, address), newcomer=new)
+
+
+@members.command("lease", short_help="Set or turn off the leader lease.")
+@click.argument("seconds", type=_Lease())
+@CHANGES
+def members_lease(options: ClusterOptions, seconds: float | None) -> None:
+    """Set the leader lease to SECONDS, or turn it "off". With a lease, the leader answers lease reads without a round trip.
+
+    After a failure of the leader, the next election starts that much later. SECONDS must be less than the setting election_min_s
+    (1 s), and is useful from two heartbeats on. Clocks may run up to 10 % too fast or too slow.
+
+    --json: as with list.
+    """
+    _change(options, lambda members: members.lease(seconds))
+
+
+def _change(
+    options: ClusterOptions,
+    change: Callable[[Members], Awaitable[Membership]],
+    newcomer: NodeId | None = None,
+) -> None:
+    """Make a change and print the new members. Report on stderr how much of the log `newcomer` has received."""
+
+    async def changing(client: Client[Any]) -> Membership:
+        watching = asyncio.ensure_future(_watch(client, newcomer))
+        try:
+            return await change(client.members)
+        except OutcomeUnknown as error:
+            raise Failed(f"not done yet: {error}") from error
+        finally:
+            watching.cancel()
+
+    _print(ask(options, changing), options)
+
+
+async def _watch(client: Client[Any], newcomer: NodeId | None) -> None:
+    """Report how much of the log a new node has received, until this is cancelled."""
+    said = ""
+    while newcomer is not None:
+        await asyncio.sleep(PROGRESS_EVERY_S)
+        for status in (await client.statuses()).values():
+            words = _progress(status, newcomer) if isinstance(status, NodeStatus) else None
+            if words is not None and words != said:
+                said = words
+                print(words, file=sys.stderr, flush=True)
+
+
+def _progress(status: NodeStatus, newcomer: NodeId) -> str | None:
+    """Describe the progress of a new node. None: there is no progress to report, or `status` is not the leader's."""
+    for peer in status.peers:
+        if peer.id == newcomer and peer.match_index is not None:
+            if peer.refused is not None and not peer.linked:
+                if "belongs to cluster" in peer.refused:
+                    return f"node {newcomer} belongs to another cluster: start it with --join and an empty directory"
+                return escape(peer.refused)
+            if not peer.linked:
+                return (
+                    f"node {newcomer} does not answer at {escape(peer.address)}: is it started with --join?"
+                )
+            return f"node {newcomer} holds {peer.match_index:,} of {status.last_index:,} entries"
+    return None
+
+
+def _print(membership: Membership, options: ClusterOptions) -> None:
+    if options.as_json:
+        print(to_json(msgspec.to_builtins(membership)))
+        return
+    rows = [
+        (str(member.id), escape(format_address((member.host, member.port))), member.role)
+        for member in membership.members
+    ]
+    styles = [STYLES.get(role, "") for _, _, role in rows]
+    for line in table(("node", "address", "member"), rows, styles, colorful=is_colorful(sys.stdout)):
+        print(line)
+    if membership.lease_s is not None:
+        print(f"\nleader lease: {membership.lease_s:g} s")
+    moved = [
+        f"totora members add {member.id} {format_address(options.nodes[member.id])}"
+        for member in membership.members
+        if options.nodes.get(member.id, (member.host, member.port)) != (member.host, member.port)
+    ]
+    if moved:
+        print("\n--nodes has other addresses. If the nodes have moved, store them:", *moved, sep="\n")

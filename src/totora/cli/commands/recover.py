@@ -1,0 +1,99 @@
+"""`totora recover`: makes a new cluster from the data directory of one surviving node."""
+
+from __future__ import annotations
+
+import random
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import click
+
+from ...aio.system.disk import RealDisk
+from ...config import Settings
+from ...storage.rescue import Survivor, look, rescue
+from ..support.exits import Failed
+from ..support.options import json_option
+from ..support.text import NEW_NUMBERS, to_json
+
+__all__ = ["recover"]
+
+
+@click.command()
+@click.option(
+    "--data",
+    "data_dir",
+    type=click.Path(path_type=Path),
+    metavar="DIRECTORY",
+    required=True,
+    help="Data directory of the surviving node with the longest log. The node must be stopped.",
+)
+@click.option("--write", is_flag=True, help="Change the directory. Without this option, nothing is changed.")
+@json_option
+def recover(data_dir: Path, write: bool, as_json: bool) -> None:
+    """If a majority of the nodes is lost for good, with their data, make one surviving node the only member of a new cluster that
+    keeps its log. Entries that only the lost nodes had are lost. Without --write, only prints what would be done and what may be
+    lost.
+
+    Copy the directory first. Recover one node only: the one whose log ends in the latest term, and of those the one with the
+    longest log. Then start it, start the others with --join and empty directories, and add them.
+
+    --json: an object with written, node, cluster_id, others, term, last_index, last_term and commit_index.
+    """
+    if not data_dir.is_dir():
+        raise Failed(f"{data_dir} is not a directory")
+    disk, chance = RealDisk(str(data_dir)), random.SystemRandom()
+    if write:
+        survivor = rescue(disk, chance, Settings().segment_bytes, time.time_ns())
+    else:
+        survivor = look(disk, chance)
+    if as_json:
+        print(to_json(_as_json(survivor, write)))
+        return
+    for line in _lines(survivor):
+        print(line)
+    print(NEW_NUMBERS)
+    if write:
+        print(
+            f"done: start node {survivor.node_id}; start the others with --join and empty directories, and add them"
+        )
+    else:
+        print("nothing was changed: give --write to do it", file=sys.stderr)
+
+
+def _as_json(survivor: Survivor, written: bool) -> dict[str, Any]:
+    cluster_id = survivor.cluster_id
+    return {
+        "written": written,
+        "node": survivor.node_id,
+        "cluster_id": None if cluster_id is None else cluster_id.hex(),
+        "others": survivor.others,
+        "term": survivor.term,
+        "last_index": survivor.last_index,
+        "last_term": survivor.last_term,
+        "commit_index": survivor.commit_index,
+    }
+
+
+def _lines(survivor: Survivor) -> list[str]:
+    node, last, known = survivor.node_id, survivor.last_index, survivor.commit_index
+    others = ", ".join(map(str, survivor.others))
+    lines = [
+        f"node {node} becomes the only member of a new cluster"
+        + (
+            f"; node{'s' if len(survivor.others) > 1 else ''} {others} can join it only with an empty directory"
+            if others
+            else ""
+        ),
+        f"its log ends at {last:,} of term {survivor.last_term}, known to be committed up to {known:,}",
+    ]
+    if last > known:
+        unsure = f"entry {last:,}" if last == known + 1 else f"entries {known + 1:,} to {last:,}"
+        lines.append(f"{unsure} may not have been committed, and will be now")
+    if others:
+        lines.append(
+            f"acknowledged entries after {last:,} are lost: if the log of another surviving node ends in a later term "
+            f"than {survivor.last_term}, or in the same term at a higher index, recover that node instead"
+        )
+    return lines

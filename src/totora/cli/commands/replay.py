@@ -1,0 +1,59 @@
+"""`totora replay`: shows a trace of any Raft implementation as a page for the browser."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from ...player import Failure, make_page
+from ...sim.trace_check import Verdict, check_trace
+from ..support.exits import Failed
+from ..support.options import json_option
+from ..support.text import count, escape, to_json
+
+__all__ = ["failures_of", "replay"]
+
+
+@click.command()
+@click.argument("trace", type=click.Path(path_type=Path, dir_okay=False))
+@click.option(
+    "--output",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="The page to write. Default: the name of the trace, with .html.",
+)
+@json_option
+def replay(trace: Path, output: Path | None, as_json: bool) -> None:
+    """Show the trace in TRACE step by step, in one HTML file that needs no other files.
+
+    The trace can come from any implementation. The guide describes its format. The page marks the first step that Raft's
+    specification does not allow.
+
+    --json: an object with page, steps and violation (null if everything is allowed).
+    """
+    output = output or trace.with_suffix(".html")
+    lines = trace.read_bytes().splitlines()
+    try:
+        verdict = check_trace(lines)
+    except ValueError as error:
+        raise Failed(
+            f"{trace} is not a trace: {error}: make one with totora simulate --replay SEED --trace FILE"
+        ) from error
+    failures = failures_of(verdict)
+    output.write_text(make_page(lines, title=trace.stem, failures=failures), "utf-8")
+    if as_json:
+        violation = failures[0].text if failures else None
+        print(to_json({"page": str(output), "steps": verdict.steps, "violation": violation}))
+        return
+    for failure in failures:
+        print(escape(f"line {failure.line}: {failure.text}"))
+    print(escape(f"{output}: {count(verdict.steps, 'step')} of {count(len(verdict.voters), 'node')}"))
+
+
+def failures_of(verdict: Verdict) -> list[Failure]:
+    """The step that the specification refused, as a failure for the page."""
+    refused = verdict.refused
+    if refused is None:
+        return []
+    return [Failure(str(refused.violation), refused.line, refused.violation.allowed)]

@@ -1,0 +1,87 @@
+"""`totora state`: prints the state of your objects as it was after any entry."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from ...aio.past import execute
+from ...machines.encoding.state import state_of
+from ...machines.objects import Objects
+from ...types import LogIndex
+from ..support.exits import Failed
+from ..support.options import INDEX, json_option
+from ..support.text import escape, to_json
+
+__all__ = ["import_objects", "objects_option", "source_option", "state"]
+
+source_option = click.option(
+    "--data",
+    "--data-dir",
+    "source",
+    type=click.Path(path_type=Path),
+    metavar="DIRECTORY|FILE",
+    required=True,
+    help="Data directory of a stopped node, or a backup. It is not changed.",
+)
+objects_option = click.option(
+    "--objects",
+    "name",
+    metavar="MODULE:NAME",
+    required=True,
+    help="Your objects: a list, or a function that returns one.",
+)
+
+
+@click.command()
+@source_option
+@click.option(
+    "--at", "index", type=INDEX, metavar="N", help="Last entry to execute. Default: the last one in the log."
+)
+@objects_option
+@json_option
+def state(source: Path, index: LogIndex | None, name: str, as_json: bool) -> None:
+    """Execute the log up to an entry on your own objects, and print their state.
+
+    --json: an object with index, and objects, which has the attributes of each object by name.
+    """
+    whole = Objects(import_objects(name))
+    reached = execute(source, whole, index)
+    states = {
+        key: {attribute: _plain(getattr(each, attribute)) for attribute in state_of(type(each)).attributes}
+        for key, each in whole.objects.items()
+    }
+    if as_json:
+        click.echo(to_json({"index": reached, "objects": states}))
+        return
+    click.echo(f"after entry {reached:,}:")
+    for key, attributes in states.items():
+        for attribute, value in attributes.items():
+            click.echo(f"{escape(key)}.{attribute} = {escape(msgspec.json.encode(value).decode())}")
+
+
+def import_objects(name: str) -> list[Any]:
+    """Import the objects. Raises Failed."""
+    module, colon, attribute = name.partition(":")
+    if not colon:
+        raise click.UsageError(f"--objects is MODULE:NAME, for example service:objects, not {name!r}")
+    sys.path.insert(0, "")
+    try:
+        found = getattr(import_module(module), attribute)
+        found = found() if callable(found) else found
+    except Exception as error:  # The module and the function are those of the user.
+        raise Failed(f"--objects {name}: {type(error).__name__}: {error}") from error
+    return list(found) if isinstance(found, Iterable) else [found]
+
+
+def _plain(value: Any) -> Any:
+    """The value in the form of JSON. Bytes that are text become text."""
+    return msgspec.to_builtins(
+        dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=str
+    )

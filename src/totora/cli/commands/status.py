@@ -1,0 +1,122 @@
+"""`totora status`: prints the state of each node, and problems of the cluster."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import textwrap
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import click
+import msgspec
+
+from ...errors import RaftError
+from ...types import Address, NodeId, NodeStatus, format_address
+from ..support.cluster_options import ClusterOptions, cluster_options
+from ..support.exits import Failed
+from ..support.findings import Found, remarks, silence, wellbeing
+from ..support.running import ask
+from ..support.text import escape, is_colorful, table, to_json
+
+__all__ = ["report", "status"]
+
+COLUMNS: Final = ("node", "address", "role", "term", "last", "commit", "applied", "snapshot", "first")
+DISPENSABLE: Final = ("address", "applied", "first", "snapshot", "last")
+"""Columns that are left out, in this order, if the terminal is too narrow."""
+
+STYLES: Final[Mapping[str, str]] = {
+    "leader": "1;32",
+    "candidate": "33",
+    "pre-candidate": "33",
+    "unreachable": "31",
+}
+
+
+@click.command()
+@click.option("--explain", is_flag=True, help="Describe the cluster and its problems in sentences.")
+@cluster_options(2.0, "Timeout for the answer of each node.")
+def status(options: ClusterOptions, explain: bool) -> None:
+    """Print the role, term, and last, commit and applied index of each node, and below them the problems of the cluster, for
+    example why it has no leader. If there are snapshots, also the last entry in the newest one and the first entry that is kept.
+
+    Fails only if no node answers.
+
+    --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
+    applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, member, first_index (the first entry
+    that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there is none). With --explain one object with
+    sentences.
+    """
+    nodes, as_json = options.nodes, options.as_json
+    found: Found = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
+    if explain:
+        problems = remarks(found, nodes)
+        led = any(isinstance(status, NodeStatus) and status.role == "leader" for status in found.values())
+        lines = [wellbeing(found), *problems] if led else problems
+        print(to_json({"sentences": lines}) if as_json else "\n".join(map(escape, lines)))
+    elif as_json:
+        for id, status in found.items():
+            print(_as_json(id, nodes[id], status))
+    else:
+        colorful = is_colorful(sys.stdout)
+        width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+        for line in report(found, nodes, width=width, colorful=colorful):
+            print(line)
+    if all(isinstance(status, RaftError) for status in found.values()):
+        raise Failed("no node answers")
+
+
+def _as_json(id: NodeId, address: Address, status: NodeStatus | RaftError) -> str:
+    said = {"error": silence(status)} if isinstance(status, RaftError) else msgspec.to_builtins(status)
+    return to_json({"id": id, "address": format_address(address), **said})
+
+
+def report(found: Found, nodes: Mapping[NodeId, Address], *, width: int | None, colorful: bool) -> list[str]:
+    """Return a table of the nodes, and the problems below it.
+
+    width: the width of the terminal. None: the output is not a terminal.
+    """
+    rows = [_row(id, nodes[id], status) for id, status in found.items()]
+    columns = _that_fit(rows, width)
+    lines = table(
+        columns,
+        [[row[name] for name in columns] for row in rows],
+        [STYLES.get(row["role"], "") for row in rows],
+        right=COLUMNS[3:],
+        colorful=colorful,
+    )
+    problems = remarks(found, nodes)
+    if problems:
+        lines.append("")
+    for remark in map(escape, problems):
+        lines += [remark] if width is None else textwrap.wrap(remark, max(width, 20), subsequent_indent="  ")
+    return lines
+
+
+def _row(id: NodeId, address: Address, status: NodeStatus | RaftError) -> dict[str, str]:
+    row = {"node": str(id), "address": escape(format_address(address))}
+    if isinstance(status, RaftError):
+        return row | {"role": "unreachable"} | dict.fromkeys(COLUMNS[3:], "")
+    numbers = (
+        status.term,
+        status.last_index,
+        status.commit_index,
+        status.applied_index,
+        status.snapshot_index,
+        status.first_index,
+    )
+    # A learner is always a follower. Its membership says more than its role.
+    role = status.role if status.member in ("voter", "leaving") else status.member or "no member"
+    return row | {"role": role} | dict(zip(COLUMNS[3:], (f"{n:,}" for n in numbers), strict=True))
+
+
+def _that_fit(rows: Sequence[Mapping[str, str]], width: int | None) -> list[str]:
+    columns: list[str] = list(COLUMNS)
+    if not any(row["snapshot"].strip("0") for row in rows):
+        del columns[-2:]  # No node has a snapshot.
+    for dispensable in filter(columns.__contains__, DISPENSABLE):
+        needed = sum(2 + max(len(name), *(len(row[name]) for row in rows)) for name in columns) - 2
+        if width is None or needed <= width:
+            break
+        columns.remove(dispensable)
+    return columns

@@ -1,0 +1,24 @@
+"""Reads the log from the data directory of a stopped node, without changing anything."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+
+from ...aio.api.ranges import entries_of
+from ...aio.system.disk import RealDisk
+from ...storage.frozen import frozen
+from ...types import Entry
+from ...wire.entries import EntryCodec
+
+__all__ = ["read_log"]
+
+
+def read_log(data_dir: Path) -> list[Entry[str]]:
+    """Return the users' entries that the node would have after a restart. The node must be stopped.
+
+    Raises ConfigurationError, StorageError, OSError, DecodeFailed.
+    """
+    with frozen(RealDisk(str(data_dir)), random.SystemRandom()) as found:
+        last_index = found.recovered.last_index
+        return entries_of(EntryCodec(str), found.batches(1, last_index), 1, last_index)

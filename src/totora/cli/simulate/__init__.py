@@ -1,0 +1,1 @@
+"""`totora simulate`."""

@@ -1,0 +1,92 @@
+"""The options of every command that talks to a running cluster: which nodes, how to connect, how long to wait, how to print."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Concatenate, ParamSpec
+
+import click
+
+from ...types import Address, NodeId
+from .options import (
+    Security,
+    json_option,
+    nodes_option,
+    require_encryption,
+    security_options,
+    timeout_option,
+)
+
+__all__ = ["ClusterOptions", "cluster_options"]
+
+P = ParamSpec("P")
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterOptions:
+    """The values of these options. nodes: empty if --nodes is optional for the command and was not given."""
+
+    nodes: dict[NodeId, Address]
+    security: Security
+    timeout_s: float
+    as_json: bool
+
+    def require_nodes(self) -> None:
+        """Raise MissingParameter without --nodes, and UsageError if unencrypted traffic would leave this host."""
+        if not self.nodes:
+            raise click.MissingParameter(
+                param_type="option", param_hint="'--nodes' (env var: 'TOTORA_NODES')"
+            )
+        self.require_encryption(*self.nodes.values())
+
+    def require_encryption(self, *addresses: Address) -> None:
+        """Raise UsageError if unencrypted traffic to one of these addresses would leave this host."""
+        require_encryption(addresses, self.security)
+
+    def require_listed(self, node_id: NodeId | None) -> None:
+        """Raise BadParameter if --id names a node that is not in --nodes."""
+        if node_id is not None and node_id not in self.nodes:
+            listed = ", ".join(map(str, self.nodes))
+            raise click.BadParameter(
+                f"{node_id} is not in --nodes, which lists {listed}.", param_hint="'--id'"
+            )
+
+
+def cluster_options(
+    timeout_s: float = 5.0,
+    timeout_help: str | None = "Timeout for each response.",
+    *,
+    nodes_required: bool = True,
+    has_json: bool = True,
+) -> Callable[[Callable[Concatenate[ClusterOptions, P], None]], Callable[..., None]]:
+    """Give a command these options, and pass them as its first argument.
+
+    timeout_help: None: the command has no --timeout, and requests have the default. nodes_required: False: the command calls
+        `require_nodes` when it needs them.
+    """
+
+    def decorate(command: Callable[Concatenate[ClusterOptions, P], None]) -> Callable[..., None]:
+        @functools.wraps(command)
+        def gathered(
+            *args: Any,
+            nodes: dict[NodeId, Address] | None,
+            security: Security,
+            timeout: float = timeout_s,
+            as_json: bool = False,
+            **kwargs: Any,
+        ) -> None:
+            options = ClusterOptions(nodes or {}, security, timeout, as_json)
+            if nodes_required:
+                options.require_nodes()
+            command(options, *args, **kwargs)
+
+        decorated: Callable[..., None] = security_options(gathered)
+        if has_json:
+            decorated = json_option(decorated)
+        if timeout_help is not None:
+            decorated = timeout_option(timeout_s, timeout_help)(decorated)
+        return nodes_option(required=nodes_required)(decorated)
+
+    return decorate

@@ -1,0 +1,86 @@
+"""How a command ends. The exit codes are: 0 success, 1 failure, 2 invalid usage, 130 Ctrl-C, 143 SIGTERM.
+
+After a failure, one line on stderr gives the reason.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from typing import Any, NoReturn, TextIO
+
+import click
+
+from ...errors import RaftError
+from .text import escape, why
+
+__all__ = ["Commands", "Failed", "Interrupted", "Unusable", "discard", "leave"]
+
+
+class Failed(Exception):
+    """The command failed. The message is the reason, in one line."""
+
+
+class Unusable(Failed):
+    """The input of the command is invalid. The exit code is 2, as for invalid usage."""
+
+
+class Interrupted(Exception):
+    """A signal ended the command. The message says what the command had done by then, and may be empty."""
+
+    def __init__(self, number: int, account: str = "") -> None:
+        super().__init__(account)
+        self.number = number
+
+
+class Commands(click.Group):
+    """A group of commands that turns every error into the output and exit code that this module describes."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            result = super().invoke(ctx)
+            sys.stdout.flush()
+        except BrokenPipeError:
+            # The reader has closed the pipe. The interpreter must not write the buffered output again when it exits.
+            discard(sys.stdout)
+            ctx.exit(1)
+        except Interrupted as interrupted:
+            print(_interrupted(ctx, interrupted.number, str(interrupted)), file=sys.stderr)
+            ctx.exit(128 + interrupted.number)
+        except KeyboardInterrupt:
+            print(_interrupted(ctx, signal.SIGINT, ""), file=sys.stderr)
+            ctx.exit(128 + signal.SIGINT)
+        except (Failed, RaftError, OSError) as error:
+            print(_named(ctx, why(error)), file=sys.stderr)
+            try:
+                sys.stdout.flush()
+            except OSError:
+                discard(sys.stdout)
+            ctx.exit(2 if isinstance(error, Unusable) else 1)
+        return result
+
+
+def _named(ctx: click.Context, what: str) -> str:
+    name = " ".join(filter(None, (ctx.command_path, ctx.invoked_subcommand)))
+    return f"{name}: {escape(what)}"
+
+
+def _interrupted(ctx: click.Context, number: int, account: str) -> str:
+    words = "terminated" if number == signal.SIGTERM else "interrupted"
+    # The terminal has printed ^C on this line.
+    gap = "\n" if number == signal.SIGINT and sys.stderr.isatty() else ""
+    return gap + _named(ctx, f"{words}; {account}" if account else words)
+
+
+def leave(number: int) -> NoReturn:
+    """End the process at once, from a signal handler. An exception could be raised in code that discards it."""
+    os.write(2, (_interrupted(click.get_current_context(), number, "") + "\n").encode())
+    os._exit(128 + number)
+
+
+def discard(stream: TextIO) -> None:
+    """Discard the buffered output of the stream, and everything that is written to it later."""
+    nowhere = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(nowhere, stream.fileno())
+    os.close(nowhere)

@@ -1,0 +1,158 @@
+"""Splits text into lines. A line ends in LF or CR LF. The last line may have no end.
+
+The text is UTF-8, and a byte-order mark is removed. Text with a byte-order mark of UTF-16 or UTF-32 is converted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import codecs
+import os
+from collections.abc import AsyncIterator, Iterator
+from typing import Final
+
+from ...config import ENTRY_BYTES_MAX
+from .exits import Failed
+
+__all__ = ["Source", "Splitter", "all_lines"]
+
+CHUNK_BYTES: Final = 128 << 10
+
+_MARKS: Final = {
+    codecs.BOM_UTF32_LE: "utf-32-le",
+    codecs.BOM_UTF32_BE: "utf-32-be",  # This is before UTF-16, because its mark begins with that of UTF-16.
+    codecs.BOM_UTF16_LE: "utf-16-le",
+    codecs.BOM_UTF16_BE: "utf-16-be",
+    codecs.BOM_UTF8: "utf-8",
+}
+_MARK_BYTES_MAX: Final = 4
+
+
+class _ToUtf8:
+    """Converts text to UTF-8, chunk by chunk. A byte-order mark determines the encoding."""
+
+    def __init__(self) -> None:
+        self._start: bytes | None = b""
+        """The bytes before the encoding is known. None: it is known."""
+        self._decoder: codecs.IncrementalDecoder | None = None
+
+    def feed(self, chunk: bytes, *, is_last: bool = False) -> bytes:
+        """Convert a chunk. Raises Failed if it is invalid."""
+        if self._start is not None:
+            self._start += chunk
+            if not is_last and any(
+                len(self._start) < len(mark) and mark.startswith(self._start) for mark in _MARKS
+            ):
+                return b""
+            chunk, self._start = self._unmarked(self._start), None
+        if self._decoder is None:
+            return chunk
+        try:
+            return self._decoder.decode(chunk, is_last).encode()
+        except UnicodeError as error:
+            raise Failed(f"the text is marked as UTF-16 or UTF-32, but is not valid: {error}") from error
+
+    def _unmarked(self, start: bytes) -> bytes:
+        """Choose the decoder by the first bytes, and return them without the byte-order mark."""
+        for mark, encoding in _MARKS.items():
+            if start.startswith(mark):
+                if encoding != "utf-8":
+                    self._decoder = codecs.getincrementaldecoder(encoding)()
+                return start[len(mark) :]
+        zeros = [byte == 0 for byte in start[:_MARK_BYTES_MAX]]
+        if zeros in ([False, True, False, True], [True, False, True, False]):
+            raise Failed("the text looks like UTF-16 without a byte-order mark: convert it to UTF-8")
+        return start
+
+
+class Splitter:
+    """Splits a stream of bytes into lines, and returns each line as soon as it is complete.
+
+    number: the number of lines so far. limit_bytes: the maximum length of a line, which also limits the buffer.
+    """
+
+    def __init__(self, limit_bytes: int = ENTRY_BYTES_MAX) -> None:
+        self.number = 0
+        self._limit_bytes = limit_bytes
+        self._rest = b""
+        self._to_utf8 = _ToUtf8()
+
+    def feed(self, chunk: bytes) -> Iterator[str]:
+        """Yield the lines that this chunk completes. Raises Failed after the last valid line."""
+        return self._split(self._to_utf8.feed(chunk))
+
+    def _split(self, text: bytes) -> Iterator[str]:
+        *lines, self._rest = (self._rest + text).split(b"\n")
+        for line in lines:
+            yield self._line(line.removesuffix(b"\r"))
+        if len(self._rest) > self._limit_bytes + 1:
+            self._line(self._rest)
+
+    def end(self) -> Iterator[str]:
+        """Yield the last line if it has no end. Raises Failed if it is invalid."""
+        yield from self._split(self._to_utf8.feed(b"", is_last=True))
+        rest, self._rest = self._rest, b""
+        if rest:
+            yield self._line(rest.removesuffix(b"\r"))
+
+    def _line(self, line: bytes) -> str:
+        if len(line) > self._limit_bytes:
+            raise Failed(f"line {self.number + 1:,} is longer than {self._limit_bytes:,} bytes")
+        try:
+            text = line.decode()
+        except UnicodeDecodeError as error:
+            at = f"byte {error.start + 1:,} of it is 0x{line[error.start]:02x}"
+            raise Failed(f"line {self.number + 1:,} is not UTF-8: {at}") from error
+        self.number += 1
+        return text
+
+
+def all_lines(data: bytes) -> list[str]:
+    """Split the data into lines. Raises Failed."""
+    splitter = Splitter()
+    return [*splitter.feed(data), *splitter.end()]
+
+
+class Source:
+    """Reads a file, a pipe, a socket or a terminal by its descriptor.
+
+    The flags of the descriptor stay unchanged, because other processes may share it.
+    """
+
+    def __init__(self, descriptor: int, name: str) -> None:
+        self._descriptor = descriptor
+        self._name = name
+        self._may_block = True
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        """Yield data as soon as it arrives. Raises OSError."""
+        while True:
+            if self._may_block:
+                await self._readable()
+            try:
+                chunk = os.read(self._descriptor, CHUNK_BYTES)
+            except BlockingIOError:
+                continue  # Another process has read the data.
+            except OSError as error:
+                raise OSError(error.errno, error.strerror, self._name) from error
+            if not chunk:
+                return
+            yield chunk
+
+    async def _readable(self) -> None:
+        loop = asyncio.get_running_loop()
+        ready: asyncio.Future[None] = loop.create_future()
+        try:
+            loop.add_reader(self._descriptor, _set, ready)
+        except PermissionError:
+            self._may_block = False  # A regular file: the loop cannot wait for it.
+            return
+        try:
+            await ready
+        finally:
+            loop.remove_reader(self._descriptor)
+
+
+def _set(ready: asyncio.Future[None]) -> None:
+    if not ready.done():
+        ready.set_result(None)

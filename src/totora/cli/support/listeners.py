@@ -1,0 +1,107 @@
+"""The options for the additional ports of a node: `--http` and `--etcd`, each with its own certificate."""
+
+from __future__ import annotations
+
+import functools
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final, TypeAlias
+
+import click
+
+from ...aio.system.tls import tls_server_context
+from ...config import is_loopback
+from ...types import Address, format_address
+from .options import Security, parse_address
+
+__all__ = ["Listener", "listener_options"]
+
+Command: TypeAlias = Callable[..., None]
+
+_FILES: Final = {
+    "cert": "PEM file of the certificate for --{name}, instead of that of the node.",
+    "key": "PEM file of the private key for --{name}-cert.",
+    "ca": "Clients of --{name} must show a certificate of this CA. With only --{name}-cert, they need none.",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """An additional port.
+
+    name: its option, without dashes.
+    files: its own certificate, key and optional CA; None: it uses those of the node.
+    is_plaintext: it is not encrypted, even if the node has certificates.
+    """
+
+    name: str
+    address: Address
+    files: tuple[Path, Path, Path | None] | None
+    is_plaintext: bool
+
+    def context(self, security: Security) -> ssl.SSLContext | None:
+        """The TLS context; None: no encryption. Raises UsageError, OSError, ConfigurationError."""
+        if self.files is not None:
+            return tls_server_context(*self.files)
+        if not self.is_plaintext and (contexts := security.contexts()) is not None:
+            return contexts[0]
+        if is_loopback(self.address[0]) or security.insecure_plaintext:
+            return None
+        raise click.UsageError(
+            f"{format_address(self.address)} is not a loopback address: give --{self.name}-cert and --{self.name}-key, "
+            "or --insecure-plaintext if the network is trusted"
+        )
+
+
+def listener_options(name: str, purpose: str, *, encrypts_loopback: bool) -> Callable[[Command], Command]:
+    """Add --NAME, --NAME-cert, --NAME-key, --NAME-ca and --NAME-plaintext. The command gets a `Listener` or None as `name`.
+
+    encrypts_loopback: whether the certificate of the node is also used on a loopback address.
+    """
+
+    def decorate(command: Command) -> Command:
+        @functools.wraps(command)
+        def gathered(*args: Any, **options: Any) -> None:
+            options[name] = _take_listener(name, options, encrypts_loopback)
+            command(*args, **options)
+
+        meaning = f"Do not encrypt --{name}, even if the node has a certificate."
+        click.option(f"--{name}-plaintext", is_flag=True, help=meaning)(gathered)
+        for part, meaning in reversed(_FILES.items()):
+            click.option(
+                f"--{name}-{part}",
+                type=click.Path(path_type=Path),
+                metavar="FILE",
+                help=meaning.format(name=name),
+            )(gathered)
+        return click.option(
+            f"--{name}",
+            metavar="HOST:PORT",
+            callback=lambda context, option, text: None if text is None else parse_address(text),
+            help=purpose,
+        )(gathered)
+
+    return decorate
+
+
+def _take_listener(name: str, options: dict[str, Any], encrypts_loopback: bool) -> Listener | None:
+    """Remove the options of a port from `options`, and combine them. Raises UsageError."""
+    address, is_plaintext = options.pop(name), options.pop(f"{name}_plaintext")
+    certificate, key, authority = files = [options.pop(f"{name}_{part}") for part in _FILES]
+    if address is None:
+        if any(files) or is_plaintext:
+            raise click.UsageError(f"the options for the encryption of --{name} need --{name} HOST:PORT")
+        return None
+    if not any(files):
+        return Listener(
+            name, address, None, is_plaintext or (is_loopback(address[0]) and not encrypts_loopback)
+        )
+    if is_plaintext:
+        raise click.UsageError(f"--{name}-plaintext contradicts --{name}-cert, --{name}-key and --{name}-ca")
+    if certificate is None or key is None:
+        raise click.UsageError(
+            f"--{name} needs both --{name}-cert and --{name}-key to use its own certificates"
+        )
+    return Listener(name, address, (certificate, key, authority), is_plaintext=False)

@@ -1,0 +1,270 @@
+"""Types of options, options that several commands have, and error messages about them. Opens no file and no connection."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import click
+
+from ...config import checked_nodes, is_loopback
+from ...core.configuration import MEMBERS_MAX
+from ...errors import ConfigurationError
+from ...types import Address, NodeId, format_address
+
+if TYPE_CHECKING:
+    import ssl
+
+    from click import ParamType
+else:
+
+    class ParamType(click.ParamType):
+        """Can be subscripted, which click's own class supports only from version 8.4 on. Type checkers see click's class."""
+
+        def __class_getitem__(cls, _):
+            return cls
+
+
+__all__ = [
+    "INDEX",
+    "ParamType",
+    "Seconds",
+    "Security",
+    "Seeds",
+    "bind_option",
+    "discovery_options",
+    "json_option",
+    "nodes_option",
+    "parse_address",
+    "parse_names",
+    "parse_nodes",
+    "require_encryption",
+    "security_options",
+    "timeout_option",
+]
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+SECONDS_MAX: Final = 1e6
+
+
+class _Number(click.IntRange):
+    name = "number"  # It is in the error message for text.
+
+
+INDEX: Final = _Number(min=1)
+"""An index of the log, or the ID of a node."""
+
+
+class Seconds(ParamType[float]):
+    """A duration of at least a millisecond."""
+
+    name = "seconds"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        try:
+            seconds = float(value)
+        except ValueError:
+            self.fail(f"{value!r} is not a number of seconds.", param, ctx)
+        if not 0.001 <= seconds <= SECONDS_MAX:
+            self.fail(f"{value} is not between 0.001 and {SECONDS_MAX:,.0f} seconds.", param, ctx)
+        return seconds
+
+
+class Seeds(ParamType[range]):
+    """`A:B`, `A:` or `A`. The range of `A:` has no end: it ends at sys.maxsize."""
+
+    name = "seeds"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> range:
+        if isinstance(value, range):
+            return value
+        first, colon, last = str(value).partition(":")
+        if not _is_number(first) or (last and not _is_number(last)):
+            self.fail(f"{value!r} is not A:B, A: or a number.", param, ctx)
+        begin = int(first)
+        end = (int(last) if last else sys.maxsize) if colon else begin + 1
+        if begin >= end or end > sys.maxsize:
+            self.fail(f"{value!r} holds no seed.", param, ctx)
+        return range(begin, end)
+
+
+def timeout_option(default_s: float, meaning: str) -> Callable[[F], F]:
+    """Add --timeout, in seconds."""
+    return click.option(
+        "--timeout", type=Seconds(), metavar="SECONDS", default=default_s, show_default=True, help=meaning
+    )
+
+
+def parse_address(text: str) -> Address:
+    """Parse `host:port`. An IPv6 host is in brackets. Raises BadParameter."""
+    host, colon, port = text.rpartition(":")
+    bracketed = host.startswith("[") and host.endswith("]")
+    host = host[1:-1] if bracketed else host
+    if not colon or not host or not _is_number(port) or any(c.isspace() for c in host):
+        raise click.BadParameter(f"{text!r} is not host:port")
+    if ":" in host and not bracketed:
+        raise click.BadParameter(
+            f"{text!r} is not host:port: write an IPv6 host in brackets, [{host}]:{port}"
+        )
+    if not 0 < int(port) < 65_536:
+        raise click.BadParameter(f"{text!r} has no port from 1 to 65535")
+    return host, int(port)
+
+
+def _is_number(text: str) -> bool:
+    return text.isascii() and text.isdecimal() and len(text) < 20
+
+
+def parse_nodes(text: str) -> dict[NodeId, Address]:
+    """Parse `id=host:port,...`. Raises BadParameter."""
+    pairs: list[tuple[NodeId, Address]] = []
+    for part in text.split(","):
+        id, equals, address = part.strip().partition("=")
+        if not equals or not _is_number(id):
+            raise click.BadParameter(f"{part.strip()!r} is not id=host:port, as in 1=10.0.0.1:7000")
+        pairs.append((int(id), parse_address(address)))
+    try:
+        return checked_nodes(pairs)
+    except ConfigurationError as error:
+        raise click.BadParameter(str(error)) from error
+
+
+def nodes_option(*, required: bool = True) -> Callable[[F], F]:
+    """Add --nodes, which can also be set by the variable TOTORA_NODES."""
+    return click.option(
+        "--nodes",
+        metavar="ID=HOST:PORT,...",
+        callback=lambda context, option, text: None if text is None else parse_nodes(text),
+        required=required,
+        envvar="TOTORA_NODES",
+        show_envvar=True,
+        help="ID and address of every member, separated by commas.",
+    )
+
+
+DISCOVERY_PORT: Final = 7000
+
+
+def parse_names(text: str) -> list[Address]:
+    """Parse `name[:port],...`. IPv6 addresses are in brackets. Raises BadParameter."""
+    names = []
+    for part in text.split(","):
+        name = part.strip()
+        has_port = ":" in name.rpartition("]")[2]
+        names.append(parse_address(name if has_port else f"{name}:{DISCOVERY_PORT}"))
+    return names
+
+
+def discovery_options(command: F) -> F:
+    """Add --discover, --expect and --advertise."""
+    for option in (
+        click.option(
+            "--advertise",
+            metavar="HOST:PORT",
+            callback=lambda context, option, text: None if text is None else parse_address(text),
+            help="With --discover: address of this node, if others cannot reach it by its hostname.",
+        ),
+        click.option(
+            "--expect",
+            type=click.IntRange(1, MEMBERS_MAX),
+            metavar="N",
+            help="With --discover: number of nodes that form the new cluster.",
+        ),
+        click.option(
+            "--discover",
+            metavar="NAME:PORT,...",
+            callback=lambda context, option, text: None if text is None else parse_names(text),
+            help="Instead of --nodes: one or more DNS names that resolve to the nodes "
+            f"(default port: {DISCOVERY_PORT}).",
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+bind_option: Final = click.option(
+    "--bind",
+    metavar="HOST:PORT",
+    callback=lambda context, option, text: None if text is None else parse_address(text),
+    help="Listen on this address instead of the one in --nodes.",
+)
+json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
+
+
+@dataclass(frozen=True, slots=True)
+class Security:
+    """How to connect to other nodes. files: the certificate, key and CA. None: connections are not encrypted."""
+
+    files: tuple[Path, Path, Path] | None
+    insecure_plaintext: bool
+
+    def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext] | None:
+        """Return the TLS contexts for servers and for clients. Raises OSError, ConfigurationError."""
+        if self.files is None:
+            return None
+        for file in self.files:
+            file.open("rb").close()  # The errors of the TLS library do not name the file.
+        from ...aio.system.tls import tls_contexts
+
+        return tls_contexts(*self.files)
+
+
+def require_encryption(addresses: Iterable[Address], security: Security, *, udp: bool = False) -> None:
+    """Raise UsageError if unencrypted traffic would leave this host and the user has not allowed that."""
+    exposed = next((format_address(place) for place in addresses if not is_loopback(place[0])), None)
+    if exposed is None or security.insecure_plaintext:
+        return
+    if udp:
+        raise click.UsageError(
+            f"{exposed} is not a loopback address, and UDP is never encrypted: "
+            "give --insecure-plaintext if the network is trusted, or use --transport tcp"
+        )
+    if security.files is None:
+        raise click.UsageError(
+            f"{exposed} is not a loopback address: give --tls-cert, --tls-key and --tls-ca, "
+            "or --insecure-plaintext if the network is trusted"
+        )
+
+
+def security_options(command: F) -> F:
+    """Add --tls-cert, --tls-key, --tls-ca and --insecure-plaintext, which are passed as `security`."""
+
+    @functools.wraps(command)
+    def gathered(
+        *args: Any,
+        tls_cert: Path | None,
+        tls_key: Path | None,
+        tls_ca: Path | None,
+        insecure_plaintext: bool,
+        **kwargs: Any,
+    ) -> Any:
+        files = None
+        if tls_cert is not None and tls_key is not None and tls_ca is not None:
+            files = (tls_cert, tls_key, tls_ca)
+        elif any(file is not None for file in (tls_cert, tls_key, tls_ca)):
+            raise click.UsageError("--tls-cert, --tls-key and --tls-ca belong together: give all three")
+        return command(*args, security=Security(files, insecure_plaintext), **kwargs)
+
+    for name, meaning in (
+        ("--tls-ca", "PEM file of the CA that signed all certificates."),
+        ("--tls-key", "PEM file of the private key."),
+        ("--tls-cert", "PEM file of the certificate. That of a node is for node-<id>."),
+    ):
+        variable = f"TOTORA_{name.removeprefix('--').replace('-', '_').upper()}"
+        file = click.Path(path_type=Path)
+        click.option(name, type=file, metavar="FILE", envvar=variable, show_envvar=True, help=meaning)(
+            gathered
+        )
+    click.option(
+        "--insecure-plaintext",
+        is_flag=True,
+        envvar="TOTORA_INSECURE_PLAINTEXT",
+        show_envvar=True,
+        help="Allow unencrypted traffic to other hosts.",
+    )(gathered)
+    return gathered  # type: ignore[return-value]

@@ -1,0 +1,138 @@
+"""Runs the coroutine of a command, handles signals meanwhile, and connects to the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Awaitable, Callable, Coroutine
+from types import FrameType
+from typing import Any, Final, Literal, TypeAlias, TypeVar
+
+from ...aio.client import Client
+from ...aio.system.loops import new_event_loop
+from ...config import Settings
+from ...errors import NotLeader, OutcomeUnknown, RaftError, Unavailable
+from .cluster_options import ClusterOptions
+from .exits import Failed, Interrupted, leave
+from .findings import ASK_S, trouble
+
+__all__ = ["Manner", "ask", "new_client", "run", "why_failed"]
+
+T = TypeVar("T")
+
+Manner: TypeAlias = Literal["at once", "in order", "at leisure"]
+"""How a signal ends a command.
+
+at once: the process ends immediately, because the command has nothing to clean up.
+in order: the command is cancelled. A second signal also cancels its clean-up.
+at leisure: the command is cancelled, and its clean-up finishes within a bounded time. Further signals are ignored.
+"""
+
+_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
+
+
+class _Signals:
+    """Handles SIGINT and SIGTERM while a command runs. Handlers of the event loop would run only when the loop is free."""
+
+    def __init__(self, manner: Manner) -> None:
+        self.heard: int | None = None
+        self._manner = manner
+        self._task: asyncio.Task[Any] | None = None
+        self._before: dict[int, Any] = {}
+
+    def __enter__(self) -> _Signals:
+        self._before = {number: signal.signal(number, self._hear) for number in _SIGNALS}
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for number, handler in self._before.items():
+            # After a signal the command only reports it and ends. A second one must not interrupt that.
+            signal.signal(number, handler if self.heard is None else signal.SIG_IGN)
+
+    def _hear(self, number: int, frame: FrameType | None) -> None:
+        task = self._task
+        if task is None or self._manner == "at once":
+            leave(number)
+        if task.done() or (self.heard is not None and self._manner == "at leisure"):
+            return
+        self.heard = self.heard or number
+        # This also wakes a loop that waits for a socket.
+        task.get_loop().call_soon_threadsafe(task.cancel)
+
+    async def attend(self, what: Coroutine[Any, Any, T]) -> T:
+        """Run `what`. From here on a signal has a task to cancel."""
+        self._task = asyncio.current_task()
+        return await what
+
+
+def run(
+    what: Callable[[], Coroutine[Any, Any, T]],
+    manner: Manner,
+    account: Callable[[], str] = lambda: "",
+    *,
+    use_uvloop: bool = True,
+) -> T:
+    """Run the coroutine of a command. Raises its errors, and Interrupted after a signal.
+
+    account: returns what the command had done by then, for the message.
+    """
+    with (
+        _Signals(manner) as signals,
+        asyncio.Runner(loop_factory=lambda: new_event_loop(use_uvloop=use_uvloop)) as runner,
+    ):
+        try:
+            return runner.run(signals.attend(what()))
+        except asyncio.CancelledError:
+            if signals.heard is None:
+                raise
+            raise Interrupted(signals.heard, account()) from None
+
+
+def new_client(options: ClusterOptions, **contents: Any) -> Client[Any]:
+    """A client of the cluster. It is not started yet. Raises OSError, ConfigurationError.
+
+    contents: `entry_type` or `objects`. A client without them does not read or write entries.
+    """
+    tls = options.security.contexts()
+    return Client(
+        options.nodes,
+        tls=None if tls is None else tls[1],
+        insecure_plaintext=options.security.insecure_plaintext,
+        settings=Settings(request_timeout_s=options.timeout_s),
+        **contents,
+    )
+
+
+def ask(options: ClusterOptions, question: Callable[[Client[Any]], Awaitable[T]], **contents: Any) -> T:
+    """Connect to the cluster and return the result of `question`. A signal ends the process at once.
+
+    contents: as in `new_client`. Raises Failed with the reason if a request fails, OSError, ConfigurationError.
+    """
+
+    async def asking() -> T:
+        client = new_client(options, **contents)
+        try:
+            async with client:
+                return await question(client)
+        except RaftError as error:
+            raise Failed(await why_failed(options, error, of_objects="objects" in contents)) from error
+
+    return run(asking, "at once")
+
+
+async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: bool = False) -> str:
+    """Why a request failed, in one sentence. If it was not answered, the nodes are asked for the reason.
+
+    of_objects: the request was for the objects of `totora serve`, not for a log of text.
+    """
+    if "another entry type" in str(error):
+        if of_objects:
+            return "this cluster has no keys and no locks: start its nodes with totora serve"
+        return "this cluster has no log of text: its nodes run totora serve, or a program of their own"
+    if isinstance(error, Unavailable | NotLeader | OutcomeUnknown):
+        async with new_client(options) as client:
+            problem = trouble(await client.statuses(timeout_s=ASK_S))
+        if problem is not None:
+            unknown = "; it may have taken effect" if of_objects and isinstance(error, OutcomeUnknown) else ""
+            return f"no answer in time: {problem}{unknown}"
+    return str(error)

@@ -1,0 +1,1 @@
+"""The state machines behind `totora.objects`."""

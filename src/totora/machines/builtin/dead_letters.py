@@ -1,0 +1,118 @@
+"""State machine of dead letters: jobs that a queue no longer delivers because they failed too often or were rejected.
+
+Dead letters are a separate object because release 55eaf35 of totora does not know them (`core.version_numbers`).
+"""
+
+from __future__ import annotations
+
+from heapq import nsmallest
+from typing import Final
+
+import msgspec
+
+from ..replicated import Replicated, command, query
+from .queues import Job, Queue
+
+__all__ = ["DEAD_LETTERS_RULES", "PAGE_MAX", "DeadLetter", "DeadLetters"]
+
+DEAD_LETTERS_RULES: Final = 2
+"""The first rules of `core.versions.RULES` that include dead letters."""
+
+PAGE_MAX: Final = 256
+PAGE_BYTES_MAX: Final = 1 << 20
+"""A page ends with the dead letter that reaches one of these limits."""
+
+
+class DeadLetter(msgspec.Struct, frozen=True, array_like=True):
+    """A job that is no longer delivered.
+
+    deliveries: the number of times it was delivered to a worker.
+    reason: why it became a dead letter.
+    """
+
+    id: int
+    value: bytes
+    deliveries: int
+    reason: str
+
+
+class DeadLetters(Replicated):
+    """The dead letters of one queue.
+
+    letters: the dead letters by job ID.
+    limits: the maximum number of deliveries of a job, by the lease of its worker.
+    """
+
+    letters: dict[int, DeadLetter]
+    limits: dict[int, int]
+
+    def __init__(self, queue: Queue, name: str | None = None) -> None:
+        self.queue = queue
+        queue.dead_letters = self
+        super().__init__(name)
+
+    @command
+    def take(self, ttl_ns: int, deliveries_max: int, wait: bool = True) -> tuple[int, Job | None]:
+        """Take a job like `Queue.take`. If the lease ends before the job is done, and the job was delivered `deliveries_max`
+        times, it becomes a dead letter.
+        """
+        lease, job = self.queue.take.direct(ttl_ns, wait)
+        if lease:
+            self.limits[lease] = deliveries_max
+        return lease, job
+
+    @command
+    def reject(self, lease: int, reason: str) -> bool:
+        """Make the job of this lease a dead letter. Returns False if the lease has ended. Then another worker gets the job."""
+        job = self.queue.taken.pop(lease, None)
+        if job is None:
+            return False
+        self._set_aside(job, reason)
+        return self.queue.leases.end.direct(lease)
+
+    @command
+    def requeue(self, id: int) -> bool:
+        """Put the job at the end of the queue, with no deliveries. Returns whether it was a dead letter."""
+        letter = self.letters.pop(id, None)
+        if letter is None:
+            return False
+        self.queue.add(Job(id, letter.value))
+        return True
+
+    @command
+    def remove(self, id: int) -> bool:
+        """Delete the job. Returns whether it was a dead letter."""
+        return self.letters.pop(id, None) is not None
+
+    def ended(self, lease: int, job: int | None) -> bool:
+        """Handle the end of a lease. If its job has reached the maximum number of deliveries, make it a dead letter and return
+        True.
+
+        job: the job that was not done; None: the lease had no job.
+        """
+        limit = self.limits.pop(lease, None)
+        if job is None or limit is None or (deliveries := self.queue.jobs[job].deliveries) < limit:
+            return False
+        self._set_aside(job, f"delivered {deliveries} times and never done")
+        return True
+
+    def _set_aside(self, id: int, reason: str) -> None:
+        job = self.queue.jobs.pop(id)
+        self.letters[id] = DeadLetter(id, job.value, job.deliveries, reason)
+
+    @query
+    def page(self, after: int) -> list[DeadLetter]:
+        """The next dead letters whose job ID is higher than `after`, ordered by ID. An empty list: there are no more."""
+        found: list[DeadLetter] = []
+        size_bytes = 0
+        for id in nsmallest(PAGE_MAX, (id for id in self.letters if id > after)):
+            found.append(self.letters[id])
+            size_bytes += len(self.letters[id].value)
+            if size_bytes >= PAGE_BYTES_MAX:
+                break
+        return found
+
+    @query
+    def count(self) -> int:
+        """The number of dead letters."""
+        return len(self.letters)

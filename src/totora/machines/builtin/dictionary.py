@@ -1,0 +1,223 @@
+"""State machine of a dictionary with conditional changes, keys that expire, ordered ranges and a history of changes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice, takewhile
+from typing import Final
+
+import msgspec
+
+from ...core.skipping import unknown_position
+from ...errors import Compacted, NotYet
+from ...wire.value_forms import Form
+from ..containers.buckets import Buckets
+from ..containers.deadlines import Deadlines
+from ..containers.sorted_keys import SortedKeys
+from ..replicated import Replicated, command, query
+
+__all__ = ["CHANGES_MAX", "Dictionary", "Item"]
+
+CHANGES_MAX: Final = 16_384
+CHANGES_BYTES_MAX: Final = 4 << 20
+"""Maximum number and size of the latest changes that are kept for watchers."""
+
+PAGE_MAX: Final = 1_024
+PAGE_BYTES_MAX: Final = 1 << 20
+"""A page ends with the item that reaches one of these limits."""
+
+PASSED_OVER: Final = 16
+"""A watcher gets a new revision, even without a matching change, when more than 1/16 of the kept changes have passed. So the
+revision from which it continues stays available.
+"""
+
+
+class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The state of a key after a change.
+
+    revision: the revision of the change. Each change increases the revision of the dictionary by one.
+    end_ns: the age of the log at which the key expires; 0: never.
+    is_gone: the key was deleted or has expired.
+    """
+
+    key: str
+    value: bytes
+    revision: int
+    end_ns: int = 0
+    is_gone: bool = False
+
+
+class Dictionary(Replicated):
+    """A dictionary whose values are bytes. `totora.objects.Dict` converts them to and from a type.
+
+    items: the current items by key.
+    revision: the revision of the latest change.
+    changes: the latest changes, in order and without gaps.
+    """
+
+    value_form = Form(0)
+    """The encoded form of the values, see `Form`; 0: unknown."""
+
+    items: Buckets[Item]
+    revision: int
+    changes: list[Item]
+
+    def prepare(self) -> None:
+        self._deadlines = Deadlines({key: item.end_ns for key, item in self.items.items() if item.end_ns})
+        self._keys = SortedKeys(self.items)
+        self._changes_bytes = sum(map(_size, self.changes))
+
+    # -- changes
+
+    @command
+    def put(self, key: str, value: bytes, ttl_ns: int = 0, revision: int | None = None) -> int:
+        """Set a value. Returns the new revision, or 0 if the key does not have the expected revision.
+
+        ttl_ns: the time after which the key expires; 0: never.
+        revision: the expected revision of the key; 0: the key must not exist; None: any.
+        """
+        if revision is not None:
+            item = self.items.get(key)
+            if revision != (0 if item is None else item.revision):
+                return 0
+        return self._put(key, value, ttl_ns)
+
+    @command
+    def swap(self, key: str, old: bytes | None, new: bytes | None, ttl_ns: int = 0) -> bool:
+        """Replace the value `old` by `new`. None means that the key does not exist. Returns whether the value was `old`."""
+        item = self.items.get(key)
+        if old != (None if item is None else item.value):
+            return False
+        if new is not None:
+            self._put(key, new, ttl_ns)
+        elif item is not None:
+            self._remove(item)
+        return True
+
+    @command
+    def delete(self, key: str, revision: int | None = None) -> bool:
+        """Delete a key. Returns whether it existed, with this revision if one is given."""
+        item = self.items.get(key)
+        if item is None or revision not in (None, item.revision):
+            return False
+        self._remove(item)
+        return True
+
+    def _put(self, key: str, value: bytes, ttl_ns: int) -> int:
+        revision = self.revision + 1
+        end_ns = self.log_age_ns + ttl_ns if ttl_ns > 0 else 0
+        item = Item(key, value, revision, end_ns)
+        former = self.items.exchange(key, item)
+        if former is None:
+            self._keys.add(key)
+        elif former.end_ns and not end_ns:
+            self._deadlines.drop(key)
+        if end_ns:
+            self._deadlines.put(key, end_ns)
+        self._remember(item)
+        return revision
+
+    def _remove(self, item: Item) -> None:
+        key = item.key
+        del self.items[key]
+        self._keys.remove(key)
+        self._deadlines.drop(key)
+        self._remember(Item(key, b"", self.revision + 1, is_gone=True))
+
+    def _remember(self, change: Item) -> None:
+        self.revision = change.revision
+        changes = self.changes
+        changes.append(change)
+        self._changes_bytes = size_bytes = self._changes_bytes + len(change.key) + len(change.value)
+        if size_bytes > CHANGES_BYTES_MAX or len(changes) > CHANGES_MAX:
+            self._forget()
+
+    def _forget(self) -> None:
+        """Remove the oldest changes until at most half of the maximum number and size remain."""
+        changes = self.changes
+        count = max(0, len(changes) - CHANGES_MAX // 2)
+        size_bytes = self._changes_bytes - sum(
+            [len(change.key) + len(change.value) for change in changes[:count]]
+        )
+        while size_bytes > CHANGES_BYTES_MAX // 2:
+            size_bytes -= _size(changes[count])
+            count += 1
+        del changes[:count]
+        self._changes_bytes = size_bytes
+
+    def skip_numbers(self, next_number: int) -> None:
+        """Continue at a higher revision. The changes in between are unknown, so a watcher of an earlier revision must read the
+        items again.
+        """
+        if self.revision < next_number - 1:
+            self.revision = next_number - 1
+            self.changes, self._changes_bytes = [], 0
+
+    # -- time
+
+    def pass_time(self, age_ns: int) -> None:
+        super().pass_time(age_ns)
+        for key in self._deadlines.take_due(age_ns):
+            self._remove(self.items[key])
+
+    def next_deadline(self) -> int | None:
+        return self._deadlines.earliest()
+
+    # -- queries
+
+    @query
+    def get(self, key: str) -> Item | None:
+        """The item of a key; None: the key does not exist."""
+        return self.items.get(key)
+
+    @query
+    def latest(self) -> int:
+        """The revision of the latest change."""
+        return self.revision
+
+    @query
+    def size(self) -> int:
+        """The number of keys."""
+        return len(self.items)
+
+    @query
+    def page(self, prefix: str, after: str | None = None) -> tuple[Item, ...]:
+        """The next items whose keys begin with `prefix`, ordered by key. An empty tuple: there are no more.
+
+        after: the last key of the previous page; None: begin with the first key.
+        """
+        keys = self._keys.after(prefix, inclusive=True) if after is None else self._keys.after(after)
+        found = takewhile(lambda key: key.startswith(prefix), keys)
+        return tuple(_page(self.items[key] for key in found))
+
+    @query
+    def changes_since(self, revision: int, prefix: str = "") -> tuple[int, tuple[Item, ...]]:
+        """The next changes after `revision` whose keys begin with `prefix`, and the revision from which to continue.
+
+        Raises NotYet if there are none yet, and Compacted if the changes are no longer available or the dictionary never had this
+        revision.
+        """
+        if revision > self.revision:
+            raise unknown_position(revision, self.revision + 1)
+        first = self.revision - len(self.changes) + 1
+        if revision + 1 < first:
+            raise Compacted(first)
+        later = iter(self.changes[revision + 1 - first :])
+        found = tuple(_page(change for change in later if change.key.startswith(prefix)))
+        if not found and (self.revision - revision) * PASSED_OVER <= len(self.changes):
+            raise NotYet(f"nothing changed since revision {revision}")
+        return next((change.revision for change in later), self.revision + 1) - 1, found
+
+
+def _page(items: Iterator[Item]) -> Iterator[Item]:
+    """The first items, up to the limits of a page."""
+    size_bytes = 0
+    for item in islice(items, PAGE_MAX):
+        yield item
+        size_bytes += _size(item)
+        if size_bytes >= PAGE_BYTES_MAX:
+            return
+
+
+def _size(item: Item) -> int:
+    return len(item.key) + len(item.value)

@@ -1,0 +1,115 @@
+"""State machine of locks. It is the basis of locks, semaphores and elections."""
+
+from __future__ import annotations
+
+import msgspec
+
+from ...errors import NotYet
+from ..replicated import command, query
+from .leases import LeaseHolder
+
+__all__ = ["Holder", "Locks", "Room"]
+
+
+class Room(msgspec.Struct, array_like=True):
+    """A lock with one or more holders.
+
+    limit: the maximum number of holders.
+    inside: the leases of the holders and their notes, the earliest first.
+    waiting: the leases of the waiting processes and their notes, in the order of arrival.
+    """
+
+    limit: int
+    inside: dict[int, str] = {}
+    waiting: dict[int, str] = {}
+
+
+class Holder(msgspec.Struct, frozen=True, array_like=True):
+    """A holder of a lock.
+
+    token: a fencing token, which is higher for each new holder of the lock. Others can use it to reject requests of earlier
+        holders.
+    note: a text from the holder, for example its address.
+    """
+
+    token: int
+    note: str = ""
+
+
+class Locks(LeaseHolder):
+    """Locks by name. The state contains a lock only while a process holds it.
+
+    Each process that holds a lock or waits for it has a lease. The number of the lease is also the fencing token. These numbers
+    rise in the order of arrival, which is the order in which processes get the lock.
+
+    rooms: the locks by name.
+    names: the name of the lock, by lease.
+    """
+
+    rooms: dict[str, Room]
+    names: dict[int, str]
+
+    @command
+    def enter(
+        self, name: str, ttl_ns: int, limit: int = 1, note: str = "", wait: bool = True
+    ) -> tuple[int, bool]:
+        """Acquire a lock, or wait for it in its queue. Returns a lease, and whether the lock was acquired.
+
+        wait: whether to enter the queue. If False and the lock is not free, the returned lease is 0 and nothing changes.
+
+        Raises ValueError for an invalid limit or TTL, and if the lock is in use with another limit.
+        """
+        room = self.rooms.get(name) or Room(limit)
+        if limit < 1 or limit != room.limit:
+            raise ValueError(
+                f"{name!r} has {room.limit} places, not {limit}" if limit > 0 else "no places at all"
+            )
+        is_free = len(room.inside) < limit
+        if not is_free and not wait:
+            return 0, False
+        lease = self.leases.grant(ttl_ns)
+        self.rooms[name] = room
+        self.names[lease] = name
+        (room.inside if is_free else room.waiting)[lease] = note
+        return lease, is_free
+
+    def lease_ended(self, lease: int) -> None:
+        name = self.names.pop(lease, None)
+        if name is None:
+            return
+        room = self.rooms[name]
+        room.inside.pop(lease, None)
+        room.waiting.pop(lease, None)
+        while room.waiting and len(room.inside) < room.limit:
+            first = next(iter(room.waiting))
+            room.inside[first] = room.waiting.pop(first)
+        if not room.inside:
+            del self.rooms[name]
+
+    @query
+    def is_inside(self, lease: int) -> bool:
+        """Returns True if the process holds the lock, and False if the lease has ended. Raises NotYet while the process waits."""
+        name = self.names.get(lease)
+        if name is not None and lease in self.rooms[name].waiting:
+            raise NotYet(f"{name!r} is held by others")
+        return name is not None
+
+    @query
+    def holders(self, name: str) -> list[Holder]:
+        """The holders of a lock, the earliest first."""
+        return self._holders(name)
+
+    @query
+    def next_holders(self, name: str, known: list[int]) -> list[Holder]:
+        """The holders of a lock when they have changed. Raises NotYet while they are the same.
+
+        known: the tokens of the holders that the caller knows.
+        """
+        holders = self._holders(name)
+        if [holder.token for holder in holders] == known:
+            raise NotYet(f"{name!r} is held by the same")
+        return holders
+
+    def _holders(self, name: str) -> list[Holder]:
+        room = self.rooms.get(name)
+        return [] if room is None else [Holder(lease, note) for lease, note in room.inside.items()]

@@ -1,0 +1,1 @@
+"""The attributes of replicated objects: their types, initial values and encoding."""

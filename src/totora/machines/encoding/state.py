@@ -1,0 +1,300 @@
+"""The state of replicated objects: the initial value of each attribute, and its encoding in snapshots."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from copy import deepcopy
+from typing import Any, ClassVar, Final, get_args, get_origin
+
+import msgspec
+
+from ...errors import ConfigurationError, SnapshotFailed
+from ...wire.defaults import encode_default
+from ...wire.schema_reader import schema_of
+from ...wire.translation import FromStored, ToStored
+from ..containers.buckets import Buckets
+from .generics import arguments, filled_in
+from .layout import layout_of
+from .pieces import LARGE_BYTES, join, split
+from .values import (
+    custom_types,
+    empty,
+    in_order,
+    is_limited,
+    refused,
+    resolved,
+    spelled,
+    too_deep,
+    unresolved,
+    unsupported,
+)
+
+__all__ = ["NOTHING_CHANGED", "PART", "Attribute", "Changes", "State", "state_of"]
+
+_NOTHING: Final = object()
+_NOT_SAVED: Final = "which a snapshot cannot contain"
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+PART: Final = msgspec.msgpack.Decoder(tuple[str, str, msgspec.Raw])
+"""Decodes a part of a snapshot: the name of the object, the name of the attribute, and the encoded value."""
+
+
+class Attribute:
+    """An attribute of the state of a class. Raises ConfigurationError if a snapshot cannot contain its initial value.
+
+    hint: the type of the value in each of its parts.
+    schema: the schema of `hint`.
+    stored: its name in snapshots, which does not change when the attribute is renamed.
+    trouble: the reason why a snapshot may not restore later values correctly; None: none is known.
+    """
+
+    __slots__ = (
+        "_decode",
+        "_default",
+        "_in_pieces",
+        "_kinds",
+        "_to_stored",
+        "_type",
+        "hint",
+        "label",
+        "layout",
+        "name",
+        "schema",
+        "stored",
+        "trouble",
+    )
+
+    def __init__(self, kind: type, name: str, hint: Any, stored: str) -> None:
+        self.name, self.stored, self.label = name, stored, f"{kind.__name__}.{name}"
+        self._type = spelled(hint)
+        default = getattr(kind, name, _NOTHING)
+        if isinstance(default, dataclasses.Field):
+            raise ConfigurationError(
+                f"{self.label} is a dataclass field: leave out `= field(...)`, because attributes start empty or with a copy "
+                "of their value in the class"
+            )
+        self._default = empty(self.label, hint) if default is _NOTHING else default
+        if get_origin(hint) is Buckets:
+            hint = dict[str, get_args(hint)[0]]  # type: ignore[misc]
+        elif hint is Buckets:
+            hint = dict[str, Any]
+        self.hint = hint
+        restored = self._default
+        try:
+            decode = msgspec.msgpack.Decoder(hint).decode
+            self.layout = layout_of(hint)
+            if not isinstance(restored, Buckets):
+                restored = decode(_ENCODE(restored))
+        except NameError as error:
+            raise unresolved(self.label, error) from error
+        except (TypeError, ValueError, NotImplementedError) as error:
+            raise ConfigurationError(
+                self._reason(hint, error, has_default=default is not _NOTHING)
+            ) from error
+        self.schema = schema_of(hint, self.label, allows_custom=True)
+        self._to_stored = ToStored(self.schema)
+        from_stored = FromStored(self.schema)
+        self._decode: Callable[[Any], Any] = (
+            (lambda data: decode(from_stored(bytes(data)))) if from_stored.is_needed else decode
+        )
+        self.trouble = self._trouble(hint, restored)
+        self._kinds = {variant.kind for variant in self.layout.within()}
+        self._in_pieces = not is_limited(hint) and all(
+            variant.is_collection for variant in self.layout.values() if variant.branches
+        )
+
+    def _reason(self, hint: Any, error: Exception, *, has_default: bool) -> str:
+        """Describe why a snapshot cannot contain the initial value."""
+        if wrong := custom_types(hint):
+            return f"{self.label} {refused(wrong, _NOT_SAVED)}"
+        if isinstance(error, msgspec.ValidationError) and not has_default:
+            # The empty value is invalid, such as a typed dictionary without its fields.
+            return f"{self.label} has no initial value: assign one in the class"
+        return f"{self.label} cannot be kept in a snapshot: {error}"
+
+    def _trouble(self, hint: Any, restored: Any) -> str | None:
+        if wrong := unsupported(hint):
+            return f"{self.label} {refused(wrong, _NOT_SAVED)}"
+        first, later = type(self._default), type(restored)
+        if issubclass(first, dict | list | tuple) and first is not later:
+            return (
+                f"{self.label} is a {first.__name__} at first, but would be a {later.__name__} after a restart: start with a "
+                f"{later.__name__}"
+            )
+        return None
+
+    def begin(self) -> Any:
+        """A new copy of the initial value."""
+        return deepcopy(self._default)
+
+    @property
+    def encoded_initial(self) -> bytes:
+        """The initial value as a schema stores it (`wire.defaults`)."""
+        return encode_default(self._default)
+
+    def is_at_beginning(self, value: Any) -> bool:
+        """Whether the value equals the initial value of the class."""
+        return type(value) is type(self._default) and bool(value == self._default)
+
+    # -- writing snapshots
+
+    @property
+    def has_one_encoding(self) -> bool:
+        """Whether equal replicas encode the value as equal bytes."""
+        return self._kinds.isdisjoint((float, set, frozenset))
+
+    @property
+    def has_mutable_items(self) -> bool:
+        """Whether the items of a collection can be changed in place."""
+        branches = [branch for variant in self.layout.values() for branch in variant.branches]
+        return any(item.may_change for branch in branches for item in branch.layout.values())
+
+    def part(self, owner: str, value: Any, *, sort_sets: bool) -> bytes:
+        """Encode the value, or one of its buckets. Raises SnapshotFailed if that is not possible.
+
+        owner: the name of the object.
+        """
+        try:
+            if sort_sets and not self.has_one_encoding:
+                value = in_order(value)
+            return _ENCODE((owner, self.stored, value))
+        except RecursionError as error:
+            raise SnapshotFailed(too_deep(self.label, value)) from error
+        except (TypeError, ValueError, OverflowError) as error:
+            raise self.failed(owner, error) from error
+
+    def translated(self, part: bytes) -> Iterator[bytes | None]:
+        """Give the renamed fields in a part their first names. Yields None after each step, and then the part."""
+        if self._to_stored.is_needed:
+            owner, _, value = PART.decode(part)
+            pieces = []
+            try:
+                for _, piece in self._split(value):
+                    pieces.append(self._to_stored(bytes(piece)))
+                    yield None
+            except (ValueError, RecursionError) as error:
+                raise self.failed(owner, error) from error
+            part = _ENCODE((owner, self.stored, msgspec.Raw(join(pieces))))
+        yield part
+
+    def _split(self, value: msgspec.Raw) -> Iterable[tuple[int, bytes | memoryview]]:
+        view = memoryview(value)
+        return split(view) if self._in_pieces and len(view) > LARGE_BYTES else [(0, view)]
+
+    def failed(self, owner: str, error: Exception) -> SnapshotFailed:
+        """The error for a value that does not fit the annotation."""
+        named = "" if owner == self.label.partition(".")[0] else f" of {owner!r}"
+        return SnapshotFailed(
+            f"{self.label}{named} is annotated as {self._type}, and contains something else: {error}; "
+            "correct the annotation or the commands that change it"
+        )
+
+    # -- reading snapshots
+
+    def pieces(self, owner: str, value: msgspec.Raw) -> Iterator[tuple[int, Any]]:
+        """Decode the value of a part as `restore` does, a large collection in pieces (`pieces.split`).
+
+        Raises SnapshotFailed if that is not possible.
+        """
+        try:
+            for start, piece in self._split(value):
+                yield start, self._decode(piece)
+        except (ValueError, RecursionError) as error:
+            raise self.failed(owner, error) from error
+
+    def restore(self, replica: object, value: msgspec.Raw, *, is_first: bool) -> Any:
+        """Put the value of a part into the attribute, and return it. Raises ConfigurationError if it has another type.
+
+        is_first: no earlier part has a bucket of this attribute, which may have become a dict since.
+        """
+        try:
+            decoded = self._decode(value)
+        except (ValueError, RecursionError) as error:
+            raise ConfigurationError(
+                f"{self.label} is annotated as {self._type}, and the snapshot contains something else: {error}; "
+                "annotate it as what commands put there"
+            ) from error
+        if isinstance(state := getattr(replica, self.name), Buckets):
+            if is_first and state:
+                state.clear()
+            state.update(decoded)
+        elif is_first:
+            setattr(replica, self.name, decoded)
+        elif isinstance(state, dict):
+            state.update(decoded)
+        else:
+            raise ConfigurationError(f"{self.label} is stored as Buckets: annotate it as Buckets or dict")
+        return decoded
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Changes:
+    """The renamed and removed attributes of a class.
+
+    renamed: the first name of each renamed attribute, by its current name.
+    removed: the version of the program that removed the attribute, by name.
+    """
+
+    renamed: Mapping[str, str]
+    removed: Mapping[str, int]
+
+    def then(self, later: Changes) -> Changes:
+        return Changes({**self.renamed, **later.renamed}, {**self.removed, **later.removed})
+
+
+NOTHING_CHANGED: Final = Changes({}, {})
+
+
+class State:
+    """The attributes of the state of a class.
+
+    attributes: by their current names.
+    stored: by the names that snapshots may contain.
+    removed: the removed attributes, which snapshots may still contain.
+    """
+
+    def __init__(self, kind: type, changes: Changes) -> None:
+        hints = {
+            name: filled_in(hint, arguments(kind, _owner_of(kind, name)))
+            for name, hint in resolved(kind, kind.__name__).items()
+            if not _is_constant(hint)
+        }
+        self.removed: Final = changes.removed
+        _require_sound(kind.__name__, set(hints), changes)
+        self.attributes: Final = {
+            name: Attribute(kind, name, hint, changes.renamed.get(name, name)) for name, hint in hints.items()
+        }
+        self.stored: Final = self.attributes | {each.stored: each for each in self.attributes.values()}
+
+
+def _require_sound(kind: str, names: set[str], changes: Changes) -> None:
+    if unknown := changes.renamed.keys() - names:
+        raise ConfigurationError(
+            f"{kind} has no attribute {min(unknown)!r}: write renamed={{'new name': 'first name'}}"
+        )
+    gone = [*changes.renamed.values(), *changes.removed]
+    for name in gone:
+        if name in names or gone.count(name) > 1:
+            raise ConfigurationError(
+                f"{kind}.{name} is said to be renamed or removed, and is used: choose another name for the new attribute"
+            )
+
+
+_STATES: Final[dict[type, State]] = {}
+
+
+def state_of(kind: type) -> State:
+    """The state of a class: all annotated attributes of the class and its bases, except constants. Raises ConfigurationError."""
+    if kind not in _STATES:
+        _STATES[kind] = State(kind, getattr(kind, "__totora_changes__", NOTHING_CHANGED))
+    return _STATES[kind]
+
+
+def _owner_of(kind: type, name: str) -> type:
+    """The class that annotates the attribute."""
+    return next(base for base in kind.__mro__ if name in inspect.get_annotations(base))
+
+
+def _is_constant(hint: Any) -> bool:
+    return (get_origin(hint) or hint) in (ClassVar, Final)

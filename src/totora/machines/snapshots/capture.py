@@ -1,0 +1,158 @@
+"""`Capture`: one snapshot of replicated objects, from the state to verified parts.
+
+step(), while no command runs    encodes each attribute once, and scans it (`scan`)
+parts(), while commands run      encodes the buckets whose values cannot change
+verify(), in another thread      decodes each part, and computes the checksums (`checksums`)
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+from zlib import crc32
+
+from ...errors import SnapshotFailed
+from ..containers.buckets import Buckets
+from ..encoding.state import PART, Attribute, state_of
+from ..own import is_ready_made
+from ..replicated import Replicated
+from .checksums import add_checksums
+from .corrections import Path, encode_corrections
+from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
+from .scan import Scan
+
+__all__ = ["Capture"]
+
+
+class Capture:
+    """A snapshot that is being taken. All methods raise SnapshotFailed if a value does not fit its annotation.
+
+    sort_sets: the parts must not depend on the hash seed. This is much slower.
+    """
+
+    def __init__(self, objects: Mapping[str, Replicated], *, sort_sets: bool = False) -> None:
+        self.objects = objects
+        self._sort_sets = sort_sets
+        self._head: list[bytes] = []
+        self._parts = deque[Iterable[bytes]]([self._head])
+        self._scan = Scan()
+        self._sums: dict[Path, dict[str, int]] = {}
+        self._trees: dict[Path, str] = {}
+        """The attributes with cycles, each with the suffix of its checksums."""
+        self._steps = self._capture()
+        self.losses: Final = self._scan.losses
+        """A sentence for each kind of value that a restart would change. Complete after the last part."""
+
+    def prepend(self, part: bytes) -> None:
+        """Put a part that is no state before all others. `verify` skips it."""
+        self._head.insert(0, part)
+
+    def step(self) -> bool:
+        """Do a short piece of the work during which the state must not change. False: it is done."""
+        return next(self._steps, False) is None
+
+    def parts(self) -> Iterator[bytes]:
+        """The parts of the snapshot. The state may change as soon as this call has returned."""
+        deque(self._steps, maxlen=0)
+        return self._each_part()
+
+    def verify(self, part: bytes) -> None:
+        """Check that a restart can read this part, and add it to the checksums."""
+        if part in self._head or part == MARKER:
+            return
+        name, stored, value = PART.decode(part)
+        kind = type(self.objects[name])
+        attribute = state_of(kind).stored.get(stored)
+        if attribute is None:
+            return
+        sums, label = self._sums.setdefault((name, stored), {}), f"{name}.{stored}"
+        label += self._trees.get((name, stored), "")
+        by_bytes = is_ready_made(kind) and attribute.has_one_encoding
+        for start, piece in attribute.pieces(name, value):
+            if not by_bytes:
+                add_checksums(sums, label, attribute.layout, piece, start)
+        if by_bytes:
+            sums[label] = crc32(memoryview(value), sums.get(label, 0))
+
+    @property
+    def checksums(self) -> dict[str, int]:
+        """The checksums by the stored names of attributes and fields, after all parts were verified."""
+        comparable = (sums for path, sums in self._sums.items() if path not in self._scan.incomparable)
+        return {name: checksum for sums in comparable for name, checksum in sums.items()}
+
+    @property
+    def all_checksums(self) -> dict[str, int]:
+        """The same, including those that may differ between equal replicas (`Scan.incomparable`)."""
+        return {name: checksum for sums in self._sums.values() for name, checksum in sums.items()}
+
+    def _each_part(self) -> Iterator[bytes]:
+        while self._parts:
+            yield from self._parts.popleft()
+        if self._trees and self.losses:  # Earlier releases keep the log of such a state, which is exact.
+            raise SnapshotFailed(self.losses[0])
+        yield from encode_corrections(self._scan.corrections)
+
+    def _capture(self) -> Iterator[None]:
+        for name, replica in self.objects.items():
+            for attribute in state_of(type(replica)).attributes.values():
+                path, value = (name, attribute.stored), getattr(replica, attribute.name)
+                yield from self._capture_attribute(attribute, path, value)
+
+    def _capture_attribute(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
+        is_buckets = isinstance(value, Buckets)
+        if is_buckets:
+            self._scan.reached(value, attribute.label, path)
+        may_have_cycle = attribute.layout.is_recursive and attribute.has_mutable_items
+        if may_have_cycle and (
+            yield from has_cycle(list(value.frozen()) if is_buckets else [value], attribute.layout)
+        ):
+            yield from self._capture_tree(attribute, path, dict(value) if is_buckets else value)
+        else:
+            self._sums[path] = {".".join(path): 0}
+            yield from (self._capture_buckets if is_buckets else self._capture_value)(attribute, path, value)
+
+    def _capture_tree(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
+        tree = SpanningTree(attribute)
+        copy = yield from tree.build(value, path)
+        self._trees[path] = tree_suffix(attribute)
+        self._parts.append([MARKER])
+        self._scan.corrections.extend(tree.links)
+        self._scan.originals = tree.originals
+        yield from self._capture_value(attribute, path, copy)
+        self._scan.originals = {}
+
+    def _capture_value(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
+        for part in attribute.translated(attribute.part(path[0], value, sort_sets=self._sort_sets)):
+            if part is not None:
+                self._parts.append([part])
+            yield
+        yield from self._scanned(attribute, path, value)
+
+    def _capture_buckets(self, attribute: Attribute, path: Path, buckets: Buckets[Any]) -> Iterator[None]:
+        is_builtin = is_ready_made(type(self.objects[path[0]]))
+        if not buckets and not is_builtin:
+            # Without a part, it would get the initial value of the program that restores it.
+            yield from self._capture_value(attribute, path, {})
+        elif attribute.has_mutable_items and not is_builtin:
+            # A command can change such a value in place, which does not copy its bucket.
+            for bucket in buckets.frozen():
+                yield from self._capture_value(attribute, (*path, next(iter(bucket))), bucket)
+        else:
+            self._parts.append(self._each_bucket(attribute, path, buckets.frozen()))
+
+    def _each_bucket(
+        self, attribute: Attribute, path: Path, buckets: Iterable[dict[str, Any]]
+    ) -> Iterator[bytes]:
+        for bucket in buckets:
+            part = attribute.part(path[0], bucket, sort_sets=self._sort_sets)
+            deque(self._scanned(attribute, (*path, next(iter(bucket))), bucket), maxlen=0)
+            yield from filter(None, attribute.translated(part))
+
+    def _scanned(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
+        replica = self.objects[path[0]]
+        if type(value) is defaultdict and attribute.name in replica.__totora__.derived:
+            self._scan.check_defaults([value], path)
+            value = dict(value)  # `prepare()` supplies the factory again.
+        if not is_ready_made(type(replica)):
+            yield from self._scan.steps(value, attribute.layout, attribute.label, path)

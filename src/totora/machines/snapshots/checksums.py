@@ -1,0 +1,136 @@
+"""Checksums of states that are equal on correct replicas, also if their programs differ by an allowed edit.
+
+Each attribute and each field has its own checksum: the sum of the hashes of its values, each hashed together
+with the keys and positions that lead to it. So the order of sets, dictionaries and fields does not count, a
+value can be added in pieces, and two programs compare the fields that both of them have.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain, count, islice, repeat
+from typing import Any, Final, NamedTuple
+from zlib import crc32
+
+import msgspec
+from msgspec import inspect as mi
+
+from ...wire.results import canonical_number
+from ...wire.type_info import RecordInfo, children, types_in
+from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
+
+__all__ = ["add_checksums", "differing", "fingerprint"]
+
+CHUNK_VALUES_MAX: Final = 4_096
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+def differing(one: Mapping[str, int], other: Mapping[str, int]) -> list[str]:
+    """The names that both have, with different checksums."""
+    return sorted(name for name in one.keys() & other.keys() if one[name] != other[name])
+
+
+def fingerprint(result: Any, others: Iterable[Any] = ()) -> int:
+    """A number that changes if results of this type get another encoding.
+
+    others: the types whose records an untyped result may contain.
+    """
+    try:
+        infos = types_in(result)
+    except NameError:  # The annotation contains a name that exists only for type checkers.
+        return 0
+    if any(isinstance(info, mi.AnyType | mi.CustomType) for info in infos):
+        infos += [info for other in others for info in types_in(other) if isinstance(info, RecordInfo)]
+    return crc32(_ENCODE(sorted(set(map(_described, infos)))))
+
+
+def _described(info: mi.Type) -> str:
+    options = getattr(getattr(info, "cls", None), "__struct_config__", None)
+    encoding = [getattr(options, name, None) for name in ("tag", "tag_field", "array_like", "omit_defaults")]
+    fields = [field.encode_name for field in getattr(info, "fields", ())]
+    return repr((type(info).__name__, len(list(children(info))), encoding, fields))
+
+
+class _Column(NamedTuple):
+    """Values that belong to one checksum.
+
+    seeds: for each value, the hash of the way to it.
+    above: the names of the fields on that way. A type that contains itself uses them again.
+    """
+
+    name: str
+    layout: Layout
+    values: Iterator[Any]
+    seeds: Iterator[int]
+    above: Mapping[object, str]
+
+
+def add_checksums(sums: dict[str, int], name: str, layout: Layout, value: Any, start: int = 0) -> None:
+    """Add a decoded value, or a piece of a collection, to the checksums.
+
+    start: the number of items before this piece.
+    """
+    sums.setdefault(name, 0)
+    root = _Column(name, layout, iter([value]), iter([0]), {})
+    variant = layout.get(type(value))
+    stack = list(_inside(root, variant, [value], [0], start)) if variant and variant.is_collection else [root]
+    while stack:
+        column = stack[-1]
+        if values := list(islice(column.values, CHUNK_VALUES_MAX)):
+            stack += _add_chunk(sums, column, values, list(islice(column.seeds, len(values))))
+        else:
+            stack.pop()
+
+
+def _add_chunk(
+    sums: dict[str, int], column: _Column, values: list[Any], seeds: list[int]
+) -> Iterator[_Column]:
+    """Add the values themselves, and yield the columns inside them."""
+    for kind, positions in positions_by_class(values).items():
+        group, variant = list(map(values.__getitem__, positions)), column.layout.get(kind)
+        hashes = list(map(crc32, _encoded(group, variant), map(seeds.__getitem__, positions)))
+        sums[column.name] = (sums.get(column.name, 0) + sum(hashes)) & 0xFFFF_FFFF
+        if variant is not None:
+            yield from _inside(column, variant, group, hashes)
+
+
+def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterator[bytes]:
+    """What is hashed of values of one class, without the values inside them."""
+    if variant is None:  # A missing field, or what `__post_init__` has made of one.
+        return repeat(b"")
+    if variant.branches or variant.record is not None:
+        return repeat(_ENCODE([variant.tag]))
+    return map(_ENCODE, map(canonical_number, values) if variant.kind is float else values)
+
+
+def _inside(
+    column: _Column, variant: Variant, values: Sequence[Any], hashes: Sequence[int], start: int = 0
+) -> Iterator[_Column]:
+    for branch in variant.branches:
+        name, above = column.name, column.above
+        if branch.stored is None:
+            owners = chain.from_iterable(map(repeat, hashes, map(len, values)))
+            seeds = map(crc32, _steps(variant, branch, values, start), owners)
+        else:
+            tag = "" if variant.tag is None else f".{variant.tag}"
+            field = variant.record or branch, branch.stored
+            name = above.get(field, f"{name}{tag}.{branch.stored}")
+            above = {**above, field: name}
+            seeds = map(crc32, repeat(_ENCODE(branch.stored)), hashes)
+        yield _Column(name, branch.layout, branch.take(values), seeds, above)
+
+
+def _steps(variant: Variant, branch: Branch, collections: Sequence[Any], start: int) -> Iterator[bytes]:
+    """The encoded key or position of each item, if it has one with a stable encoding."""
+    if branch.access is Access.ITEMS:
+        return map(_ENCODE, chain.from_iterable(islice(count(start), len(each)) for each in collections))
+    keys = variant.branches[0]
+    if branch.access is Access.VALUES and not any(
+        each.record is not None or each.kind is frozenset for each in keys.layout.within()
+    ):
+        found = keys.take(collections)
+        if float in keys.layout:
+            found = (canonical_number(key) if type(key) is float else key for key in found)
+        return map(_ENCODE, found)
+    return repeat(b"")

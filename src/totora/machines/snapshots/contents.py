@@ -1,0 +1,118 @@
+"""The content of a snapshot of replicated objects: parts of the form (object, attribute, value).
+
+A value of type `Buckets` has one part for each bucket. Any other value has one part. The last parts
+are `corrections`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from ...core.version_numbers import includes, program_of
+from ...errors import ConfigurationError, SnapshotFailed
+from ..encoding.state import PART, state_of
+from ..replicated import Replicated, prepare
+from .capture import Capture
+from .corrections import PREFIX, Correction, Path, correct, decode_corrections
+from .cycles import MARKER
+from .unsaved import require_saved
+
+__all__ = ["attribute_gone", "capture", "is_used", "removals", "restore"]
+
+_WRITER: Final = ""
+"""The attribute name of the part with the program version of the writer. Only snapshots of a later program than the version in
+force have this part.
+"""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_EMPTY: Final = frozenset(map(_ENCODE, (None, False, 0, 0.0, "", b"", (), {})))
+"""Encoded empty values. If a class has no attribute for such a value, no data is lost."""
+
+
+def removals(objects: Mapping[str, Replicated]) -> list[int]:
+    """The program versions that removed attributes, or fields of their values."""
+    states = [state_of(type(each)) for each in objects.values()]
+    fields = [
+        version for state in states for each in state.attributes.values() for version in each.schema.removals
+    ]
+    return fields + [version for state in states for version in state.removed.values()]
+
+
+def is_used(replica: Replicated) -> bool:
+    """Whether the state differs from the initial state of the class."""
+    attributes = state_of(type(replica)).attributes.values()
+    return not all(attribute.is_at_beginning(getattr(replica, attribute.name)) for attribute in attributes)
+
+
+def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sort_sets: bool) -> Capture:
+    """Begin a snapshot of the objects.
+
+    version: the version in force.
+    newest: the latest version that this program knows.
+
+    Raises SnapshotFailed if the snapshot would be incomplete.
+    """
+    program = program_of(version)
+    if (gone_since := max(removals(objects), default=0)) > program:
+        raise SnapshotFailed(
+            f"version {gone_since} of the program has removed an attribute or a field, "
+            f"which members with version {program} may still need: "
+            "there are snapshots again once all members are upgraded"
+        )
+    known = {
+        name: each
+        for name, each in objects.items()
+        if includes(version, each.__totora__.since) or is_used(each)
+    }
+    for replica in known.values():
+        require_saved(replica)
+    taken = Capture(known, sort_sets=sort_sets)
+    if program_of(newest) > program:
+        taken.prepend(_ENCODE((next(iter(known)), _WRITER, program_of(newest))))
+    return taken
+
+
+def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int) -> None:
+    """Replace the states of the objects with those in the snapshot. Attributes without data in the snapshot get their initial
+    values.
+
+    Raises ConfigurationError if the snapshot contains data that this program does not know.
+    """
+    for replica in objects.values():
+        replica.forget()
+    writer = 0
+    corrections: list[Correction] = []
+    first_parts: dict[Path, Any] = {}
+    for part in parts:
+        if part == MARKER:
+            continue
+        name, stored, value = PART.decode(part)
+        if name not in objects:
+            raise ConfigurationError(f"the snapshot holds an object {name!r}: add it to objects=")
+        kind = type(objects[name])
+        state = state_of(kind)
+        if stored == _WRITER:
+            writer = msgspec.msgpack.decode(value, type=int)
+        elif stored in state.stored:
+            path = name, stored
+            decoded = state.stored[stored].restore(objects[name], value, is_first=path not in first_parts)
+            first_parts.setdefault(path, decoded)
+        elif stored.startswith(PREFIX):
+            corrections += decode_corrections(stored)
+        elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
+            raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
+    correct(objects, corrections, first_parts)
+    for replica in objects.values():
+        prepare(replica)
+
+
+def attribute_gone(kind: str, stored: str, version: int) -> ConfigurationError:
+    """The error for a stored attribute that the class lacks. version: the one to suggest for its removal."""
+    return ConfigurationError(
+        f"the snapshot contains {kind}.{stored}, and the class has no such attribute. If it has another name now, write "
+        f"`class {kind}(Replicated, renamed={{'new name': {stored!r}}})`. If it is gone since version {version} of your program, "
+        f"write `removed={{{stored!r}: {version}}}`"
+    )

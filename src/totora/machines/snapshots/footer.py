@@ -1,0 +1,65 @@
+"""The last part of a snapshot of objects: the checksums of the state, and the program that wrote it.
+
+A restore runs code of the user: `__post_init__` and `prepare()`. If a later program has edited that code, it
+could change stored values without any command. The footer shows this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from ...errors import ConfigurationError, SnapshotFailed
+from ..encoding.state import PART, state_of
+from ..own import is_ready_made
+from ..replicated import Replicated
+from .capture import Capture
+from .checksums import differing
+
+__all__ = ["footer_of", "require_same_state"]
+
+_PREFIX: Final = "="
+"""The footer is stored like `corrections`, so that earlier releases ignore it."""
+
+_DECODE: Final = msgspec.json.Decoder(tuple[int, dict[str, int]]).decode
+
+
+def footer_of(capture: Capture, program: int) -> list[bytes]:
+    """The footer after all parts were verified, if there are objects of the user. program: its fingerprint."""
+    owners = [name for name, each in capture.objects.items() if not is_ready_made(type(each))]
+    text = msgspec.json.encode((program, capture.checksums), order="sorted").decode()
+    return [msgspec.msgpack.encode((owner, _PREFIX + text, None)) for owner in owners[:1]]
+
+
+def require_same_state(objects: Mapping[str, Replicated], last_part: bytes, program: int) -> None:
+    """Raises ConfigurationError if this program has restored other values than another one has saved."""
+    _, stored, _ = PART.decode(last_part)
+    if not stored.startswith(_PREFIX):
+        return
+    writer, saved = _DECODE(stored.removeprefix(_PREFIX))
+    if writer == program:
+        return
+    capture = Capture({name: each for name, each in objects.items() if _runs_code(type(each))})
+    try:
+        for part in capture.parts():
+            capture.verify(part)
+    except SnapshotFailed as error:
+        raise ConfigurationError(
+            f"this program cannot save the state that it has restored: {error.why}"
+        ) from error
+    if names := differing(saved, capture.all_checksums):
+        raise ConfigurationError(
+            f"this program changes the stored values of {names[0]} when it restores them: change them in a "
+            "@migration, not in __post_init__ or prepare()"
+        )
+
+
+def _runs_code(kind: type[Replicated]) -> bool:
+    """Whether a restore of this class runs code of the user."""
+    variants = [
+        each for attribute in state_of(kind).attributes.values() for each in attribute.layout.within()
+    ]
+    has_hook = kind.prepare is not Replicated.prepare or any(each.runs_code for each in variants)
+    return has_hook and not is_ready_made(kind)

@@ -1,0 +1,240 @@
+"""`Scan`: finds the values of a state that would be different after they were encoded and decoded.
+
+Most of them get a correction (`corrections`). The others are losses, which a node reports.
+"""
+
+from __future__ import annotations
+
+import sys
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import cached_property
+from itertools import accumulate, islice
+from typing import Any, Final
+
+import msgspec
+
+from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
+from ..encoding.values import in_order
+from .corrections import FACTORIES, Correction, Path, Shared, conversion, variant_for
+
+__all__ = ["Scan"]
+
+CHUNK_VALUES_MAX: Final = 1_024
+LOSSES_MAX: Final = 16
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+def _references(values: Iterable[Any]) -> list[int]:
+    return list(map(sys.getrefcount, values))
+
+
+_PROBE: Final = [object()]
+_UNSHARED: Final = _references(list(_PROBE))[0]
+"""The reference count of an object in one container and in one chunk. Only objects with a higher count can be
+reachable twice, so the scan does not need to remember the others."""
+
+
+@dataclass
+class _Chunk:
+    """Values of one class that one branch reaches in the values of another chunk.
+
+    label: their path for messages, without the user's keys.
+    root: the path of the value with which the scan began.
+    source: that other chunk and the branch.
+    start, positions: their sum is the position of each value among all that the branch reaches.
+    is_hashed: they are within keys or members of sets, where nothing can be replaced.
+    """
+
+    values: list[Any]
+    layout: Layout
+    label: str
+    root: Path
+    source: tuple[_Chunk, Branch] | None = None
+    start: int = 0
+    positions: Sequence[int] = ()
+    is_hashed: bool = False
+
+    @cached_property
+    def _starts(self) -> list[int]:
+        return [0, *accumulate(map(len, self.values))]
+
+    def path(self, index: int) -> Path:
+        if self.source is None:
+            return self.root
+        parent, branch = self.source
+        position = self.start + self.positions[index]
+        if branch.stored is not None:
+            return (*parent.path(position), branch.stored)
+        owner = bisect_right(parent._starts, position) - 1
+        return (*parent.path(owner), position - parent._starts[owner])
+
+    def inside(self, branches: Iterable[Branch]) -> Iterator[_Chunk]:
+        """The chunks of the values that are directly inside these."""
+        is_set = isinstance(self.values[0], set | frozenset)
+        for branch in branches:
+            is_hashed = self.is_hashed or is_set or branch.access is Access.KEYS
+            label, values, start = _label(self.label, branch), branch.take(self.values), 0
+            while groups := _groups(list(islice(values, CHUNK_VALUES_MAX))):
+                for group, at in groups:
+                    yield _Chunk(group, branch.layout, label, self.root, (self, branch), start, at, is_hashed)
+                start += CHUNK_VALUES_MAX
+
+
+def _groups(values: list[Any]) -> list[tuple[list[Any], Sequence[int]]]:
+    """The values of each class, with their positions."""
+    groups = positions_by_class(values).values() if values else ()
+    return [(values if len(groups) == 1 else [values[at] for at in group], group) for group in groups]
+
+
+def _label(parent: str, branch: Branch) -> str:
+    if branch.stored is None:
+        return f"{parent}.keys()" if branch.access is Access.KEYS else f"{parent}[...]"
+    return f"{parent}.{branch.name}" if branch.access is Access.ATTRIBUTE else f"{parent}[{branch.name!r}]"
+
+
+class Scan:
+    """The scan of the states in one snapshot.
+
+    losses: a sentence for each kind of value that no correction restores.
+    incomparable: the objects and attributes whose decoded values may differ between equal replicas.
+    originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
+    """
+
+    def __init__(self) -> None:
+        self.corrections: Final[list[Correction]] = []
+        self.losses: Final[list[str]] = []
+        self.incomparable: Final[set[Path]] = set()
+        self.originals: dict[int, object] = {}
+        self._seen: dict[int, tuple[Path | None, str]] = {}
+        self._alive: list[object] = []
+        """The objects in `_seen`, whose IDs must not be used again."""
+
+    def steps(self, value: Any, layout: Layout, label: str, path: Path) -> Iterator[None]:
+        """Scan a value in short steps. It must not contain itself, or change before the end."""
+        stack: list[Iterator[_Chunk]] = [iter([_Chunk([value], layout, label, path)])]
+        while stack:
+            chunk = next(stack[-1], None)
+            if chunk is None:
+                stack.pop()
+            else:
+                stack.append(chunk.inside(self._check(chunk)))
+                yield
+
+    def reached(self, value: object, label: str, path: Path | None) -> None:
+        """Record that a mutable object is at this path; None: it is within a key or a member of a set."""
+        value = self.originals.get(id(value), value)
+        if id(value) not in self._seen:
+            self._seen[id(value)] = path, label
+            self._alive.append(value)
+            return
+        first, first_label = self._seen[id(value)]
+        if first is not None and path is not None:
+            self.corrections.append(Shared(path, first))
+        elif not isinstance(value, tuple | frozenset):
+            self._report(
+                f"{first_label} and {label} are one object, and would be two after a restart: use frozen "
+                "records with eq=True as keys and in sets"
+            )
+
+    def check_defaults(self, values: Iterable[defaultdict[Any, Any]], path: Path) -> None:
+        """A query that reads a missing key adds it on one node only. Do not compare what may have such a key."""
+        if not all(each.default_factory in FACTORIES.values() and all(each.values()) for each in values):
+            self.incomparable.add(path[:2])
+
+    def _check(self, chunk: _Chunk) -> Sequence[Branch]:
+        """Check the values themselves. Returns the branches to the values inside them."""
+        kind = type(chunk.values[0])
+        if kind is msgspec.UnsetType:
+            return ()
+        if kind is defaultdict:
+            self.check_defaults(chunk.values, chunk.root)
+        variant = variant_for(chunk.layout, kind)
+        if kind not in chunk.layout:
+            self._convert(chunk, range(len(chunk.values)))
+        elif kind is datetime:
+            self._convert(chunk, [at for at, each in enumerate(chunk.values) if _has_zone(each)])
+        if kind in (list, set, bytearray) or (variant is not None and variant.may_change):
+            self._find_shared(chunk)
+        if variant is None or not variant.fits(chunk.values):
+            return ()
+        if kind in (set, frozenset) and variant.kind is list:
+            self.incomparable.add(chunk.root[:2])
+        if variant.record is not None and (field := _lost_field(chunk.values, variant)) is not None:
+            self._lose(
+                chunk,
+                f"has {field!r}, which a restart would not restore: make it a field that __post_init__ "
+                "does not change",
+            )
+        return variant.branches
+
+    def _find_shared(self, chunk: _Chunk) -> None:
+        counts = _references(chunk.values)
+        if max(counts) <= _UNSHARED:
+            return
+        for at, count in enumerate(counts):
+            if count > _UNSHARED:
+                self.reached(chunk.values[at], chunk.label, None if chunk.is_hashed else chunk.path(at))
+
+    def _convert(self, chunk: _Chunk, indexes: Iterable[int]) -> None:
+        for at in indexes:
+            value = chunk.values[at]
+            correction = None if chunk.is_hashed else conversion(chunk.path(at), value, chunk.layout)
+            if correction is None:
+                self._lose(chunk, _described(value))
+                return
+            self.corrections.append(correction)
+
+    def _lose(self, chunk: _Chunk, what: str) -> None:
+        self.incomparable.add(chunk.root[:2])
+        self._report(f"{chunk.label} {what}")
+
+    def _report(self, loss: str) -> None:
+        if loss not in self.losses and len(self.losses) < LOSSES_MAX:
+            self.losses.append(loss)
+
+
+def _described(lost: object) -> str:
+    if type(lost) is datetime:
+        return "has a time zone, which a restart would not restore: store times in UTC"
+    return (
+        f"has a value of class {type(lost).__name__}, which a restart would not restore: make the value and "
+        "the annotation agree"
+    )
+
+
+def _has_zone(value: datetime) -> bool:
+    return value.tzinfo is not None and value.tzinfo is not UTC
+
+
+def _lost_field(records: Sequence[Any], variant: Variant) -> str | None:
+    """The name of a key or an attribute of these records that decoding drops or changes."""
+    kind, names = variant.kind, {branch.name for branch in variant.branches}
+    if kind is dict:
+        return min(map(str, set[Any]().union(*records) - names), default=None)
+    found: set[str] = set[str]().union(*map(vars, records)) if hasattr(records[0], "__dict__") else set()
+    others = {name for name in found - names if not _is_derived(kind, name)}
+    if not (others or variant.runs_code):
+        return None
+    try:
+        copies = msgspec.msgpack.decode(_ENCODE(records), type=list[variant.record])  # type: ignore[name-defined]
+    except msgspec.ValidationError:
+        return None  # The verification of the snapshot reports this.
+    return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
+
+
+def _is_derived(kind: type, name: str) -> bool:
+    return name == "__orig_class__" or isinstance(getattr(kind, name, None), cached_property)
+
+
+def _differs(name: str, *groups: Sequence[Any]) -> bool:
+    """Whether an attribute differs between records and their copies by more than corrections restore."""
+    one, other = ([getattr(record, name, msgspec.UNSET) for record in group] for group in groups)
+    try:
+        return one != other and _ENCODE(in_order(one)) != _ENCODE(in_order(other))
+    except TypeError:
+        return True

@@ -1,0 +1,194 @@
+"""The schemas in a snapshot of replicated objects, and the check of its parts against the classes of this program."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+from ...core.version_numbers import program_of
+from ...errors import ConfigurationError
+from ...wire.catalog import Catalog, ObjectTypes
+from ...wire.compatibility import Comparison, Difference, Use
+from ...wire.defaults import are_equal
+from ...wire.schema import Compound, Record, Schema
+from ...wire.translation import Rewriter, ToStored, is_default
+from ...wire.upgrade import Upgrade
+from ..encoding.state import PART, Attribute, state_of
+from ..migrations import migrations_of
+from ..own import is_ready_made
+from ..replicated import Replicated
+from .contents import attribute_gone
+
+__all__ = ["checked", "schema_part", "types_of"]
+
+_PREFIX: Final = "$"
+"""The catalog is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
+
+INITIAL_BYTES_MAX: Final = 1_024
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_NO_DATA: Final = tuple(map(_ENCODE, (None, [], {})))
+
+
+def types_of(replica: Replicated, version: int) -> ObjectTypes:
+    """The types of an object. version: the latest one of the program."""
+    kind, values = type(replica), replica.__totora__.values
+    attributes = () if is_ready_made(kind) else state_of(kind).attributes.values()
+    initial = {attribute.stored: attribute.encoded_initial for attribute in attributes}
+    return ObjectTypes(
+        {attribute.stored: attribute.schema for attribute in attributes},
+        () if values is None else (msgspec.structs.replace(values, version=program_of(version)),),
+        tuple(migrations_of(kind, program_of(replica.__totora__.since)).values()),
+        {name: value for name, value in initial.items() if 0 < len(value) <= INITIAL_BYTES_MAX},
+    )
+
+
+def schema_part(owner: str, catalog: Catalog, version: int) -> bytes:
+    """The part that describes the parts after it.
+
+    owner: an object that all members know.
+    version: the version in force.
+    """
+    text = base64.b64encode(catalog.encode()).decode()
+    return _ENCODE((owner, f"{_PREFIX}{program_of(version)} {text}", None))
+
+
+def checked(
+    parts: Iterable[bytes], objects: Mapping[str, Replicated], own: Catalog, assumed: Catalog
+) -> Iterator[bytes]:
+    """The parts of a snapshot, without its schemas and without the fields that this program lacks.
+
+    assumed: describes the attributes if the snapshot has no schemas.
+
+    Raises ConfigurationError if a stored value would be lost or change its meaning.
+    """
+    former = assumed
+    adapters = dict(_adapters(former, objects, own.version))
+    for part in parts:
+        name, stored, value = PART.decode(part)
+        if stored.startswith(_PREFIX):
+            former, version = _compatible_catalog(stored, own)
+            adapters = dict(_adapters(former, objects, version))
+        elif adapter := adapters.get((name, stored)):
+            yield _ENCODE((name, stored, msgspec.Raw(adapter.adapt(bytes(value)))))
+        elif name not in objects or not _is_discarded(objects[name], stored, value, former, own):
+            yield part
+
+
+def _is_discarded(
+    replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog, own: Catalog
+) -> bool:
+    """Whether a part is the unchanged initial value of an attribute that the class lacks, as after going back.
+
+    Raises ConfigurationError if the attribute may have been renamed, and would get another value.
+    """
+    state, types = state_of(type(replica)), former.objects.get(replica.__totora__.name)
+    if stored in state.stored or stored in state.removed or types is None or stored not in types.attributes:
+        return False
+    new = [each for each in state.attributes.values() if each.stored not in types.attributes]
+    initial = [each.encoded_initial for each in new if _accepts(each.schema, types.attributes[stored])]
+    if former.version <= own.version and any(each and not are_equal(each, bytes(value)) for each in initial):
+        raise attribute_gone(type(replica).__name__, stored, own.version + 1)
+    return not new and are_equal(types.initial.get(stored), bytes(value))
+
+
+def _accepts(now: Schema, former: Schema) -> bool:
+    return Comparison(former, now, Use.STATE).conflict is None
+
+
+def _compatible_catalog(text: str, own: Catalog) -> tuple[Catalog, int]:
+    """The catalog and the version of a snapshot. Raises ConfigurationError if its commands or values conflict."""
+    version, _, encoded = text.removeprefix(_PREFIX).partition(" ")
+    former = Catalog.decode(base64.b64decode(encoded)) or Catalog()
+    for conflict in Upgrade(former, own, int(version)).snapshot_conflicts():
+        raise ConfigurationError(f"the snapshot holds data of another type: {conflict}")
+    return former, int(version)
+
+
+def _adapters(
+    former: Catalog, objects: Mapping[str, Replicated], version: int
+) -> Iterator[tuple[tuple[str, str], _Adapter]]:
+    """An adapter for each attribute whose type has changed, with the names of the object and the attribute."""
+    for name in former.objects.keys() & objects.keys():
+        attributes = state_of(type(objects[name])).stored
+        schemas = former.objects[name].attributes
+        for each in attributes.values():
+            if each.name != each.stored and {each.name, each.stored} <= schemas.keys():
+                raise ConfigurationError(
+                    f"{each.label} is declared as renamed, but the snapshot has both {each.name!r} and "
+                    f"{each.stored!r}: write removed={ {each.stored: version + 1} } instead"
+                )
+        for stored, schema in schemas.items():
+            if stored in attributes and schema != attributes[stored].schema:
+                yield (name, stored), _Adapter(schema, attributes[stored], version + 1)
+
+
+class _Adapter(Rewriter):
+    """Adapts the stored values of an attribute to its current type.
+
+    A field may disappear without a declaration while it has its default everywhere. So the previous program can read
+    the snapshots of one that has added a field. If a default has changed, omitted fields get the former one.
+    """
+
+    def __init__(self, former: Schema, attribute: Attribute, next_version: int) -> None:
+        self._label, self._next_version = attribute.label, next_version
+        self._comparison = Comparison(former, attribute.schema, Use.STATE, next_version)
+        self._rounding = self._comparison.rounded.get(None)
+        """The change to float in the field that is being read."""
+        to_stored = ToStored(former).rewrite
+        self._omitted = {
+            record: {each.name: to_stored(each.kind, each.default) for each in record.fields if each.default}
+            for record in former.records
+            if record.omits_defaults and self._comparison.defaults
+        }
+        super().__init__(former)
+
+    def adapt(self, data: bytes) -> bytes:
+        conflict = self._comparison.conflict
+        # A record that omits its defaults may be encoded like an empty collection.
+        if data in _NO_DATA and (data == _NO_DATA[0] or not any(each.root for each in self._schema.members)):
+            return data
+        if conflict is not None:
+            raise self._refusal(conflict)
+        return self(data)
+
+    def _refusal(self, found: Difference) -> ConfigurationError:
+        remedy = (
+            f"keep the former type, and fill a new field or attribute in a @migration({self._next_version})"
+        )
+        return ConfigurationError(
+            f"the snapshot holds data of another type: {found.message(self._label, remedy)}"
+        )
+
+    def _selects(self, kind: Record | Compound | str) -> bool:
+        if isinstance(kind, Record):
+            return kind in self._comparison.dropped or kind in self._omitted
+        is_int = (kind if isinstance(kind, str) else kind.kind) == "int"
+        return bool(self._comparison.rounded) if is_int else kind in self._comparison.lost
+
+    def _check(self, kind: Compound | str, value: object) -> None:
+        if self._rounding is not None and isinstance(value, int) and float(value) != value:
+            raise self._refusal(self._rounding)
+        for constant, found in self._comparison.lost.get(kind, {}).items():
+            if constant.is_in(value):
+                raise self._refusal(found)
+
+    def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        dropped, outer = self._comparison.dropped.get(record, {}), self._rounding
+        for name, default in self._omitted.get(record, {}).items():
+            values.setdefault(name, default)
+        for field in record.fields:
+            if field.name not in values:
+                continue
+            if field.name not in dropped:
+                self._rounding = self._comparison.rounded.get(field)
+                values[field.name] = self.rewrite(field.kind, values[field.name])
+                continue
+            value, loss = values.pop(field.name), dropped[field.name]
+            if loss is not None and not (is_default(field, value) or are_equal(value, field.default)):
+                raise self._refusal(loss)
+        self._rounding = outer
+        return values
