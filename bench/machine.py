@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias
 from totora import Ok, RaftError
 from totora.aio import Node
 from totora.session.requests import Result
-from totora.sim.key_value import Command, Put
+from totora.sim.workloads.key_value import Command, Put
 
 __all__ = ["DEEDS", "KeyValueNode", "Spread", "put"]
 

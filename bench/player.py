@@ -22,7 +22,7 @@ from bench.options import options_of
 from tests.player.browser import Page, browser
 from totora.player import make_page
 from totora.sim.simulation import Plan, Simulation
-from totora.sim.trace import Record, dump_record
+from totora.trace.records import Record, dump_record
 
 __all__ = ["main"]
 

@@ -30,8 +30,8 @@ from totora.aio import Client, Node
 from totora.aio.api.log_api import LogApi
 from totora.aio.system.loops import new_event_loop
 from totora.objects import Dict, Locks
-from totora.sim.key_value import Command as KeyValueCommand
-from totora.sim.key_value import KeyValue
+from totora.sim.workloads.key_value import Command as KeyValueCommand
+from totora.sim.workloads.key_value import KeyValue
 from totora.threads import Requests, Responses
 
 Command: TypeAlias = dict[str, Any]

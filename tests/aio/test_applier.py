@@ -38,7 +38,7 @@ from totora.core.messages import Message, ProposeAccepted
 from totora.session.groups import Appended
 from totora.session.requests import Result
 from totora.sim import Cluster
-from totora.sim.key_value import Append, Command, Get, KeyValue, Put, Value
+from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put, Value
 
 
 class Note(msgspec.Struct, frozen=True, array_like=True, tag="note"):

@@ -20,7 +20,7 @@ from totora.aio.system.disk import RealDisk
 from totora.aio.system.real import real_ports
 from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import Batch
-from totora.sim.key_value import Append, Command, Get, KeyValue, Put
+from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put
 from totora.storage.backup import Account, BackupWriter, Details, open_backup
 from totora.storage.restoring import plan, restore
 

@@ -7,7 +7,7 @@ import pytest
 
 from totora.aio.system.program import LIBRARY_ONLY, fingerprint_of
 from totora.machines import Objects
-from totora.sim.key_value import KeyValue
+from totora.sim.workloads.key_value import KeyValue
 
 FILES = {
     "__init__": "",

@@ -21,7 +21,7 @@ from totora import (
     Unavailable,
 )
 from totora.cli.demo.cluster import free_addresses
-from totora.sim.key_value import Command, Get, KeyValue, Put
+from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.storage.snapshots import snapshot_name
 
 

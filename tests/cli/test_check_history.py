@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 
 from tests.cli.shell import totora
 from totora.cli.commands import totora as group
-from totora.sim import linearizability
+from totora.trace.history import linearizability
 
 Lines = Sequence[dict[str, Any]]
 

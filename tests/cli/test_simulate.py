@@ -22,9 +22,9 @@ from tests.mutants.example import BREAKS, BROKEN, planted_everywhere
 from tests.processes.waiting import HANG_S, eventually_in_thread
 from totora.cli.simulate.view import replay_words
 from totora.sim.faults import FAULTS
-from totora.sim.history import load_history
-from totora.sim.linearizability import check_history
 from totora.sim.simulation import Plan
+from totora.trace.history.linearizability import check_history
+from totora.trace.history.operations import load_history
 
 SHORT = ("--seconds", "5", "--jobs", "1", "--workload", "log")
 AGAIN = ("--seconds", f"{BREAKS.seconds:g}", "--jobs", "1", "--workload", "log")

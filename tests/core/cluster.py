@@ -53,7 +53,7 @@ from totora.core.raft import Raft
 from totora.core.roles import Leader
 from totora.core.summary import LogSummary, Snapshot
 from totora.sim import recorder
-from totora.sim.trace import Record
+from totora.trace.records import Record
 from totora.types import RoleName
 
 MS = 1_000_000

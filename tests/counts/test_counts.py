@@ -10,8 +10,8 @@ import pytest
 from bench.counts import Count, count
 from totora.aio.api.log_api import WAKE_MAX
 from totora.config import Settings
-from totora.sim.disk import MemoryFile
-from totora.sim.network import _End
+from totora.sim.env.disk import MemoryFile
+from totora.sim.env.network import _End
 from totora.sim.world import Host, World
 from totora.wire.entries import EntryCodec
 from totora.wire.faithful import Losses

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from tests.mutants.example import BREAKS, planted
 from totora.sim.simulation import Simulation
-from totora.sim.trace import Record, dump_record
+from totora.trace.records import Record, dump_record
 
 __all__ = ["HOSTILE", "data_of", "hostile_trace", "trace_with_a_violation"]
 

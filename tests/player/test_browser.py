@@ -11,7 +11,7 @@ from tests.player.browser import Page, browser
 from tests.player.runs import HOSTILE, hostile_trace, trace_with_a_violation
 from totora.cli.commands.replay import failures_of
 from totora.player import Note, make_page
-from totora.sim.trace_check import check_trace
+from totora.trace.check import check_trace
 
 pytestmark = pytest.mark.ci
 

@@ -12,8 +12,8 @@ from tests.cli.test_simulate import AGAIN, SEED, InThreads
 from tests.cli.test_usage import invoke
 from tests.mutants.example import BROKEN, planted
 from tests.player.runs import data_of
-from tests.sim.test_pytest_plugin import Run, printed, run
-from totora.sim.trace_check import check_trace
+from tests.sim.plugin.test_seeds import Run, printed, run
+from totora.trace.check import check_trace
 
 pytest_plugins = ["pytester"]
 

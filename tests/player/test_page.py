@@ -18,7 +18,7 @@ from totora.player.messages import LATE, LOST, TWICE
 from totora.player.rules import RULES
 from totora.sim import Cluster
 from totora.sim.recording import Recording
-from totora.sim.trace import Record, dump_record
+from totora.trace.records import Record, dump_record
 
 
 def texts_of(data: dict[str, list[int]], *, column: str = "short") -> list[str]:

@@ -19,7 +19,7 @@ from totora.config import Settings
 from totora.errors import OutcomeUnknown, RaftError, SessionExpired, StorageError, TransferFailed
 from totora.sim import Cluster
 from totora.sim.cluster import Pending
-from totora.sim.key_value import Command, Get, KeyValue, Put
+from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.types import Entry
 
 

@@ -8,7 +8,7 @@ from totora import Settings
 from totora.aio.server import applier
 from totora.core.batch import Kind
 from totora.sim import Cluster
-from totora.sim.key_value import Get, KeyValue, Put
+from totora.sim.workloads.key_value import Get, KeyValue, Put
 
 
 class Echo:

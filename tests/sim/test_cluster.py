@@ -23,9 +23,9 @@ import totora.sim
 from totora.core import election
 from totora.errors import CommandFailed, NodeStopped, OutcomeUnknown, Unavailable
 from totora.sim import FAULTS, Cluster, Divergence, ScriptError, Violation
-from totora.sim.key_value import Append, Command, CompareAndSet, Get, KeyValue, Put
-from totora.sim.replicas import difference, plain
-from totora.sim.trace import Record, Step
+from totora.sim.checks.replicas import difference, plain
+from totora.sim.workloads.key_value import Append, Command, CompareAndSet, Get, KeyValue, Put
+from totora.trace.records import Record, Step
 
 ROOT = Path(__file__).parents[2]
 
@@ -584,7 +584,7 @@ def test_a_storm_goes_on_while_the_script_does() -> None:
 
 def test_nothing_is_left_pending() -> None:
     """This applies to all running tasks and however the script ends."""
-    from totora.sim import guard
+    from totora.sim.determinism import guard
 
     cluster = Cluster(3, seed=1)
 

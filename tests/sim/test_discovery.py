@@ -17,7 +17,7 @@ from totora.aio.api.discovery_names import Discovery
 from totora.aio.node import Node
 from totora.core.configuration import Configuration
 from totora.errors import ConfigurationError, NodeStopped
-from totora.sim.gate import Gate
+from totora.sim.env.gate import Gate
 from totora.sim.world import PORT, Host, World, read_all
 from totora.storage.identity import read_identity
 from totora.types import Address

@@ -11,7 +11,7 @@ import pytest
 from tests.levels import by_level
 from totora import Settings, config
 from totora.core import replication
-from totora.sim.key_value import Command, Get, KeyValue, Put
+from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.sim.world import Host, World
 
 STATE_BYTES = 1_500_000

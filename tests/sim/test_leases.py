@@ -13,7 +13,7 @@ from tests.sim.test_members import client_of
 from totora import ChangeFailed, Leased
 from totora.config import Settings
 from totora.errors import InvalidRequest
-from totora.sim.key_value import Command, Get, KeyValue, Put
+from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.sim.world import Host, World
 
 R = TypeVar("R")

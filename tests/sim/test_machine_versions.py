@@ -13,7 +13,7 @@ from tests.levels import by_level
 from totora import ConfigurationError, Entry, Node, Replicated, Settings, VersionTooNew, command
 from totora.core import versions
 from totora.sim import Cluster
-from totora.sim.specification import Violation
+from totora.trace.spec.specification import Violation
 
 
 class Till(Replicated):

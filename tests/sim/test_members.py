@@ -11,8 +11,8 @@ from totora.aio.client import Client
 from totora.config import Settings
 from totora.core.configuration import Wanted
 from totora.errors import ChangeFailed, InvalidRequest, OutcomeUnknown, RaftError, Unavailable
-from totora.sim.disk import MemoryDisk
-from totora.sim.gate import Gate
+from totora.sim.env.disk import MemoryDisk
+from totora.sim.env.gate import Gate
 from totora.sim.world import PORT, Host, World
 from totora.storage.rescue import rescue
 from totora.types import Membership

@@ -8,7 +8,7 @@ from tests.sim.test_snapshots import VALUE, events, fill, play, settled
 from totora import Settings
 from totora.core import log
 from totora.errors import RaftError, Unavailable
-from totora.sim.key_value import Put
+from totora.sim.workloads.key_value import Put
 from totora.sim.world import World
 
 SETTINGS = Settings(segment_bytes=64 << 10, snapshot_bytes=256 << 10)

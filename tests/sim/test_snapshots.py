@@ -12,7 +12,7 @@ from totora import Replicated, Settings, command
 from totora.core.messages import ChunkAccepted
 from totora.errors import Compacted, OutcomeUnknown, RaftError
 from totora.sim import Cluster
-from totora.sim.key_value import Command, Get, KeyValue, Put, Value
+from totora.sim.workloads.key_value import Command, Get, KeyValue, Put, Value
 from totora.sim.world import Host, World
 from totora.types import Entry
 

@@ -13,7 +13,7 @@ import pytest
 from tests.sim.test_members import client_of
 from totora import Stale
 from totora.errors import InvalidRequest, Unavailable
-from totora.sim.key_value import Command, Get, KeyValue, Put
+from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.sim.world import Host, World
 
 R = TypeVar("R")

@@ -28,7 +28,7 @@ from tests.storage import (
 )
 from tests.storage.test_crashes import live_through_power_failures
 from tests.storage.test_each_operation import crash_before
-from totora.sim.disk import MemoryDisk, MemoryFile
+from totora.sim.env.disk import MemoryDisk, MemoryFile
 from totora.sim.world import World
 
 STORAGE = Path(totora.storage.__file__).parent

@@ -16,9 +16,9 @@ import pytest
 from tests.levels import by_level
 from totora import Client, Compacted, Entry, Node, NodeId, NodeStopped, Settings
 from totora.sim import Cluster, Pending
-from totora.sim.clock import VirtualClock
-from totora.sim.gate import Gate
-from totora.sim.key_value import Command, CompareAndSet, KeyValue, Put
+from totora.sim.env.clock import VirtualClock
+from totora.sim.env.gate import Gate
+from totora.sim.workloads.key_value import Command, CompareAndSet, KeyValue, Put
 from totora.sim.world import Host, World
 
 R = TypeVar("R")

@@ -25,7 +25,7 @@ from totora.core.messages import (
 )
 from totora.errors import ProtocolError
 from totora.ports import Stream
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import Host, World
 from totora.storage.identity import Identity, read_identity
 from totora.storage.wal import WriteAheadLog

@@ -11,7 +11,7 @@ from totora.core.effects import Base, HardState, Persist
 from totora.core.log import Recovered
 from totora.core.summary import LogSummary, Snapshot
 from totora.ports import Disk, Random
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.memory import MemoryDisk as VolatileDisk
 from totora.storage.snapshots import SnapshotFiles
 from totora.storage.wal import WriteAheadLog

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 from typing import Final, Literal, TypeAlias, get_args
 
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 
 __all__ = ["CRASHES", "QUIET", "Crash", "Crashed", "crashes_before", "end"]
 

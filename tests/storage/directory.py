@@ -15,7 +15,7 @@ from totora.core.configuration import Configuration
 from totora.core.effects import HardState, Persist
 from totora.core.log import Recovered
 from totora.errors import StorageError
-from totora.sim.disk import Inode, MemoryDisk, MemoryFile
+from totora.sim.env.disk import Inode, MemoryDisk, MemoryFile
 from totora.storage.identity import DataDirectory, open_directory
 from totora.storage.record import RECORD_HEADER_BYTES, RecordType
 from totora.storage.segment import FIRST_RECORD, FOOTER_PAIR_BYTES, SegmentHeader, is_shortage, read_header

@@ -10,7 +10,7 @@ from totora.core.configuration import Configuration, Member
 from totora.core.effects import HardState, Persist
 from totora.core.log import Recovered
 from totora.core.summary import LogSummary
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.recovery import Kept
 from totora.storage.wal import WriteAheadLog
 

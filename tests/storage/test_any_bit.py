@@ -25,7 +25,7 @@ from tests.storage.directory import (
 from tests.storage.model import Model, batch
 from totora.core.effects import HardState, Persist
 from totora.errors import ConfigurationError, StorageError
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.record import RecordType
 
 FILES, MODEL = closed_directory()

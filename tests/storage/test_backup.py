@@ -16,7 +16,7 @@ from totora.core.configuration import Configuration, Member
 from totora.core.skipping import resume_index, skips_to
 from totora.core.summary import LogSummary, Snapshot
 from totora.errors import ConfigurationError, RaftError, StorageError
-from totora.sim.disk import Inode, MemoryDisk
+from totora.sim.env.disk import Inode, MemoryDisk
 from totora.storage.backup import Account, BackupWriter, Details, open_backup
 from totora.storage.frozen import frozen
 from totora.storage.restoring import plan, restore

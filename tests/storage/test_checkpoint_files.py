@@ -3,7 +3,7 @@
 import random
 
 from tests.storage.crashing import end
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.checkpoints import CheckpointFiles, Label
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.storage.model import batch, open_log
 from totora.core.effects import HardState, Persist
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage import recovery, wal
 from totora.storage.closing import CLOSED
 from totora.storage.segment import opened

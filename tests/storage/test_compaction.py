@@ -38,7 +38,7 @@ from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.effects import HardState, Persist
 from totora.core.summary import Snapshot
 from totora.errors import ConfigurationError, StorageError
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.record import RecordType
 from totora.storage.segment import name_of
 from totora.storage.snapshots import snapshot_name

@@ -23,7 +23,7 @@ from tests.storage.directory import (
 from tests.storage.model import batch
 from totora.core.effects import HardState, Persist
 from totora.errors import ConfigurationError, RaftError, StorageError
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.record import RECORD_HEADER_BYTES, RecordType
 from totora.storage.segment import FIRST_RECORD, TRAILER_BYTES
 

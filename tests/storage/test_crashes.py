@@ -14,7 +14,7 @@ from tests.levels import by_level
 from tests.storage.model import Model, batch, check_sound, check_summary, contents, open_log
 from totora.core.effects import HardState, Persist
 from totora.errors import StorageError
-from totora.sim.disk import Fate, MemoryDisk
+from totora.sim.env.disk import Fate, MemoryDisk
 
 
 class PowerFailure(Exception):

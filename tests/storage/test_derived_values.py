@@ -23,8 +23,8 @@ from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.effects import HardState, Persist
 from totora.core.summary import LogSummary, session_number
 from totora.errors import StorageError
-from totora.sim.disk import MemoryDisk
-from totora.sim.plain_summary import PlainSummary
+from totora.sim.checks.plain_summary import PlainSummary
+from totora.sim.env.disk import MemoryDisk
 from totora.storage import wal
 from totora.storage.record import RecordType, encode_record
 from totora.storage.recovery import sound_records

@@ -12,7 +12,7 @@ from tests.levels import by_level
 from tests.storage.crashing import CRASHES, Crash, crashes_before, end
 from tests.storage.model import Model, batch, check_sound, check_summary, contents, open_log
 from totora.core.effects import HardState, Persist
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 
 SEGMENT_BYTES: Final = 16 << 10
 

@@ -23,7 +23,7 @@ from tests.storage.directory import (
 from tests.storage.model import CONFIGURATION, batch
 from totora.core.configuration import Configuration
 from totora.errors import ConfigurationError, StorageError
-from totora.sim.disk import Inode, MemoryDisk
+from totora.sim.env.disk import Inode, MemoryDisk
 from totora.storage.frozen import frozen
 from totora.storage.identity import open_directory
 from totora.storage.record import RecordType

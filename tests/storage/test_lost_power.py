@@ -24,7 +24,7 @@ from tests.storage.directory import (
 from tests.storage.model import Model, batch, contents, open_log
 from totora.core.effects import HardState, Persist
 from totora.errors import StorageError
-from totora.sim.disk import Fate, MemoryDisk
+from totora.sim.env.disk import Fate, MemoryDisk
 from totora.storage.record import RecordType
 
 FATES: Final[tuple[Fate, ...]] = ("lost", "kept", "torn")

@@ -16,7 +16,7 @@ from totora.core.batch import Kind
 from totora.core.configuration import Configuration
 from totora.core.skipping import resume_index, skips_to
 from totora.errors import ConfigurationError
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.frozen import frozen
 from totora.storage.identity import open_directory
 from totora.storage.rescue import look, rescue

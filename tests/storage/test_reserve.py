@@ -24,7 +24,7 @@ from tests.storage.directory import (
 from tests.storage.model import Model, batch
 from totora.core.effects import Persist
 from totora.errors import StorageError
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.reserve import SLICE_BYTES
 from totora.storage.segment import name_of, zero_fill
 from totora.storage.wal import SMALL_BYTES

@@ -21,7 +21,7 @@ from totora.core.batch import Batch
 from totora.core.effects import HardState, Persist
 from totora.core.summary import Snapshot
 from totora.errors import StorageError
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.snapshots import SnapshotFiles, SnapshotWriter
 
 PIECE_BYTES: Final = 900

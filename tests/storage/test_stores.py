@@ -18,7 +18,7 @@ from totora.core.effects import Base, HardState, Persist
 from totora.core.log import Recovered
 from totora.core.summary import LogSummary
 from totora.ports import Disk
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.memory import MemoryStore
 from totora.storage.store import LogStore
 from totora.storage.wal import WriteAheadLog

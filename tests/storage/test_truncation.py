@@ -30,7 +30,7 @@ from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import Configuration
 from totora.core.effects import HardState, Persist
 from totora.errors import StorageError
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage import recovery
 from totora.storage.reading import batches_of
 from totora.storage.record import RecordType

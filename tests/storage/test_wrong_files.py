@@ -24,7 +24,7 @@ from tests.storage.model import Model, batch
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.effects import HardState, Persist
 from totora.errors import ConfigurationError, RaftError, StorageError
-from totora.sim.disk import MemoryDisk
+from totora.sim.env.disk import MemoryDisk
 from totora.storage.record import RecordType, encode_record
 from totora.storage.segment import FIRST_RECORD, TRAILER_BYTES
 

@@ -15,10 +15,10 @@ import pytest
 from tests.levels import by_level
 from tests.processes.waiting import HANG_S
 from tests.programs import Program
-from totora.sim.history import Operation, load_history
-from totora.sim.linearizability import check_history
 from totora.testing.maelstrom_clients import _understood
 from totora.testing.maelstrom_cluster import Broken, Weather, halves, isolated, ring
+from totora.trace.history.linearizability import check_history
+from totora.trace.history.operations import Operation, load_history
 
 HERE: Final = Path(__file__).parent
 

@@ -12,8 +12,8 @@ from totora import ConfigurationError, Settings, Unavailable
 from totora.aio.remote.backup import back_up
 from totora.machines import Objects
 from totora.sim import World
-from totora.sim.disk import MemoryDisk
-from totora.sim.gate import Gate
+from totora.sim.env.disk import MemoryDisk
+from totora.sim.env.gate import Gate
 from totora.storage.backup import BackupWriter, open_backup
 from totora.storage.restoring import plan, restore
 

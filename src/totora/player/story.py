@@ -235,7 +235,7 @@ def _differences(times: Sequence[int]) -> list[int]:
 def tell_story(
     lines: Iterable[bytes | str], failures: Sequence[Failure], notes: Sequence[Note], labels: Labels
 ) -> dict[str, Any]:
-    """Read a trace. The lines must be a valid trace, which `totora.sim.trace.numbered_trace` checks."""
+    """Read a trace. The lines must be a valid trace, which `totora.trace.records.numbered_trace` checks."""
     teller = _Teller(labels)
     decode = msgspec.json.Decoder(dict[str, Any]).decode
     notes_at: dict[int, list[str]] = {}

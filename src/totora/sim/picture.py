@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from ..trace.records import Crashed, Record, Started, Step
 from ..types import Entry, NodeId
-from .network import Link
-from .trace import Crashed, Record, Started, Step
+from .env.network import Link
 from .world import World
 
 __all__ = ["event", "picture"]

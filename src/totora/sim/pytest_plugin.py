@@ -1,6 +1,6 @@
-"""The entry point of the pytest plugin. It loads `pytest_seeds` if pytest is new enough.
+"""The entry point of the pytest plugin. It loads `plugin.seeds` if pytest is new enough.
 
-pytest imports this module in every environment in which totora is installed. Only this module and `pytest_seeds` import pytest.
+pytest imports this module in every environment in which totora is installed. Only this module and `plugin.seeds` import pytest.
 """
 
 from __future__ import annotations
@@ -11,4 +11,4 @@ import pluggy
 import pytest
 
 if hasattr(pytest, "StashKey") and "wrapper" in inspect.signature(pluggy.HookimplMarker.__call__).parameters:
-    from .pytest_seeds import *  # noqa: F403
+    from .plugin.seeds import *  # noqa: F403

@@ -14,13 +14,13 @@ from ..config import Settings
 from ..errors import RaftError
 from ..machines.objects import Handle
 from ..machines.replicated import Replicated
+from ..trace.records import Crashed, Header, Record, Step, dump_record
+from ..trace.spec.specification import Specification
 from ..types import Entry, NodeId
 from ..wire.entries import EntryCodec
-from .guard import guarded
+from .checks.replicas import Replicas
+from .determinism.guard import guarded
 from .picture import picture
-from .replicas import Replicas
-from .specification import Specification
-from .trace import Crashed, Header, Record, Step, dump_record
 from .world import SEGMENT_BYTES, Host, Machine, World, read_all
 
 __all__ = ["ScriptError", "Stage"]

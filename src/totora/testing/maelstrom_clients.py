@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
 
-from ..sim.history import Operation, Status, Value
+from ..trace.history.operations import Operation, Status, Value
 from .maelstrom_cluster import Broken
 from .maelstrom_messages import DEFINITE, Code
 

@@ -27,8 +27,8 @@ from typing import Any, BinaryIO, Final, get_args
 
 import msgspec
 
-from ..sim.history import Operation, dump_history
-from ..sim.linearizability import Verdict, check_history
+from ..trace.history.linearizability import Verdict, check_history
+from ..trace.history.operations import Operation, dump_history
 from .maelstrom_clients import Clients
 from .maelstrom_cluster import Broken, Cluster, Distribution, Weather, halves, isolated, ring
 

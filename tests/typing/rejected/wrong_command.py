@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from totora import Node
-from totora.sim.key_value import Command, Get, KeyValue, Put, Value
+from totora.sim.workloads.key_value import Command, Get, KeyValue, Put, Value
 
 NODES = {1: ("127.0.0.1", 7001)}
 

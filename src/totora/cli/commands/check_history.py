@@ -11,10 +11,10 @@ from typing import Any, BinaryIO, Final
 import click
 import msgspec
 
-from ...sim.explanation import Part, smallest_part
-from ...sim.history import Operation, Value, load_history
-from ...sim.linearizability import Verdict
-from ...sim.linearizability import check_history as checked_history
+from ...trace.history.explanation import Part, smallest_part
+from ...trace.history.linearizability import Verdict
+from ...trace.history.linearizability import check_history as checked_history
+from ...trace.history.operations import Operation, Value, load_history
 from ..support.exits import Unusable
 from ..support.options import json_option
 from ..support.text import count, escape, to_json, why

@@ -10,8 +10,8 @@ from typing import Any
 import click
 import msgspec
 
-from ...sim.trace_check import Refused, Verdict
-from ...sim.trace_check import check_trace as checked
+from ...trace.check import Refused, Verdict
+from ...trace.check import check_trace as checked
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json

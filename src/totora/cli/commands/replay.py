@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from ...player import Failure, make_page
-from ...sim.trace_check import Verdict, check_trace
+from ...trace.check import Verdict, check_trace
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json

@@ -15,13 +15,13 @@ import msgspec
 from ...player import Failure, make_page
 from ...sim.campaign import Campaign
 from ...sim.faults import FAULTS, Fault
-from ...sim.history import dump_history
 from ...sim.ledger import Ledger, Played, source_hash
 from ...sim.recording import Recording, contents
 from ...sim.shrink import Case, dump_case, load_case, shrink
 from ...sim.simulation import Plan, Report, Simulation, simulate
-from ...sim.trace import Record, dump_record
 from ...sim.workers import WorkerDied, Workers
+from ...trace.history.operations import dump_history
+from ...trace.records import Record, dump_record
 from ..support.exits import Failed
 from ..support.running import run
 from ..support.text import count, escape, to_json

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import msgspec
 
-from ...sim.specification import ServerState
-from ...sim.trace import Record
+from ...trace.records import Record
+from ...trace.spec.specification import ServerState
 
 __all__ = ["spell", "spell_all", "spell_state"]
 

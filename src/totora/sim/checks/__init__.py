@@ -1,0 +1,1 @@
+"""Checks that need more than the trace: the memory, disks and state machines of nodes."""

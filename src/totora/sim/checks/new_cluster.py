@@ -1,0 +1,157 @@
+"""Checks a cluster that begins with a restored or recovered data directory.
+
+compare the log -> start the node -> add empty nodes under the old IDs -> compare the state machines
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+from ...aio.api.execution import marked
+from ...aio.server.timekeeping import MachineTime
+from ...core.batch import Batch, Kind
+from ...core.skipping import skips_to
+from ...errors import RaftError
+from ...machines.signature import signature_of
+from ...ports import SnapshotMachine
+from ...trace.spec.rules import Violation, require
+from ...types import LogIndex, NodeId, Term
+from ...wire.entries import EntryCodec
+from ..env.disk import MemoryDisk
+from ..world import Host, Machine, World, read_all
+
+__all__ = ["DataCopy", "NewCluster", "check_no_divergence"]
+
+TIMEOUT_S: Final = 60.0
+ADDED_MAX: Final = 2
+
+
+class DataCopy(NamedTuple):
+    """The data directory of the only node of a new cluster.
+
+    last_index, last_term: the last entry that it has from the original cluster.
+    seed: the seed for the run of the new cluster.
+    """
+
+    node: NodeId
+    disk: MemoryDisk
+    last_index: LogIndex
+    last_term: Term
+    seed: int
+
+
+class NewCluster:
+    """One run of a new cluster, with the hosts, settings and state machines of `original`.
+
+    batches: the log of the original cluster, from index 1 to the end of the copy.
+    entry: makes an entry to append through a node.
+    """
+
+    def __init__(
+        self, original: World, copy: DataCopy, batches: Sequence[Batch], entry: Callable[[NodeId], Any]
+    ) -> None:
+        self._world = world = World(
+            copy.seed,
+            size=0,
+            joiners=len(original.hosts),
+            settings=original.settings,
+            entry_type=original.entry_type,
+            machine=original.machine,
+        )
+        world.record = lambda record: None  # Only a world with a trace collects the written batches.
+        self._first = world.hosts[copy.node]
+        self._first.disk = copy.disk
+        self._copy = copy
+        self._batches = list(batches)
+        self._entry = entry
+
+    def run(self) -> None:
+        """Run the cluster. Raises Violation, and the errors of its nodes."""
+        self._check_log()
+        self._world.run(self._play)
+        check_no_divergence(self._world)
+
+    def _check_log(self) -> None:
+        originals = {batch.first_index: batch for batch in self._batches}
+        rules = self._batches[-1].rules if self._batches else 0
+        for batch in read_all(self._copy.disk):
+            if batch.first_index > self._copy.last_index:
+                why = f"continues with rules {batch.rules} after rules {rules}"
+                require(batch.rules >= rules, "Restored State", self._first.id, why)
+                self._batches.append(batch)
+            else:
+                original = originals.get(batch.first_index)
+                is_equal = original is not None and _meaning(batch) == _meaning(original)
+                require(is_equal, "Restored State", self._first.id, f"has another {batch} than the original")
+
+    async def _play(self, world: World) -> None:
+        await self._first.start()
+        added = [host for host in world.hosts.values() if host is not self._first][:ADDED_MAX]
+        for host in added:
+            await self._add(host)
+        hosts = [self._first, *added]
+        for host in hosts:
+            await host.running.propose(self._entry(host.id), timeout_s=TIMEOUT_S)
+        log = self._first.raft.log
+        await world.until(
+            lambda: all(host.running.status().applied_index == log.last_index for host in hosts)
+        )
+        end = self._batches[-1].last_index
+        self._batches += [batch for batch in world.written.values() if batch.first_index > end]
+        expected = _state(self._replay())
+        for host in hosts:
+            why = "has another state than the log of the original cluster leads to"
+            require(_state(host.machine) == expected, "Restored State", host.id, why)
+        await world.stop_all()
+
+    async def _add(self, host: Host) -> None:
+        await host.start()
+        try:
+            await self._first.running.members.add(host.id, host.address, timeout_s=TIMEOUT_S)
+            await host.running.read_index(timeout_s=TIMEOUT_S)
+        except RaftError as error:
+            raise Violation("Rejoin", host.id, f"cannot be added to the new cluster: {error}") from error
+
+    def _replay(self) -> Machine | None:
+        """Execute the original log and its continuation on a new state machine, without any snapshot."""
+        machine = self._world.machine()
+        if machine is None:
+            return None
+        codec: EntryCodec[Any] = EntryCodec(self._world.entry_type)
+        time = MachineTime(machine, has_objects=signature_of(machine).has_objects)
+        with marked():
+            time.start(self._first.clock, lambda *_, **__: None)
+            for batch in self._batches:
+                _execute(machine, time, codec, batch)
+        return machine
+
+
+def check_no_divergence(world: World) -> None:
+    """Raise Violation if a node has found that its state machine differs. It may have repaired it since."""
+    for _, _, event, fields in world.log:
+        if event == "diverged":
+            raise Violation("Equal Replicas", fields["node"], f"reports a divergence: {fields}")
+
+
+def _execute(machine: Machine, time: MachineTime, codec: EntryCodec[Any], batch: Batch) -> None:
+    if batch.machine_version > time.version:
+        time.use_version(batch.machine_version)
+    time.follow(batch)
+    if skips_to(batch) == batch.last_index + 1:
+        time.skip_numbers(batch.last_index + 1)
+    for payload in batch.payloads() if batch.kind == Kind.ENTRIES else ():
+        with suppress(Exception):  # The error is the result of the command.
+            machine.apply(codec.decode(payload))
+
+
+def _meaning(batch: Batch) -> object:
+    """The content of a batch, except for members, which a restore replaces."""
+    if batch.kind != Kind.CONFIGURATION:
+        return batch.data
+    return batch.term, batch.leader_time_ns, batch.machine_version, batch.rules
+
+
+def _state(machine: Machine | None) -> bytes | None:
+    return b"".join(machine.snapshot()) if isinstance(machine, SnapshotMachine) else None

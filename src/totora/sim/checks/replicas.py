@@ -1,0 +1,404 @@
+"""`Replicas`: compares the results and states of the state machines of all nodes.
+
+The result of a command may only depend on the state and the command. So the first replica that executes a command determines the
+expected result. All others must return the same, including restarted ones that execute the commands again.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextlib import suppress
+from inspect import isgeneratorfunction
+from itertools import chain
+from types import NoneType
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from ...core.version_numbers import includes
+from ...errors import SnapshotFailed
+from ...machines.objects import Handle, Objects
+from ...machines.own import is_ready_made
+from ...machines.replicated import Call, Replicated
+from ...machines.signature import signature_of
+from ...machines.snapshots.capture import Capture
+from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
+from ...types import NodeId
+from ...wire.catalog import Catalog
+from ..determinism.instrumentation import look_into
+from ..world import Machine
+
+__all__ = ["Divergence", "Replicas", "difference", "plain"]
+
+Plain: TypeAlias = "dict[str, Any] | list[Any] | str | int | float | bool | None"
+
+REMEDY: Final = (
+    "only the state and the command may decide what a machine does: no clock, no random number, no order of a set, "
+    "and no query that changes the state"
+)
+
+SCANNED_COMMANDS: Final = 64
+"""The state is scanned for losses after each of the first commands, and then after each power of two."""
+
+
+class Divergence(AssertionError):
+    """Two replicas of a state machine differ after the same commands."""
+
+
+class Replicas:
+    """All state machines in one run, including those of nodes that have ended since.
+
+    make: makes a new state machine that has executed nothing.
+    nodes: returns the current state machine of each node.
+    told: receives the result of each command, and the states when they are compared, as bytes.
+    fail: ends the run with an error.
+    """
+
+    def __init__(
+        self,
+        make: Callable[[], Machine | Replicated | Handle],
+        nodes: Callable[[], Mapping[NodeId, Machine | None]],
+        told: Callable[[bytes], object],
+        fail: Callable[[BaseException], object],
+    ) -> None:
+        self._make = make
+        self._nodes = nodes
+        self._told = told
+        self._fail = fail
+        self._firsts: list[tuple[NodeId, str, Plain]] = []
+        self._earlier: Divergence | None = None
+        """The first difference that a restart from an earlier state would have made."""
+
+    def new(self) -> _Replica:
+        """Make the state machine of a node that starts."""
+        look_into(self._make)
+        machine = self._make()
+        look_into(machine)  # `make` may be a function, which does not show the class
+        if isinstance(machine, Replicated | Handle):
+            machine = Objects([machine])
+        return (_Restorable if isinstance(machine, SnapshotMachine) else _Replica)(self, machine)
+
+    def machine(self, id: NodeId) -> Any:
+        """The user's state machine on this node."""
+        return self._newest()[id].machine
+
+    def _newest(self) -> dict[NodeId, _Replica]:
+        return {id: machine for id, machine in self._nodes().items() if isinstance(machine, _Replica)}
+
+    def compare(self) -> None:
+        """Compare the states of replicas with the same commands, time and versions. Raises Divergence.
+
+        This also checks that each state is the same after a restart from a snapshot.
+        """
+        firsts: dict[tuple[int, ...], tuple[NodeId, Plain]] = {}
+        for id, replica in self._newest().items():
+            state = plain(_content(replica.machine))
+            self._told(msgspec.json.encode(state, order="sorted"))
+            known = replica.applied, replica.age_ns, replica.version, replica.signature.version
+            one, expected = firsts.setdefault(known, (id, state))
+            where = difference(expected, state)
+            if where is not None:
+                raise Divergence(
+                    f"after the same {replica.applied} commands the machines of nodes {one} and {id} differ at {where}: {REMEDY}"
+                )
+
+        for id, replica in self._newest().items():
+            if isinstance(replica, _Restorable):
+                self._restart(id, replica)
+        if self._earlier is not None:
+            raise self._earlier
+
+    def _scan(self, id: NodeId, replica: _Replica) -> None:
+        """Try a restart now if the state has a loss, because that value may be gone at the end of the run."""
+        if self._earlier is None and _loss(replica.machine) is not None:
+            try:
+                self._restart(id, replica)
+            except Divergence as error:
+                self._earlier = Divergence(f"at command {replica.applied}, {error}")
+
+    def _restart(self, id: NodeId, replica: _Replica) -> None:
+        """Check that a state is the same after a restart from a snapshot. Raises Divergence."""
+        restored = self.new()
+        parts = _verified_parts(id, replica.machine) if restored.is_like(replica) else None
+        if parts is None:
+            return
+        try:
+            restored.machine.restore(iter(parts))
+        except Exception as error:
+            raise Divergence(f"node {id} could not restart from its own snapshot: {error!r}") from error
+        restored.use_version(replica.version)
+        with suppress(Exception):  # A node logs such an error and continues.
+            restored.pass_time(replica.age_ns)
+        before, after = _content(replica.machine), _content(restored.machine)
+        where = difference(plain(before), plain(after)) or difference(_classes(before), _classes(after))
+        if where is not None:
+            remedy = _loss(replica.machine) or (
+                "annotate the attribute in the class, or assign it in prepare() if it follows from the state"
+                if replica.signature.has_objects
+                else "correct snapshot() or restore()"
+            )
+            raise Divergence(
+                f"after a restart from a snapshot node {id} has another state: they differ at {where}: {remedy}"
+            )
+
+    def applied(self, replica: _Replica, command: Any, outcome: Plain) -> None:
+        """Compare the result of a command with the result on the first replica that executed it. Raises Divergence."""
+        id = next(id for id, newest in self._newest().items() if newest is replica)
+        if replica.applied > len(self._firsts):
+            self._firsts.append((id, repr(command), outcome))
+            self._told(msgspec.json.encode(outcome, order="sorted"))
+            if replica.applied <= SCANNED_COMMANDS or replica.applied.bit_count() == 1:
+                self._scan(id, replica)
+            return
+        one, first, expected = self._firsts[replica.applied - 1]
+        which = f"command {replica.applied}, {first}"
+        if first != repr(command):
+            error = Divergence(f"node {id} carries out {command!r} where node {one} carried out {which}")
+        elif (where := difference(expected, outcome)) is not None:
+            error = Divergence(
+                f"nodes {one} and {id} come to different results of {which}: they differ at {where}: {REMEDY}"
+            )
+        else:
+            return
+        self._fail(error)
+        raise error
+
+
+class _Replica:
+    """Wraps a user's state machine, and reports the result of each command to `Replicas`."""
+
+    def __init__(self, replicas: Replicas, machine: Machine) -> None:
+        self._replicas = replicas
+        self.machine: Any = machine
+        self.applied = self.age_ns = 0
+        self.version = 1
+        self.signature = signature_of(machine)
+
+    def apply(self, command: Any) -> Any:
+        self.applied += 1
+        try:
+            result = self.machine.apply(command)
+        except Exception as error:
+            self._replicas.applied(self, command, {"raised": f"{type(error).__name__}: {error}"})
+            raise
+        self._replicas.applied(self, command, {"result": plain(result)})
+        return result
+
+    def query(self, query: Any) -> Any:
+        return self.machine.query(query)
+
+    def pass_time(self, age_ns: int) -> None:
+        if isinstance(self.machine, TimedMachine):
+            self.age_ns = age_ns
+            self.machine.pass_time(age_ns)
+
+    def use_version(self, version: int) -> None:
+        self.version = version
+        if isinstance(self.machine, VersionedMachine):
+            self.machine.use_version(version)
+
+    def needed_version(self) -> int:
+        return self.machine.needed_version() if isinstance(self.machine, Objects) else 0
+
+    def skip_numbers(self, next_number: int) -> None:
+        if isinstance(self.machine, NumberingMachine):
+            self.machine.skip_numbers(next_number)
+
+    def begin_term(self) -> None:
+        if (begin_term := getattr(self.machine, "begin_term", None)) is not None:
+            begin_term()
+
+    def next_deadline(self) -> int | None:
+        return self.machine.next_deadline() if isinstance(self.machine, TimedMachine) else None
+
+    def is_like(self, other: _Replica) -> bool:
+        """Whether both have the same types of objects, and the version of this program is in force.
+
+        Before that version is in force, a snapshot may lack the newer state.
+        """
+        kinds = [
+            list(map(type, each.objects.values())) if isinstance(each, Objects) else type(each)
+            for each in (self.machine, other.machine)
+        ]
+        return kinds[0] == kinds[1] and includes(other.version, self.signature.version)
+
+
+class _Restorable(_Replica):
+    """Wraps a state machine with snapshots. Each snapshot also contains the number of executed commands."""
+
+    def snapshot(self) -> Iterator[bytes]:
+        head = self.applied.to_bytes(8, "big")
+        if isgeneratorfunction(self.machine.snapshot):
+            return chain((head,), list(self.machine.snapshot()))
+        return chain((head,), self.machine.snapshot())
+
+    def capture(self) -> Capture:
+        """Only called for replicated objects. A run must not depend on the hash seed, so sets are sorted."""
+        capture: Capture = self.machine.capture(sort_sets=True)
+        capture.prepend(self.applied.to_bytes(8, "big"))
+        return capture
+
+    def assume(self, catalog: Catalog) -> None:
+        """Only called for replicated objects."""
+        self.machine.assume(catalog)
+
+    def migrate(self, before: int, now: int) -> None:
+        """Only called for replicated objects."""
+        self.machine.migrate(before, now)
+
+    @property
+    def objects(self) -> dict[str, Replicated]:
+        """Only read for replicated objects."""
+        return dict(self.machine.objects)
+
+    def restore(self, parts: Iterator[bytes]) -> None:
+        self.applied = int.from_bytes(next(parts), "big")
+        self.machine.restore(parts)
+
+
+def _loss(machine: object) -> str | None:
+    """The first value of the user's objects that a snapshot does not restore."""
+    objects = machine.objects if isinstance(machine, Objects) else {}
+    capture = Capture({name: each for name, each in objects.items() if not is_ready_made(type(each))})
+    with suppress(SnapshotFailed):  # A node keeps its log then, and loses nothing.
+        list(capture.parts())
+    return next(iter(capture.losses), None)
+
+
+def _verified_parts(id: NodeId, machine: SnapshotMachine[Any, Any, Any, Any]) -> list[bytes] | None:
+    """A snapshot; None: a custom state machine takes none now. Raises Divergence if objects cannot take one."""
+    if not isinstance(machine, Objects):
+        with suppress(Exception):  # A node logs such an error and continues.
+            return list(machine.snapshot())
+        return None
+    try:
+        capture = machine.capture()
+        parts = list(capture.parts())
+        for part in parts:
+            capture.verify(part)
+    except SnapshotFailed as error:
+        raise Divergence(f"no snapshot can be taken of the objects of node {id}: {error.why}") from error
+    return parts
+
+
+# -- comparison of values
+
+
+def _content(machine: Any) -> Any:
+    """What is compared of a state machine. For replicated objects, this excludes the types of their calls."""
+    return machine.objects if isinstance(machine, Objects) else machine
+
+
+_SCALARS: Final = (enum.Enum, NoneType, int, str, float, bytes, bytearray, memoryview, type)
+
+
+def plain(value: Any, above: tuple[int, ...] = ()) -> Plain:
+    """Convert a value to JSON data that is equal for equal contents. The order of sets and dictionaries does not matter."""
+    if isinstance(value, _SCALARS) or _is_function(value):
+        return _scalar(value)
+    if id(value) in above:
+        return "itself"
+    above = (*above, id(value))
+    if not isinstance(value, Replicated):
+        if isinstance(value, Set):
+            return dict.fromkeys(sorted(_inner(value, above)), True)
+        if isinstance(value, Sequence):
+            return [plain(member, above) for member in value]
+    inner = {step: plain(each, above) for step, each in _inner(value, above).items()}
+    return inner if isinstance(value, Mapping) else {"": type(value).__qualname__, **inner}
+
+
+def _scalar(value: Any) -> Plain:
+    match value:
+        case enum.Enum():
+            return f"{type(value).__qualname__}.{value.name}"
+        case None | bool() | int() | str():
+            return value
+        case float():
+            return repr(value) if math.isnan(value) else value
+        case bytes() | bytearray() | memoryview():
+            return bytes(value).hex()
+        case _:
+            return str(value.__qualname__)
+
+
+def _is_function(value: Any) -> bool:
+    return callable(value) and hasattr(value, "__qualname__")
+
+
+def _inner(value: Any, above: tuple[int, ...] = ()) -> dict[str, Any]:
+    """The values directly inside a value, by the text that a path has for them."""
+    match value:
+        case Replicated():
+            return {f".{name}": each for name, each in vars(value).items() if not isinstance(each, Call)}
+        case Mapping():
+            return {f"[{_text(plain(key, above))}]": each for key, each in value.items()}
+        case Set():
+            return {f"{{{_text(plain(member, above))}}}": member for member in value}
+        case Sequence():
+            return {f"[{index}]": each for index, each in enumerate(value)}
+        case _:
+            return {f".{name}": each for name, each in _fields(value).items()}
+
+
+def _classes(root: Any) -> Plain:
+    """What `plain` leaves out, by path: the classes of collections, and which mutable values are one object."""
+    found: dict[str, Any] = {}
+    firsts: dict[int, tuple[str, object]] = {}
+    waiting: list[tuple[str, Any, tuple[int, ...]]] = [("", root, ())]
+    while waiting:
+        path, value, above = waiting.pop()
+        if isinstance(value, _SCALARS) or _is_function(value) or id(value) in above:
+            continue
+        hashing: object = type(value).__hash__
+        is_mutable = hashing in (None, object.__hash__)
+        first = firsts.setdefault(id(value), (path, value))[0] if is_mutable else path
+        found[path] = f"a {type(value).__name__}" if first == path else f"the same object as {first}"
+        if first == path:
+            inner = sorted(_inner(value).items(), reverse=True)
+            waiting += [(path + step, each, (*above, id(value))) for step, each in inner]
+    return found
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    if isinstance(value, msgspec.Struct):
+        return msgspec.structs.asdict(value)
+    kind: Any = type(value)
+    root: Any = object
+    if kind.__reduce__ is root.__reduce__ and kind.__getstate__ is root.__getstate__:
+        slots = (name for base in kind.__mro__ for name in _slots(base) if hasattr(value, name))
+        return {name: getattr(value, name) for name in slots} | getattr(value, "__dict__", {})
+    try:  # the class defines how it is copied
+        made_of = value.__reduce_ex__(2)
+    except Exception:  # it cannot be copied, so its content is not compared
+        return {}
+    return {} if isinstance(made_of, str) else {"state": made_of[1:3]}
+
+
+def _slots(kind: type) -> Sequence[str]:
+    slots = vars(kind).get("__slots__", ())
+    names = [slots] if isinstance(slots, str) else list(slots)
+    return [name for name in names if name not in ("__dict__", "__weakref__")]
+
+
+def _text(value: Plain) -> str:
+    return repr(value) if isinstance(value, str) else msgspec.json.encode(value, order="sorted").decode()
+
+
+def difference(one: Plain, other: Plain, path: str = "") -> str | None:
+    """The first place where two plain values differ, with both values. None: they are equal."""
+    if isinstance(one, dict) and isinstance(other, dict) and one.get("") == other.get(""):
+        for key in sorted({*one, *other}):
+            if key not in one or key not in other:
+                return f"{path}{key}, which only one of them has"
+            if (where := difference(one[key], other[key], path + key)) is not None:
+                return where
+        return None
+    if isinstance(one, list) and isinstance(other, list) and len(one) == len(other):
+        for place, (mine, theirs) in enumerate(zip(one, other, strict=True)):
+            if (where := difference(mine, theirs, f"{path}[{place}]")) is not None:
+                return where
+        return None
+    return None if one == other and type(one) is type(other) else f"{path or 'all'}: {one!r} and {other!r}"

@@ -1,0 +1,1 @@
+"""The simulated environment of a node: clock, network, disk and worker thread."""

@@ -1,0 +1,119 @@
+"""`VirtualWorker`: a simulated worker thread. Its jobs take simulated time, while the event loop continues."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+from ...ports import Random
+from .clock import VirtualLoop
+from .gate import Gate
+
+__all__ = ["WORK_NS", "VirtualWorker"]
+
+T = TypeVar("T")
+
+WORK_NS: Final = (50_000, 500_000)
+"""The default minimum and maximum duration of a job."""
+
+
+class VirtualWorker:
+    """`ports.Worker` that executes one job at a time, in order.
+
+    delay_ns: the minimum and maximum duration of a job. It may be changed at any time.
+    bytes_per_s: the speed of the disk, which also limits jobs. With a low speed, a small file takes as long as a large one.
+        None: no limit.
+    moved_bytes: returns the number of bytes that were read and written so far.
+    stalled: while this is True, no job begins. `stall` and `resume` set it.
+
+    The work of a job happens at one instant within its duration. So if the node crashes during a job, the work is either done or
+    not begun, and `done` is not called.
+    """
+
+    def __init__(
+        self,
+        loop: VirtualLoop,
+        random: Random,
+        gate: Gate | None = None,
+        *,
+        delay_ns: tuple[int, int] = WORK_NS,
+        bytes_per_s: int | None = None,
+        moved_bytes: Callable[[], int] = lambda: 0,
+    ) -> None:
+        self._loop = loop
+        self._random = random
+        self._gate = gate or Gate()
+        self._jobs: deque[tuple[Callable[[], Any], Callable[[Any, BaseException | None], None]]] = deque()
+        self._busy = False
+        self._closed = False
+        self.delay_ns = delay_ns
+        self.bytes_per_s = bytes_per_s
+        self._moved_bytes = moved_bytes
+        self.stalled = False
+        self.jobs_done = 0
+
+    def submit(self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None:
+        if self._gate.fallen:
+            return
+        if self._closed:
+            self._loop.call_at_ns(self._loop.now_ns, lambda: done(None, RuntimeError("the worker is closed")))
+            return
+        self._jobs.append((job, done))
+        self._next()
+
+    def close(self) -> None:
+        """Accept no more jobs. Jobs that were submitted are finished, and their `done` is called."""
+        self._closed = True
+
+    def stall(self) -> None:
+        """Simulate a disk that hangs: the current job ends, but no other begins."""
+        self.stalled = True
+
+    def resume(self) -> None:
+        self.stalled = False
+        self._next()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no job runs or waits."""
+        return not self._busy and not self._jobs
+
+    @property
+    def waiting(self) -> int:
+        """The number of jobs that have not begun."""
+        return len(self._jobs)
+
+    def _next(self) -> None:
+        if self._busy or self.stalled or not self._jobs:
+            return
+        self._busy = True
+        job, done = self._jobs.popleft()
+        shortest, longest = self.delay_ns
+        takes_ns = shortest + int((longest - shortest) * self._random.random())
+        works_at = self._loop.now_ns + int(takes_ns * self._random.random())
+        ends_at = self._loop.now_ns + takes_ns
+        self._loop.call_at_ns(works_at, lambda: self._gate.enter(lambda: self._work(job, done, ends_at)))
+
+    def _work(
+        self, job: Callable[[], Any], done: Callable[[Any, BaseException | None], None], ends_at: int
+    ) -> None:
+        result, error, moved_before = None, None, self._moved_bytes()
+        try:
+            result = job()
+        except BaseException as raised:
+            error = raised
+        if self.bytes_per_s is not None:
+            moved_bytes = self._moved_bytes() - moved_before
+            ends_at = max(ends_at, self._loop.now_ns + moved_bytes * 1_000_000_000 // self.bytes_per_s)
+        self._loop.call_at_ns(ends_at, lambda: self._gate.enter(lambda: self._end(done, result, error)))
+
+    def _end(
+        self, done: Callable[[Any, BaseException | None], None], result: object, error: BaseException | None
+    ) -> None:
+        self._busy = False
+        self.jobs_done += 1
+        try:
+            done(result, error)
+        finally:
+            self._next()

@@ -1,0 +1,235 @@
+"""Schedules of random faults, and the injector that applies them to a simulated cluster.
+
+A schedule is drawn before the run begins. It depends only on the seed, the length of the run and the allowed kinds of faults.
+Each fault has its own number, which determines its details, so the removal of a fault does not change the others. This allows a
+shrinker to reduce a schedule to the necessary faults.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeAlias
+
+import msgspec
+
+from ...errors import RaftError
+from ...types import NodeId
+from ..checks.new_cluster import DataCopy
+from ..world import Host, World
+
+__all__ = ["FAULTS", "MS", "Fault", "Injector", "S", "Way", "fault", "schedule"]
+
+S: Final = 1_000_000_000
+MS: Final = 1_000_000
+
+Way: TypeAlias = tuple[str, str]
+"""A direction between two hosts: the names of the source and the target."""
+
+
+class Fault(msgspec.Struct, frozen=True, array_like=True):
+    """One fault: its start, its duration, and the number that determines its random details."""
+
+    kind: str
+    at_ns: int
+    for_ns: int
+    number: int
+
+
+def schedule(
+    chance: random.Random, kinds: Iterable[str], seconds: float, *, rate_per_s: float = 0.5
+) -> list[Fault]:
+    """Draw a schedule for the first `seconds` of a run, sorted by time."""
+    allowed = [kind for kind in sorted(kinds) for _ in range(FAULTS[kind].weight)]
+    faults: list[Fault] = []
+    at_ns, end_ns = 0, round(seconds * S)
+    while allowed:
+        # Because of the square, times with many faults alternate with quiet times.
+        at_ns += int(chance.random() ** 2 * 3 * S / rate_per_s) + 1
+        if at_ns >= end_ns:
+            break
+        kind = allowed[int(chance.random() * len(allowed))]
+        shortest, longest = FAULTS[kind].lasts_ms
+        for_ns = int((shortest + chance.random() ** 2 * (longest - shortest)) * MS)
+        faults.append(Fault(kind, at_ns, for_ns, chance.getrandbits(48)))
+    return faults
+
+
+class Injector:
+    """Injects the faults of one run into one simulated world.
+
+    injected: the number of faults that took place, by kind. lost: nodes that can never return, at most a minority.
+    copies: the latest data directory that each of the faults `restore` and `recover` has made. None: nothing
+        would check them, so these faults do not happen.
+    may_age_log: whether the time in the log may jump ahead. Keys and leases of a state machine would expire early.
+    """
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.injected: Counter[str] = Counter()
+        self.lost: set[NodeId] = set()
+        self.copies: dict[str, DataCopy] | None = None
+        self.quiet = self.may_age_log = False
+        self._cuts: Counter[Way] = Counter()
+        self._holds: Counter[Way] = Counter()
+        self._undo: dict[int, Callable[[], object]] = {}
+        self._number = 0
+        self._starting: set[NodeId] = set()
+
+    def begin(self, faults: Iterable[Fault]) -> None:
+        """Schedule these faults, relative to the current time."""
+        now = self.world.loop.now_ns
+        for fault in faults:
+            self.world.loop.call_at_ns(now + fault.at_ns, lambda fault=fault: self._strike(fault))  # type: ignore[misc]
+
+    def _strike(self, fault: Fault) -> None:
+        if self.quiet:
+            return
+        undo = FAULTS[fault.kind].strike(self, random.Random(fault.number))
+        if undo is None:
+            return
+        self.injected[fault.kind] += 1
+        self._number += 1
+        number = self._number
+        self._undo[number] = undo
+        self.world.loop.call_at_ns(self.world.loop.now_ns + fault.for_ns, lambda: self._end(number))
+
+    def _end(self, number: int) -> None:
+        undo = self._undo.pop(number, None)
+        if undo is not None:
+            undo()
+
+    async def peace(self) -> None:
+        """End all faults, prevent new ones, and start every node that can be started."""
+        self.quiet = True
+        for number in sorted(self._undo):
+            self._end(number)
+        self.world.ether.heal_all()
+        for host in self.hosts():
+            host.spare()
+            host.take_descriptors(back=True)
+            host.disk.capacity_bytes = None
+            host.repair(everything=False)
+            if host.up:
+                # The node may learn of earlier disk errors now, and stop.
+                await self.world.until(lambda host=host: host.writer.is_idle)  # type: ignore[misc]
+            self.start(host)
+        await self.world.until(lambda: all(host.up for host in self.hosts()), within_s=60)
+
+    # -- used by the faults
+
+    def hosts(self) -> list[Host]:
+        """The hosts that are not permanently lost."""
+        return [host for id, host in self.world.hosts.items() if id not in self.lost]
+
+    def any_host(self, chance: random.Random) -> Host:
+        hosts = self.hosts()
+        return hosts[int(chance.random() * len(hosts))]
+
+    def any_up(self, chance: random.Random) -> Host | None:
+        up = [host for host in self.hosts() if host.up]
+        # Prefer the leader: its faults have the greatest effect.
+        leaders = [host for host in up if host.role == "leader"]
+        if leaders and chance.random() < 0.4:
+            return leaders[0]
+        return up[int(chance.random() * len(up))] if up else None
+
+    def any_pair(self, chance: random.Random) -> tuple[Host, Host] | None:
+        hosts = self.hosts()
+        if len(hosts) < 2:
+            return None
+        one = int(chance.random() * len(hosts))
+        other = (one + 1 + int(chance.random() * (len(hosts) - 1))) % len(hosts)
+        return hosts[one], hosts[other]
+
+    def start(self, host: Host) -> None:
+        """Start a node if it is down.
+
+        If the node does not start with its damaged disk, its disk is repaired, and it is started again after a second.
+        """
+        if host.up or host.id in self.lost or host.id in self._starting:
+            return
+        self._starting.add(host.id)
+        _ = self.world.task(self._start(host))
+
+    async def _start(self, host: Host) -> None:
+        try:
+            await host.start()
+        except RaftError as error:
+            if not host.may_fail:
+                raise AssertionError(
+                    f"node {host.id} does not start, and its disk is sound: {error}"
+                ) from error
+            host.repair()
+            self.world.loop.call_at_ns(self.world.loop.now_ns + S, lambda: self.start(host))
+        finally:
+            self._starting.discard(host.id)
+
+    def cut(self, ways: Iterable[Way]) -> Callable[[], object]:
+        """Cut the network in these directions, and return a function that ends the cut.
+
+        A direction opens when all faults that cut it have ended.
+        """
+        return _shut(list(ways), self._cuts, self.world.ether.cut, self.world.ether.heal)
+
+    def isolate(self, host: Host) -> Callable[[], object]:
+        """Cut the links between a host and all others, and return a function that ends the cut."""
+        others = [other.name for other in self.hosts() if other is not host]
+        return self.cut(way for other in others for way in ((host.name, other), (other, host.name)))
+
+    def hold(self, ways: Iterable[Way]) -> Callable[[], object]:
+        """Hold back messages in these directions, and return a function that ends this.
+
+        The messages arrive when all faults that hold their direction have ended.
+        """
+        return _shut(list(ways), self._holds, self.world.ether.hold, self.world.ether.release)
+
+
+def _shut(
+    ways: Sequence[Way],
+    count: Counter[Way],
+    shut: Callable[[str, str], None],
+    open_again: Callable[[str, str], None],
+) -> Callable[[], object]:
+    for way in ways:
+        count[way] += 1
+        shut(*way)
+
+    def undo() -> None:
+        for way in ways:
+            count[way] -= 1
+            if not count[way]:
+                open_again(*way)
+
+    return undo
+
+
+Strike: TypeAlias = Callable[[Injector, random.Random], Callable[[], object] | None]
+"""A function that injects a fault, and returns the function that ends it. None: the fault is not possible now."""
+
+
+@dataclass(slots=True, frozen=True)
+class Kind:
+    """A kind of fault.
+
+    lasts_ms: the minimum and maximum duration. about: the description for users. weight: the frequency relative to other kinds.
+    """
+
+    strike: Strike
+    lasts_ms: tuple[int, int]
+    about: str
+    weight: int = 1
+
+
+FAULTS: Final[dict[str, Kind]] = {}
+"""All kinds of faults, by name. The module `faults` registers them."""
+
+
+def fault(name: str, lasts_ms: tuple[int, int] = (0, 0), *, weight: int = 1) -> Callable[[Strike], Strike]:
+    def register(strike: Strike) -> Strike:
+        FAULTS[name] = Kind(strike, lasts_ms, (strike.__doc__ or "").strip(), weight)
+        return strike
+
+    return register

@@ -1,0 +1,129 @@
+"""Actions of an operator as kinds of faults.
+
+A restored or recovered cluster has another history than the original. So the faults `restore` and `recover`
+only make the data directory, and `new_cluster` starts a cluster from it after the run.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ...aio.remote.backup import back_up
+from ...errors import ConfigurationError, RaftError
+from ...storage import rescue, restoring
+from ...storage.backup import BackupWriter, open_backup
+from ...trace.spec.rules import Violation, require
+from ..checks.new_cluster import DataCopy
+from ..env.clock import EPOCH_NS
+from ..env.disk import MemoryDisk
+from ..world import PORT, Host, World
+from .injector import Injector, S, fault
+
+__all__ = ["check_new_address", "request_snapshot"]
+
+BACKUP: Final = "backup"
+TIMEOUT_S: Final = 5.0
+CONNECTS_S: Final = 60.0
+CLOCKS_NS: Final = (EPOCH_NS, 1_796_200_000 * S)
+"""Times on the clock of an operator: a wrong one, and one from which the skipped indexes are computed."""
+
+
+@fault("restore")
+def _restore(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+    """A backup is taken and restored. The new cluster must have the same state, and accept the old node IDs."""
+    host = injector.any_up(chance)
+    if host is None or injector.copies is None:
+        return None
+    _ = injector.world.task(_back_up_and_restore(host, injector.copies, chance))
+    return lambda: None
+
+
+async def _back_up_and_restore(host: Host, copies: dict[str, DataCopy], chance: random.Random) -> None:
+    world, folder, disk = host.world, MemoryDisk(), MemoryDisk()
+    commit_index = max((each.raft.commit_index for each in world.hosts.values() if each.up), default=0)
+    addresses = [host.address, *world.addresses.values()]
+    try:
+        await back_up(addresses, world.client_ports(chance), partial(BackupWriter, folder, BACKUP), TIMEOUT_S)
+    except RaftError:
+        return  # Other faults have prevented it.
+    with open_backup(folder, BACKUP) as backup:
+        details = backup.details
+        why = f"gives a backup up to {details.index}, but {commit_index} was committed before"
+        require(details.index >= commit_index, "Restored State", details.node_id, why)
+        plan = restoring.plan(backup, host.id, world.addresses[host.id])
+        restoring.restore(backup, plan, disk, chance, world.settings.segment_bytes, _any_time_ns(chance))
+    copies["restore"] = DataCopy(host.id, disk, details.index, details.term, chance.getrandbits(48))
+
+
+@fault("recover")
+def _recover(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+    """A cluster is recovered from a copy of one disk. It must have the same state, and accept the old node IDs."""
+    host = injector.any_up(chance)
+    if host is None or injector.copies is None:
+        return None
+    disk = host._sound_copy()
+    try:
+        rescue.look(disk, chance)
+    except ConfigurationError:
+        return None  # According to its disk, the node is not a member.
+    found = rescue.rescue(disk, chance, injector.world.settings.segment_bytes, _any_time_ns(chance))
+    copy = DataCopy(host.id, disk, found.last_index, found.last_term, chance.getrandbits(48))
+    injector.copies["recover"] = copy
+    return lambda: None
+
+
+def _any_time_ns(chance: random.Random) -> int:
+    return CLOCKS_NS[int(chance.random() * len(CLOCKS_NS))]
+
+
+@fault("snapshot")
+def _snapshot(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+    """A node is asked to take a snapshot now, so that its snapshots differ from those of the others."""
+    host = injector.any_up(chance)
+    if host is None:
+        return None
+    request_snapshot(host)
+    return lambda: None
+
+
+def request_snapshot(host: Host) -> None:
+    """Ask a running node for a snapshot, and ignore the outcome."""
+    node = host.running
+    host.gate.enter(
+        lambda: node.snapshot().add_done_callback(lambda done: done.cancelled() or done.exception())
+    )
+
+
+@fault("move", (500, 15_000))
+def _move(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+    """A node restarts at a new address, and later at its old one. The address that it has left is silent."""
+    host = injector.any_up(chance)
+    if host is None or injector.world.settings.transport != "tcp":
+        return None
+    if host.raft.cluster_id is None or host.raft.log.durable_index < host.raft.commit_index:
+        return None  # Until the ID of the cluster is on its disk, a node needs its first list of addresses.
+
+    def restart(port: int) -> None:
+        host.move(port)
+        if host.up:
+            host.kill()
+        injector.start(host)
+
+    restart(host.address[1] + 1)
+    return partial(restart, injector.world.addresses[host.id][1])
+
+
+async def check_new_address(world: World, host: Host) -> None:
+    """Check that a healthy cluster finds a member which stays at a new address. Raises Violation."""
+    await host.stop()
+    host.repair()
+    host.move(PORT - 1)
+    await world.sleep(TIMEOUT_S * host.chance.random())
+    node = await host.start()
+    try:
+        await node.read_index(timeout_s=CONNECTS_S)
+    except RaftError as error:
+        raise Violation("New Address", host.id, f"does not serve requests: {error}") from error

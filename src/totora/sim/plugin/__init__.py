@@ -1,0 +1,1 @@
+"""The pytest plugin. Its entry point is `totora.sim.pytest_plugin`."""

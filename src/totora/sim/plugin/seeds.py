@@ -1,0 +1,399 @@
+"""A pytest plugin that runs a test with a simulated cluster once for each seed.
+
+    @pytest.mark.simulate(seeds=200, machine=Bank)
+    def test_no_money_is_lost(cluster):
+        cluster.chaos(work=lambda: cluster.apply(transfer(cluster.chance)))
+        assert cluster.query(Total()) == 100
+
+The test ends at the first seed that fails. The report contains the command that runs only this seed,
+`pytest TEST --simulate-seed N`, and the path of a page that shows the run step by step. If all seeds pass, some of them run again
+in another process with another PYTHONHASHSEED. A different result there depends on the order of a set.
+
+The plugin does not change tests that use neither of its fixtures, whatever other marks and fixtures they have.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from collections.abc import Generator, Iterator
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import pytest
+from _pytest.runner import runtestprotocol
+
+if TYPE_CHECKING:
+    from ..cluster import Cluster
+    from ..recording import Recording
+
+SEEDS: Final = 100
+
+REPEATED_MAX: Final = 3
+"""The maximum number of seeds that run again with another PYTHONHASHSEED."""
+
+HANG_S: Final = 600
+
+NAME_CHARACTERS_MAX: Final = 40
+"""The maximum length of the test's name in the name of a directory."""
+
+__all__ = [
+    "cluster",
+    "pytest_addoption",
+    "pytest_collection_modifyitems",
+    "pytest_configure",
+    "pytest_pyfunc_call",
+    "pytest_runtest_protocol",
+    "simulate_seed",
+]
+
+_SEED: Final = pytest.StashKey[int]()
+_DIGESTS: Final = pytest.StashKey[dict[int, str]]()
+_PICTURE: Final = pytest.StashKey[str]()
+_PAGE: Final = pytest.StashKey[str]()
+_RECORDING: Final[pytest.StashKey[Recording]] = pytest.StashKey()
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Marked:
+    """The arguments of the mark `simulate`.
+
+    seeds: the number of seeds.
+    size, machine, entry_type, settings: as in `Cluster`.
+    start: whether all nodes are started before the test begins.
+    seconds: the duration of random faults, from the beginning of the test.
+    faults: the kinds of random faults. Default: all faults from which nodes recover.
+    hash_seeds: whether some seeds run again with another PYTHONHASHSEED.
+    """
+
+    seeds: int = SEEDS
+    size: int = 3
+    machine: Any = None
+    entry_type: Any = None
+    settings: Any = None
+    start: bool = True
+    seconds: float = 0.0
+    faults: Any = None
+    hash_seeds: bool = True
+
+
+def _marked(item: pytest.Item) -> _Marked | None:
+    """The arguments of the mark, if the test uses this plugin. Other plugins may have a mark with the same name."""
+    mark = item.get_closest_marker("simulate")
+    if mark is None or not (_uses(item, "cluster") or _uses(item, "simulate_seed")):
+        return None
+    known = [field.name for field in fields(_Marked)]
+    unknown = sorted(set(mark.kwargs) - set(known))
+    if mark.args or unknown:
+        wrong = "arguments without a name" if mark.args else ", ".join(unknown)
+        raise pytest.UsageError(f"{item.nodeid}: simulate has no {wrong}; it takes {', '.join(known)}")
+    marked = _Marked(**mark.kwargs)
+    if marked.seeds < 1:
+        raise pytest.UsageError(f"{item.nodeid}: seeds is at least 1, not {marked.seeds}")
+    return marked
+
+
+def _uses(item: pytest.Item, name: str) -> bool:
+    """Whether the test uses the fixture of this module.
+
+    A fixture of the project with the same name replaces it, unless that fixture itself requests the one of this module.
+    """
+    if not isinstance(item, pytest.Function):
+        return False
+    for definition in reversed(item._fixtureinfo.name2fixturedefs.get(name, ())):
+        if definition.func.__module__ == __name__:
+            return True
+        if name not in definition.argnames:
+            return False
+    return False
+
+
+# -- options
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("simulate", "simulated clusters (totora)")
+    group.addoption(
+        "--simulate-seed", type=int, metavar="N", help="run each simulated test with this seed alone"
+    )
+    group.addoption(
+        "--simulate-seeds",
+        type=int,
+        metavar="N",
+        help="run each simulated test with N seeds, whatever it says",
+    )
+    group.addoption(
+        "--simulate-digests",
+        metavar="FILE",
+        help="for the plugin's own use: write down what each seed came to",
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers",
+        "simulate(seeds=100, size=3, machine=None, entry_type=None, seconds=0, faults=None, ...): "
+        "run the test once for each seed, each time with a new `cluster` (see totora.sim)",
+    )
+    if config.getoption("simulate_seed") is not None and config.getoption("simulate_seeds") is not None:
+        raise pytest.UsageError("--simulate-seed and --simulate-seeds exclude each other")
+    seeds: int | None = config.getoption("simulate_seeds")
+    if seeds is not None and seeds < 1:
+        raise pytest.UsageError(f"--simulate-seeds is at least 1, not {seeds}")
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        _marked(item)
+
+
+def _seeds(config: pytest.Config, marked: _Marked) -> range:
+    alone: int | None = config.getoption("simulate_seed")
+    if alone is not None:
+        return range(alone, alone + 1)
+    return range(config.getoption("simulate_seeds") or marked.seeds)
+
+
+# -- fixtures
+
+
+@pytest.fixture
+def simulate_seed(request: pytest.FixtureRequest) -> int:
+    """The seed of this run of the test."""
+    alone: int | None = request.config.getoption("simulate_seed")
+    seed: int = request.node.stash.get(_SEED, 0 if alone is None else alone)
+    return seed
+
+
+@pytest.fixture
+def cluster(request: pytest.FixtureRequest, simulate_seed: int) -> Iterator[Cluster]:
+    """A `totora.sim.Cluster` with the arguments of the mark `simulate`. By default, all its nodes run."""
+    from ..cluster import CHAOS, Cluster
+    from ..recording import Recording
+
+    recording = Recording()
+    marked = _marked(request.node) or _Marked()
+    with Cluster(
+        marked.size,
+        seed=simulate_seed,
+        machine=marked.machine,
+        entry_type=marked.entry_type,
+        settings=marked.settings,
+        record=recording,
+    ) as cluster:
+        request.node.stash[_RECORDING] = recording
+        try:
+            if marked.start:
+                cluster.start()
+            if marked.seconds:
+                cluster.storm(marked.seconds, CHAOS if marked.faults is None else marked.faults)
+        except Exception as error:
+            _write_page(request.node, cluster, error)
+            raise
+        yield cluster
+        # The checks ran at the end of the test. After `close`, the `with` statement does not repeat them.
+        cluster.close()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, object]:
+    cluster: Any = pyfuncitem.funcargs.get("cluster")
+    marked = _marked(pyfuncitem)
+    if cluster is None or marked is None:
+        return (yield)
+    try:
+        result = yield
+        if marked.seconds:
+            cluster.settle()
+        cluster.check()
+    except Exception as error:
+        picture = str(cluster)
+        if picture not in "\n".join((str(error), *getattr(error, "__notes__", ()))):
+            pyfuncitem.stash[_PICTURE] = picture
+        _write_page(pyfuncitem, cluster, error)
+        if not pyfuncitem.config.getoption("fulltrace"):
+            from .tracebacks import shorten
+
+            shorten(error)
+        raise
+    pyfuncitem.stash[_DIGESTS][pyfuncitem.stash[_SEED]] = cluster.trace_sha256
+    return result
+
+
+def _write_page(item: pytest.Item, cluster: Cluster, error: Exception) -> None:
+    """Write the trace of a failed run, and the page that shows it, into the temporary directory of this run of pytest."""
+    from ...player import Failure
+    from ..recording import TooLong
+
+    recording = item.stash[_RECORDING]
+    folders: pytest.TempPathFactory | None = getattr(item.config, "_tmp_path_factory", None)
+    if folders is None:  # -p no:tmpdir
+        return
+    name = re.sub(r"\W+", "-", item.name)[:NAME_CHARACTERS_MAX]
+    trace = folders.mktemp(name) / f"seed-{cluster.seed}.jsonl"
+    failure = Failure(f"{type(error).__name__}: {error}".splitlines()[0])
+    try:
+        page = recording.write(trace, f"{item.name}, seed {cluster.seed}", cluster.world, failures=[failure])
+    except (TooLong, OSError) as why:  # The error of the test is more important.
+        item.stash[_PAGE] = f"not written: {why}"
+    else:
+        item.stash[_PAGE] = str(page)
+
+
+# -- once for each seed
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+    marked = _marked(item)
+    if marked is None:
+        return None
+    from ..determinism.guard import guarded
+
+    item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
+    with guarded():
+        reports = _each_seed(item, nextitem, _seeds(item.config, marked))
+    if all(report.passed for report in reports):
+        _compare_with_another_process(item, marked, reports)
+    for report in reports:
+        item.ihook.pytest_runtest_logreport(report=report)
+    item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
+    return True
+
+
+def _each_seed(item: pytest.Item, nextitem: pytest.Item | None, seeds: range) -> list[pytest.TestReport]:
+    """Run the test until a seed fails. Returns the reports of the last seed that ran, with the total duration of all seeds."""
+    item.stash[_DIGESTS] = {}
+    took_s = {"setup": 0.0, "call": 0.0, "teardown": 0.0}
+    reports: list[pytest.TestReport] = []
+    for number, seed in enumerate(seeds, start=1):
+        item.stash[_SEED] = seed
+        item._report_sections.clear()
+        # Between two seeds, only the fixtures with the scope of the test are torn down.
+        last = seed == seeds[-1]
+        reports = runtestprotocol(
+            item, log=False, nextitem=nextitem if last else cast(pytest.Item, item.parent)
+        )
+        for report in reports:
+            took_s[report.when] += report.duration
+        if not all(report.passed for report in reports):
+            _tell(item, reports, seed, number, len(seeds))
+            if not last:
+                reports += _take_down(item, nextitem)
+            break
+    for report in reports:
+        report.duration = took_s[report.when]
+    return reports
+
+
+def _take_down(item: pytest.Item, nextitem: pytest.Item | None) -> list[pytest.TestReport]:
+    """Tear down shared fixtures that the next test does not need. Returns a report if this fails."""
+    ended = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), "teardown")
+    return [] if ended.excinfo is None else [pytest.TestReport.from_item_and_call(item, ended)]
+
+
+def _tell(item: pytest.Item, reports: list[pytest.TestReport], seed: int, number: int, of: int) -> None:
+    for report in reports:
+        if report.failed:
+            before = f"after {number - 1} that passed" if number > 1 else "the first"
+            told = (
+                f"seed {seed} fails, {before}, of {of}\nalone: pytest '{item.nodeid}' --simulate-seed {seed}"
+            )
+            if (page := item.stash.get(_PAGE, None)) is not None:
+                told += f"\npage of the run: {page}"
+            report.sections.insert(0, ("simulation", told))
+            if report.when == "call" and (picture := item.stash.get(_PICTURE, None)) is not None:
+                report.sections.insert(1, ("cluster", picture))
+
+
+# -- the order of sets
+
+
+def _compare_with_another_process(
+    item: pytest.Item, marked: _Marked, reports: list[pytest.TestReport]
+) -> None:
+    """Mark the test as failed if a seed gives a different run with another PYTHONHASHSEED."""
+    config, digests = item.config, item.stash[_DIGESTS]
+    file: str | None = config.getoption("simulate_digests")
+    if file is not None:
+        Path(file).write_text("".join(f"{seed} {digest}\n" for seed, digest in digests.items()))
+        return
+    if not marked.hash_seeds or not digests:
+        return
+    why = _differs(item, dict(list(digests.items())[:REPEATED_MAX]))
+    if why is not None:
+        for report in reports:
+            if report.when == "call":
+                report.outcome, report.longrepr = "failed", why
+
+
+def _differs(item: pytest.Item, digests: dict[int, str]) -> str | None:
+    config = item.config
+    hash_seed = "2" if os.environ.get("PYTHONHASHSEED") == "1" else "1"
+    alone: int | None = config.getoption("simulate_seed")
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "digests")
+        which = f"--simulate-seeds={len(digests)}" if alone is None else f"--simulate-seed={alone}"
+        command = [
+            sys.executable,
+            "-m",
+            "pytest",
+            *_as_here(config),
+            which,
+            f"--simulate-digests={file}",
+            item.nodeid,
+        ]
+        ended = subprocess.run(
+            command,
+            cwd=config.rootpath,
+            env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=HANG_S,
+            check=False,
+        )
+        if ended.returncode != 0 or not file.exists():
+            return (
+                f"the test passes here, but not in a process of its own with PYTHONHASHSEED={hash_seed} "
+                f"(hash_seeds=False in the mark leaves that out):\n\n{ended.stdout}"
+            )
+        there = dict(line.split() for line in file.read_text().splitlines())
+    for seed, digest in digests.items():
+        if there.get(str(seed)) != digest:
+            return (
+                f"seed {seed} is another run in a process with PYTHONHASHSEED={hash_seed}: the order of a set, or an address in "
+                "memory, reaches what the state machine does or what the test asks of it, or the test draws otherwise than "
+                "from cluster.chance.\nIterate over sorted(...), or keep a dict, which has an order of its own.\n"
+                f"alone: PYTHONHASHSEED={hash_seed} pytest '{item.nodeid}' --simulate-seed {seed}"
+            )
+    return None
+
+
+def _as_here(config: pytest.Config) -> list[str]:
+    """The options with which another pytest process finds the same test."""
+    options = [
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        f"--rootdir={config.rootpath}",
+        f"--import-mode={config.getoption('importmode')}",
+    ]
+    if config.inipath is not None:
+        options += ["-c", str(config.inipath)]
+    for plugin in config.getoption("plugins") or ():
+        if plugin != "no:terminal":
+            options += ["-p", plugin]
+    for override in config.getoption("override_ini") or ():
+        options += ["-o", override]
+    for warning in config.getoption("pythonwarnings") or ():
+        options += ["-W", warning]
+    if config.pluginmanager.has_plugin("xdist"):
+        options.append("-n0")
+    if config.pluginmanager.has_plugin("pytest_cov"):
+        options.append("--no-cov")
+    return options

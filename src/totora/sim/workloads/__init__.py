@@ -1,0 +1,1 @@
+"""The operations of simulated clients, and the checks of their results."""

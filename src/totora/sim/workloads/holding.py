@@ -1,0 +1,268 @@
+"""A simulated workload for locks, queues and barriers. Each client is part of a node's process and dies with it.
+
+During the run, the workload checks what clients hold according to their own clocks. No client may hold what another one still
+holds, or what any replica knows to have ended, and tokens must increase. At the end of the run, it checks that no job is lost,
+and that nothing is held by clients that have died.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, Final
+
+from ...aio.node import Node
+from ...errors import NodeStopped, RaftError
+from ...machines.builtin.barriers import Barriers as BarriersMachine
+from ...machines.builtin.dead_letters import DeadLetters
+from ...machines.builtin.leases import LEASES, Leases
+from ...machines.builtin.locks import Locks as LocksMachine
+from ...machines.builtin.queues import Queue as QueueMachine
+from ...machines.objects import Objects
+from ...objects import Barriers, Held, Locks, Queue
+from ...objects.holding import alarm
+from ...trace.history.operations import Operation
+from ...types import Entry, NodeId
+from ..env.gate import Gate
+from ..world import Host, World
+from .dictionary import SlowObjects
+
+__all__ = ["HoldingWorkload"]
+
+TTLS_S: Final = (0.8, 2.0)
+PATIENCE_S: Final = 5.0
+"""The maximum time in seconds that a client waits for a lock, job or barrier."""
+
+WORK_MAX_S: Final = 8.0
+"""The maximum time in seconds that a client holds a lock or job.
+
+It covers several leases, so that a client may lose its connection meanwhile. Most clients hold a lock only briefly.
+"""
+
+ROOMS: Final = {"lock": 1, "semaphore": 2}
+"""The semaphores by name, with the maximum number of holders."""
+
+COMPANY: Final = 3
+"""The number of clients that meet at a barrier."""
+
+DELIVERIES_MAX: Final = 4
+
+WATCH_S: Final = 0.05
+OBJECTS: Final = ("Locks", "Queue", "Barriers", "Queue.dead_letters")
+
+LOOK_S: Final = 0.2
+"""The interval in seconds at which a client checks for a crash of its node."""
+
+
+class _Message:
+    """A backend for objects that returns each command instead of sending it."""
+
+    clock: Any = None
+
+    def apply(self, command: Any, /, **_: Any) -> Any:
+        return command
+
+    query = wait = apply
+
+
+class _Process:
+    """One incarnation of a client, inside a node's process."""
+
+    def __init__(self, node: Node[Any, Any, Any, Any], gate: Gate, ttl_s: float) -> None:
+        self.node, self.gate = node, gate
+        self.locks, self.barriers = Locks(), Barriers()
+        self.jobs = Queue(str, ttl_s=ttl_s, deliveries_max=DELIVERIES_MAX)
+        Objects([self.locks, self.jobs, self.barriers]).bind(node)
+
+    async def sleep(self, seconds: float) -> None:
+        """Sleep for this many seconds of the node's clock. While the node is paused, this does not return."""
+        clock = self.node.clock
+        await alarm(clock, clock.now_ns() + round(seconds * 1e9))
+
+
+class HoldingWorkload:
+    """Clients that use locks, queues and barriers. counts: the number of operations by outcome."""
+
+    patience_s: float = 3 * PATIENCE_S
+    history: Sequence[Operation] = ()
+
+    def __init__(self, world: World, *, clients: int = 6) -> None:
+        self.world = world
+        self.counts: Counter[str] = Counter()
+        self._clients = clients
+        self._until_ns = 0
+        self._held: dict[Held, tuple[str, Gate]] = {}
+        self._tokens: Counter[str] = Counter()
+        self._put: set[int] = set()
+        self._done: set[int] = set()
+        self._perhaps_done: set[int] = set()
+        self._arrived = self._passed = 0
+        objects = self.machine()
+        self.entry_type: Any = objects.signature.command
+        objects.bind(_Message())
+        self._farewell = objects.objects[LEASES]
+
+    def machine(self) -> Objects:
+        return SlowObjects([Locks(), Queue(str), Barriers()])
+
+    # -- clients
+
+    def begin(self, seconds: float) -> None:
+        """Let the clients work for this many seconds."""
+        self._until_ns = self.world.loop.now_ns + round(seconds * 1e9)
+        self._tasks = [self.world.task(self._client(self.world.fork())) for _ in range(self._clients)]
+        self._tasks.append(self.world.task(self._watch()))
+
+    @property
+    def _goes_on(self) -> bool:
+        return self.world.loop.now_ns < self._until_ns
+
+    async def _client(self, chance: random.Random) -> None:
+        """Run one incarnation of the client after the other, each at a random node."""
+        while self._goes_on:
+            await self.world.sleep(2 * chance.random())
+            up = [host for host in self.world.hosts.values() if host.is_member]
+            if up:
+                host = up[int(chance.random() * len(up))]
+                process = _Process(host.running, host.gate, _any_of(TTLS_S, chance))
+                lives: list[asyncio.Task[None]] = []
+                host.gate.enter(lambda: lives.append(self.world.task(self._live(process, chance))))  # noqa: B023
+                while not host.gate.fallen and not (lives and lives[0].done()):
+                    await self.world.sleep(LOOK_S)
+
+    async def _live(self, process: _Process, chance: random.Random) -> None:
+        works = (
+            self._hold,
+            self._hold,
+            self._put_job,
+            self._do_job,
+            self._do_job,
+            self._meet,
+            self._look_after_letters,
+        )
+        while self._goes_on:
+            await process.sleep(chance.random())
+            try:
+                await _any_of(works, chance)(process, chance)
+            except NodeStopped:
+                return
+            except RaftError as error:
+                self.counts[type(error).__name__] += 1
+            else:
+                self.counts["ok"] += 1
+
+    async def _hold(self, process: _Process, chance: random.Random) -> None:
+        name = _any_of(tuple(ROOMS), chance)
+        room = process.locks.semaphore(name, ROOMS[name], ttl_s=_any_of(TTLS_S, chance))
+        async with await room.acquire(timeout_s=PATIENCE_S) as held:
+            self._has(process, name, held, ROOMS[name])
+            await process.sleep(WORK_MAX_S * chance.random() ** 3)
+
+    async def _put_job(self, process: _Process, chance: random.Random) -> None:
+        self._put.add(await process.jobs.put("job"))
+
+    async def _do_job(self, process: _Process, chance: random.Random) -> None:
+        task = await process.jobs.take(timeout_s=PATIENCE_S)
+        self._has(process, f"job {task.id}", task.held, 1)
+        assert task.id not in self._done, f"a finished job is not done again: {task.id}"
+        async with task:
+            await process.sleep(WORK_MAX_S * chance.random() ** 3)
+            if (ends := chance.random()) < 0.2:
+                await task.give_back()
+                return
+            if ends < 0.3:
+                self._held.pop(task.held, None)
+                await task.reject()
+                return
+            self._perhaps_done.add(task.id)
+            self._held.pop(task.held, None)  # The lease may end at any time from now on.
+            await task.done()
+            self._done.add(task.id)
+
+    async def _look_after_letters(self, process: _Process, chance: random.Random) -> None:
+        """Requeue some dead letters, and remove others."""
+        async for letter in process.jobs.dead_letters:
+            if chance.random() < 0.5:
+                await process.jobs.dead_letters.requeue(letter.id)
+            elif chance.random() < 0.2:
+                self._perhaps_done.add(letter.id)
+                await process.jobs.dead_letters.remove(letter.id)
+
+    async def _meet(self, process: _Process, chance: random.Random) -> None:
+        self._arrived += 1
+        await process.barriers.wait("barrier", COMPANY, timeout_s=PATIENCE_S, ttl_s=_any_of(TTLS_S, chance))
+        self._passed += 1
+        assert self._passed <= self._arrived // COMPANY * COMPANY, (
+            "no participant passes the barrier before all have arrived"
+        )
+
+    # -- checks
+
+    def _has(self, process: _Process, name: str, held: Held, limit: int) -> None:
+        """Record that a client holds a lock or job from now on, and check that this is allowed."""
+        others = [other for other, (what, _) in self._believed().items() if what == name]
+        self._held[held] = name, process.gate
+        assert len(others) < limit, f"there are more holders than allowed: {name}"
+        if limit == 1:
+            assert held.token > self._tokens[name], f"a token is higher than those before it: {name}"
+            self._tokens[name] = held.token
+
+    def _believed(self) -> dict[Held, tuple[str, Gate]]:
+        """Return everything that live clients currently hold according to their own clocks."""
+        self._held = {
+            held: (name, gate)
+            for held, (name, gate) in self._held.items()
+            if not gate.fallen and held.is_held
+        }
+        return self._held
+
+    async def _watch(self) -> None:
+        while self._goes_on:
+            await self.world.sleep(WATCH_S)
+            known = [_leases_of(host) for host in self.world.hosts.values() if host.up]
+            for held, (name, _) in self._believed().items():
+                assert all(held.token in leases.ttls or held.token > leases.last for leases in known), (
+                    f"a client believes that it holds an expired lock or job: {name}"
+                )
+
+    def farewell(self, id: NodeId) -> Any:
+        return self._farewell.keep([])  # type: ignore[attr-defined]
+
+    def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
+        """Check the final state machines after all clients have ended. Raises AssertionError.
+
+        All state machines must agree, nothing may be held, and no job may be lost.
+        """
+        states = set[bytes]()
+        for host in hosts:
+            machine = host.machine
+            assert isinstance(machine, Objects), "each node has a machine"
+            states.add(b"".join(machine.snapshot()))
+            locks, jobs, barriers, letters = (machine.objects[name] for name in OBJECTS)
+            assert isinstance(locks, LocksMachine)
+            assert isinstance(jobs, QueueMachine)
+            assert isinstance(barriers, BarriersMachine)
+            assert isinstance(letters, DeadLetters)
+            held = [*locks.rooms, *jobs.taken, *jobs.workers, *barriers.gates, *letters.limits]
+            assert not held, f"a stopped client holds nothing: node {host.id}"
+            kept = jobs.jobs.keys() | letters.letters.keys()
+            assert self._put <= kept | self._perhaps_done, f"no job is lost: node {host.id}"
+            assert not jobs.jobs.keys() & letters.letters.keys(), f"a job is in one place: node {host.id}"
+            assert not self._done & kept, f"a finished job is removed: node {host.id}"
+            assert jobs.jobs.keys() == jobs.ready.keys() | jobs.returned.keys(), (
+                f"an unfinished job waits for a worker: node {host.id}"
+            )
+        assert len(states) == 1, "all machines are in one state"
+
+
+def _leases_of(host: Host) -> Leases:
+    assert isinstance(host.machine, Objects), "each node has a machine"
+    leases = host.machine.objects[LEASES]
+    assert isinstance(leases, Leases)
+    return leases
+
+
+def _any_of(things: Sequence[Any], chance: random.Random) -> Any:
+    return things[int(chance.random() * len(things))]

@@ -1,0 +1,1 @@
+"""Traces and client histories of any Raft implementation: their formats, and their checkers."""

@@ -1,0 +1,1 @@
+"""An executable specification of Raft. Start with `specification.py`."""

@@ -1,0 +1,191 @@
+"""The rules of the specification for messages that a server sends, and for read indexes. They raise Violation.
+
+Each type of message has conditions, and may promise state that must be durable before it is received. Read indexes are confirmed
+by a round of heartbeats (6.4) or by a lease (6.4.1). The rule that every received message was sent is in `specification`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ..records import BatchRef, Step, key_of
+from .log_rules import matches
+from .rules import Violation
+from .servers import Log, Message, Promise, Server, State, is_quorum
+
+__all__ = ["answer_read", "send"]
+
+
+def send(
+    state: State, node: int, server: Server, record: Step, to: int, message: Message, leads: bool
+) -> None:
+    """Check a message that a server sends. From now on it may be received.
+
+    leads: whether the server is the leader, or was until it stepped down in this step.
+    """
+    promise: Promise | None = None
+    term, kind = message["term"], message["type"]
+    if kind not in ("RequestPreVote", "PreVoteAccepted") and term != server.current_term:
+        raise Violation(kind, node, f"sends term {term} in term {server.current_term}")
+    match kind:
+        case "RequestVote" | "RequestPreVote":
+            last = message["last_log_index"], message["last_log_term"]
+            if message["candidate_id"] != node or last != (server.log.last_index, server.log.term):
+                raise Violation(kind, node, f"sends wrong values: {message}")
+            if kind == "RequestVote" and server.state != "candidate":
+                raise Violation(kind, node, f"asks for votes as {server.state}")
+            told_in, told_round = server.told_in
+            if message.get("transfer") and (told_in != term - 1 or message.get("round", 0) > told_round):
+                raise Violation(
+                    kind,
+                    node,
+                    f"claims the consent of the leader of term {term - 1}, which did not send TimeoutNow",
+                )
+        case "TimeoutNow":
+            _time_out_now(node, server, to, message, leads)
+        case "VoteAccepted":
+            if server.voted_for != to:
+                raise Violation(kind, node, f"confirms a vote to {to}, but voted for {server.voted_for}")
+            promise = Promise(term, to, None)
+        case "AppendEntries":
+            if not leads:
+                raise Violation("AppendEntries", node, f"sends entries as {server.state}")
+            _append_entries(node, server, message)
+            server.round = max(server.round, message["round"])
+        case "AppendAccepted":
+            promise = Promise(term, None, _acknowledged(state, node, server, record, message["match_index"]))
+        case "InstallSnapshot":
+            place = message["last_included_index"], message["last_included_term"]
+            if not leads or message["leader_id"] != node or place[0] > server.commit_index:
+                raise Violation(kind, node, f"offers a snapshot as {server.state}: {message}")
+            state.snapshot(node, place)
+        case _:
+            pass
+    if promise is not None and not promise.holds(server.stable):
+        server.promises.append(promise)
+    elif promise is not None:
+        promise.kept = True
+    sent = state.sent.setdefault((node, to), {})
+    key = key_of(message)
+    # The server may have sent an equal message before a restart. If its promise was kept then, it stays kept.
+    if key not in sent or (promise is not None and not (sent[key] or promise).kept):
+        sent[key] = promise
+
+
+def _acknowledged(state: State, node: int, server: Server, record: Step, match_index: int) -> Log:
+    """The log that a server acknowledges. Raises Violation unless it was verified in this term, or is in a snapshot."""
+    call: Message = record.message or {}
+    held = server.log.upto(match_index)
+    place = record.snapshot
+    if call.get("type") == "InstallSnapshot":
+        place = call["last_included_index"], call["last_included_term"]
+    if place is not None and held is not None and place == (held.last_index, held.term):
+        if held is not state.snapshot(node, place):
+            raise Violation("AppendAccepted", node, f"acknowledges {place}, but has other entries")
+        return held
+    if match_index > server.verified or held is None:
+        raise Violation("AppendAccepted", node, f"acknowledges {match_index}, which is not verified")
+    if call.get("type") == "AppendEntries":
+        matches(node, server, record)
+    batches: Sequence[BatchRef] = call.get("batches", ())
+    if batches and batches[-1].last_index == held.last_index and batches[-1] != held.ref:
+        raise Violation("AppendAccepted", node, f"acknowledges {batches[-1]}, but has {held.ref}")
+    return held
+
+
+def _time_out_now(node: int, server: Server, to: int, message: Message, leads: bool) -> None:
+    if not leads or message["leader_id"] != node:
+        raise Violation("TimeoutNow", node, f"transfers the leadership as {server.state}: {message}")
+    handed_over = to, server.current_term
+    if not any(to in voters for voters in server.log.voters):
+        raise Violation("TimeoutNow", node, f"transfers the leadership to {to}, which is not a voter")
+    if server.handed_over != handed_over:
+        if server.match_index.get(to, 0) != server.log.last_index:
+            raise Violation(
+                "TimeoutNow",
+                node,
+                f"transfers the leadership to {to}, which has acknowledged {server.match_index.get(to, 0)} of "
+                f"{server.log.last_index}",
+            )
+        server.handed_over = handed_over
+
+
+def _append_entries(node: int, server: Server, message: Message) -> None:
+    if message["leader_commit"] > server.commit_index:
+        raise Violation(
+            "AppendEntries",
+            node,
+            f"sends the commit index {message['leader_commit']}, which is above its own",
+        )
+    before = server.log.upto(message["prev_log_index"])
+    if before is None or before.term != message["prev_log_term"]:
+        raise Violation(
+            "AppendEntries",
+            node,
+            f"sends the previous entry {message['prev_log_index']} of term {message['prev_log_term']}, which is not in its log",
+        )
+    refs: Sequence[BatchRef] = message["batches"]
+    if refs:
+        last = server.log.upto(refs[-1].last_index)
+        for ref in reversed(refs):
+            if last is None or last.ref != ref:
+                raise Violation("AppendEntries", node, f"sends {ref}, which is not in its log")
+            last = last.before
+        if last is not before:
+            raise Violation("AppendEntries", node, "sends entries that do not follow the previous entry")
+
+
+# -- read indexes
+
+
+def answer_read(
+    state: State, node: int, server: Server, record: Step, key: str, read_index: int, counted_by: Log
+) -> None:
+    """Check the read index that a server returns for the read `key` (6.4).
+
+    counted_by: the log before this step. Its configuration determines the quorum.
+    """
+    asked = server.reads.get(key)
+    if not asked:
+        raise Violation("ReadIndex", node, f"answers an unknown read ({key})")
+    # Copies of a request may be answered in any order. Each answer may belong to the first copy, so it must be valid for it.
+    floor, term, round_ = asked[0]
+    asked.pop()
+    if not asked:
+        del server.reads[key]
+    if read_index < floor:
+        raise Violation(
+            "ReadIndex", node, f"confirms a read at {read_index}, but {floor} was committed before it began"
+        )
+    if term != server.current_term:
+        round_ = -1
+    confirming = {node, *(peer for peer, heard in server.rounds.items() if heard > round_)}
+    if is_quorum(confirming, counted_by):
+        return
+    if record.leased and record.key == key:
+        _reads_by_lease(state, node, server, read_index)
+    else:
+        raise Violation(
+            "ReadIndex",
+            node,
+            f"confirms a read at {read_index}, but only {sorted(confirming)} have confirmed the leader since",
+        )
+
+
+def _reads_by_lease(state: State, node: int, server: Server, read_index: int) -> None:
+    latest = max(state.leaders, default=0)
+    if server.state != "leader" or latest > server.current_term:
+        raise Violation(
+            "Lease",
+            node,
+            f"confirms a read at {read_index} by a lease of term {server.current_term} as {server.state}, but node "
+            f"{state.leaders.get(latest)} leads term {latest}",
+        )
+    committed = server.log.upto(server.commit_index)
+    if committed is None or committed.term != server.current_term or not committed.lease_ns:
+        raise Violation(
+            "Lease",
+            node,
+            f"confirms a read at {read_index} by a lease before an entry of term {server.current_term}, or the use of leases, is "
+            "committed",
+        )

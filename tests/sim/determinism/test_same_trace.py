@@ -1,0 +1,77 @@
+"""Tests of determinism: the same plan gives exactly the same trace in every process and for every PYTHONHASHSEED."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import subprocess
+import sys
+from itertools import cycle
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.levels import by_level
+from totora.sim.simulation import WORKLOADS, Plan, Simulation, scheduled
+from totora.trace.records import Record, dump_record
+
+ROOT = Path(__file__).parents[3]
+SCRIPT = "import sys; from tests.sim.determinism.test_same_trace import digest; print(digest(*sys.argv[1:]))"
+
+
+def digest(transport: str, workload: str, seed: str) -> str:
+    """Return the SHA-256 of the trace and the report of a run with faults of all kinds."""
+    seen = hashlib.sha256()
+
+    def record(what: Record) -> None:
+        seen.update(dump_record(what) + b"\n")
+
+    chosen: dict[str, Any] = {"transport": transport, "workload": workload}
+    plan = Plan(seed=int(seed), seconds=by_level(quick=4, ci=8), size=3, **chosen)
+    report = Simulation(plan, record=record).run()
+    assert report.violation is None
+    seen.update(repr(report).encode())
+    return seen.hexdigest()
+
+
+@pytest.mark.parametrize(
+    ("workload", "transport"),
+    [
+        pytest.param(
+            workload,
+            transport,
+            marks=() if transport == quick and workload in ("log", "kv") else pytest.mark.ci,
+        )
+        for workload, quick in zip(WORKLOADS, cycle(("udp", "tcp")), strict=False)
+        for transport in ("tcp", "udp")
+    ],
+)
+def test_a_trace_is_the_same_in_any_process(workload: str, transport: str) -> None:
+    """In other processes, sets and dictionaries of strings have other orders."""
+    expected = digest(transport, workload, "7")
+    for hash_seed in by_level(quick=("4711",), ci=("0", "4711")):
+        ended = subprocess.run(
+            [sys.executable, "-c", SCRIPT, transport, workload, "7"],
+            cwd=ROOT,
+            env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": f"{ROOT}:{ROOT / 'src'}"},
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+        assert ended.stdout.strip() == expected
+
+
+@pytest.mark.parametrize("workload", by_level(quick=["log"], ci=list(WORKLOADS)))
+def test_another_seed_is_another_run(workload: str) -> None:
+    assert digest("tcp", workload, "7") != digest("tcp", workload, "8")
+
+
+def test_a_schedule_depends_on_seed_length_and_kinds_alone() -> None:
+    """Size, transport and rate change the run, but not its faults."""
+    usual = scheduled(Plan(seed=7))
+    assert scheduled(Plan(seed=7, size=5, transport="udp", rate_per_s=1)) == usual
+    assert scheduled(Plan(seed=7, faults=tuple(reversed(Plan(seed=7).faults)))) == usual
+    assert Simulation(Plan(seed=7, seconds=1), faults=()).run().injected == {}
+    others = (Plan(seed=8), Plan(seed=7, seconds=70), Plan(seed=7, faults=("kill",)))
+    assert all(scheduled(other) != usual for other in others)
