@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
-from totora.cli.demo.cluster import free_addresses
+from support.ports import free_addresses
 
 __all__ = ["Answer", "Cluster", "Worker", "running"]
 

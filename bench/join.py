@@ -18,7 +18,7 @@ from bench.catch_up import FILL_IN_FLIGHT, MB, until, until_idle
 from bench.cluster import running
 from bench.folders import scratch
 from bench.options import numbers, options_of
-from totora.cli.demo.cluster import free_addresses
+from support.ports import free_addresses
 
 __all__ = ["main"]
 

@@ -24,8 +24,8 @@ import time
 from pathlib import Path
 
 from bench.options import options_of
+from support.ports import free_addresses
 from totora import Node, Settings
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Dict
 
 __all__ = ["main"]

@@ -22,8 +22,8 @@ import msgspec
 
 from bench.folders import scratch
 from bench.options import options_of
+from support.ports import free_addresses
 from totora import Node, Replicated, Settings, command
-from totora.cli.demo.cluster import free_addresses
 
 __all__ = ["main"]
 

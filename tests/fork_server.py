@@ -31,7 +31,7 @@ OTHERS: Final = (
     "rich.progress_bar",
     "rich.table",
     "uvloop",
-    "tests.processes.waiting",
+    "support.waiting",
 )
 
 

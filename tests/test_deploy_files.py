@@ -14,10 +14,10 @@ import click
 import pytest
 import yaml  # type: ignore[import-untyped]
 
-from tests.test_pages import ROOT
+from support.ports import free_addresses
+from tests.pages import ROOT
 from totora import Node
 from totora.cli.commands.node import serve
-from totora.cli.demo.cluster import free_addresses
 from totora.monitoring import Monitor
 from totora.monitoring.exposition import to_text
 

@@ -16,8 +16,8 @@ from typing import Final
 
 import pytest
 
-from tests.processes.waiting import HANG_S, eventually_in_thread
-from tests.test_pages import ROOT
+from support.waiting import HANG_S, eventually_in_thread
+from tests.pages import ROOT
 
 pytestmark = pytest.mark.ci
 

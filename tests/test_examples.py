@@ -20,8 +20,8 @@ from typing import Any, Final
 import pytest
 
 import totora.objects
+from support.ports import free_addresses
 from totora import Node
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Barriers, Counter, Locks, Queue, Set
 
 REFERENCE: Final = Path(__file__).parents[1] / "docs/reference"

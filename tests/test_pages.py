@@ -15,17 +15,15 @@ from typing import Final
 import pytest
 
 from tests.levels import by_level
+from tests.pages import ROOT, with_free_ports
 from tests.programs import Program
-from totora.cli.demo.cluster import free_addresses
 
-ROOT: Final = Path(__file__).parents[1]
 PAGES: Final = [
     ROOT / "README.md",
     *sorted((ROOT / "docs" / "guide").glob("*.md")),
     *sorted((ROOT / "docs" / "reference").glob("*.md")),
 ]
 SNIPPET: Final = re.compile(r"^```(python|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-PORT: Final = re.compile(r"\b700\d\b")
 SIMULATED: Final = re.compile(r"(--seconds |\bseconds=)\d+")
 AT_CI: Final = ("totora serve ", "totora simulate --seeds ")
 """Console snippets with one of these commands run only at LEVEL=ci, because they start many interpreters.
@@ -58,13 +56,6 @@ def snippets(language: str) -> Iterator[Snippet]:
 def shortened(text: str) -> str:
     """Shorten simulations to two seconds at LEVEL=quick."""
     return by_level(quick=SIMULATED.sub(r"\g<1>2", text), ci=text)
-
-
-def with_free_ports(text: str) -> str:
-    ports = sorted(set(PORT.findall(text)))
-    free = [str(port) for _, port in free_addresses(max(1, len(ports))).values()]
-    places = dict(zip(ports, free, strict=False))
-    return PORT.sub(lambda found: places[found[0]], text)
 
 
 def environment() -> dict[str, str]:

@@ -42,7 +42,7 @@ def files() -> list[Path]:
         named = subprocess.run(git, capture_output=True, text=True, check=True).stdout.split("\0")
         found = [ROOT / name for name in named if name]
     except (OSError, subprocess.CalledProcessError):  # There is no git, or no repository of this user.
-        tops = ["src", "tests", "bench", "docs", "tools", "requirements", "examples"]
+        tops = ["src", "tests", "bench", "support", "docs", "tools", "requirements", "examples"]
         found = [*ROOT.glob("*.*"), ROOT / "Makefile", *(p for top in tops for p in (ROOT / top).rglob("*"))]
     return [path for path in found if path.is_file() and "__pycache__" not in path.parts]
 

@@ -6,9 +6,9 @@ import re
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.examples.test_examples import Process
-from tests.processes.waiting import eventually_in_thread
-from tests.test_pages import ROOT, with_free_ports
+from support.waiting import eventually_in_thread
+from tests.examples.process import Process
+from tests.pages import ROOT, with_free_ports
 
 PAGE = (ROOT / "docs/guide/tutorial.md").read_text()
 

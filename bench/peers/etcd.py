@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 from bench.loads import Figure, Load
 from bench.peers import figure_of
 from bench.processor import Spent
-from totora.cli.demo.cluster import free_addresses
+from support.ports import free_addresses
 
 __all__ = ["Etcd"]
 

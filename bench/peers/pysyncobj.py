@@ -26,7 +26,7 @@ from bench.floor import percentile
 from bench.loads import Figure, Load
 from bench.peers import figure_of
 from bench.processor import Spent
-from totora.cli.demo.cluster import free_addresses
+from support.ports import free_addresses
 
 __all__ = ["PySyncObj"]
 

@@ -12,7 +12,8 @@ from typing import Any, TypeAlias, TypeVar
 
 import trustme
 
-from tests.processes.waiting import HANG_S, QUICK, eventually
+from support.waiting import HANG_S, eventually
+from tests.nodes import QUICK
 from totora import Address, Node, NodeId, PeerStatus
 from totora.aio.system.loops import new_event_loop
 from totora.aio.system.tls import tls_contexts

@@ -14,12 +14,12 @@ from typing import Any, Final
 
 import msgspec
 
-from tests.processes.waiting import HANG_S, eventually
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually
 from totora import Address, Node, Settings
 from totora.aio.links.streams import StreamEnd
 from totora.aio.links.tcp import Links
 from totora.aio.system.rate_limit import CAUSES_MAX
-from totora.cli.demo.cluster import free_addresses
 from totora.wire import codec
 from totora.wire.codec import WireMessage
 from totora.wire.frames import FRAME_BYTES_MAX, FrameReader

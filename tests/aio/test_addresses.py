@@ -6,10 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
 from tests.aio.strangers import Stranger, hello
-from tests.processes.waiting import HANG_S, QUICK, eventually, run, running
+from tests.nodes import QUICK, running
 from totora import InvalidRequest, Node, Wanted
-from totora.cli.demo.cluster import free_addresses
 from totora.wire.entries import EntryCodec
 from totora.wire.handshake import Welcome, hash_of_list
 

@@ -14,8 +14,10 @@ from typing import Any, Final, TypeAlias
 import msgspec
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.logs import events
-from tests.processes.waiting import QUICK, eventually, run
+from tests.nodes import QUICK
 from totora import (
     Address,
     CommandFailed,
@@ -33,7 +35,6 @@ from totora import (
 )
 from totora.aio.server import applier
 from totora.aio.server.runtime import Runtime
-from totora.cli.demo.cluster import free_addresses
 from totora.core.messages import Message, ProposeAccepted
 from totora.session.groups import Appended
 from totora.session.requests import Result

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -12,43 +11,20 @@ from typing import Any
 
 import pytest
 
-from tests.processes.waiting import QUICK, eventually, run, running
+from support.ports import free_addresses
+from support.waiting import eventually, run
+from tests.aio.backups import copied, restored
+from tests.nodes import QUICK, running
 from totora import Address, Client, ConfigurationError, Node, NodeId, Settings, StorageError, Unavailable
 from totora.aio.remote import backup as copying
-from totora.aio.remote.backup import back_up
 from totora.aio.system.disk import RealDisk
-from totora.aio.system.real import real_ports
-from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import Batch
 from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put
-from totora.storage.backup import Account, BackupWriter, Details, open_backup
-from totora.storage.restoring import plan, restore
-
-NOW_NS = 1_800_000_000 * 10**9
+from totora.storage.backup import Account, BackupWriter, Details
 
 
 def left_in(folder: Path) -> list[Path]:
     return list(folder.glob("backup*"))
-
-
-async def copied(
-    nodes: dict[NodeId, Address],
-    folder: Path,
-    begin: Callable[[Details], BackupWriter] | None = None,
-    timeout_s: float = 5.0,
-) -> Account:
-    disk = RealDisk(str(folder))
-    usual = lambda details: BackupWriter(disk, "backup", details)  # noqa: E731
-    return await back_up(list(nodes.values()), real_ports(None, None), begin or usual, timeout_s)
-
-
-def restored(folder: Path, node_id: NodeId, address: Address) -> Path:
-    """Restore the backup, and return the data directory of the new cluster."""
-    data = folder / f"restored-{node_id}"
-    with open_backup(RealDisk(str(folder), read_only=True), "backup") as backup:
-        wanted = plan(backup, node_id, address)
-        restore(backup, wanted, RealDisk(str(data)), random.Random(1), QUICK.segment_bytes, NOW_NS)
-    return data
 
 
 @asynccontextmanager

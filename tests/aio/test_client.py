@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import AsyncGenerator, Sized
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
 from tests.aio.answering import answering, says
+from tests.aio.clients import at_least, begin_with, client_of, link
 from tests.levels import by_level
-from tests.processes.waiting import HANG_S, QUICK, eventually, run, running
+from tests.nodes import QUICK, running
 from tests.udp import cluster as udp
 from tests.wire.samples import framed
 from totora import (
@@ -28,33 +30,9 @@ from totora import (
     Settings,
 )
 from totora.aio.remote import connection
-from totora.aio.remote.client_link import ClientLink
 from totora.aio.remote.client_stream import LATE, ClientEnd
-from totora.cli.demo.cluster import free_addresses
 from totora.core.messages import RequestVote
 from totora.wire.handshake import Welcome, encode_handshake
-
-
-def at_least(things: Sized, count: int) -> bool:
-    return len(things) >= count
-
-
-def link(client: Client[Any]) -> ClientLink:
-    return client._find_backend()
-
-
-def begin_with(client: Client[Any], address: Address) -> None:
-    """Set the node that the client tries first. Otherwise, it is chosen at random."""
-    link(client)._connection._place = link(client)._addresses.index(address)
-
-
-@asynccontextmanager
-async def client_of(nodes: dict[NodeId, Address], first: NodeId | None = None) -> AsyncGenerator[Client[str]]:
-    async with Client(nodes, entry_type=str) as client:
-        if first is not None:
-            begin_with(client, nodes[first])
-        yield client
-
 
 # -- finding a node --------------------------------------------------------------------------------
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.aio.test_streams import HELLO, Clock, End
+from tests.aio.streams import HELLO, Clock, End
 from totora.aio.links import client_buffers
 from totora.wire.frames import frame
 

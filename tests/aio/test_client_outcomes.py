@@ -12,9 +12,11 @@ from typing import Any
 import msgspec
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
 from tests.aio.answering import Answer, answering, says
-from tests.aio.test_client import at_least, client_of, link
-from tests.processes.waiting import HANG_S, QUICK, eventually, run, running
+from tests.aio.clients import at_least, client_of, link
+from tests.nodes import QUICK, running
 from totora import (
     Client,
     ConfigurationError,
@@ -26,7 +28,6 @@ from totora import (
     Unavailable,
 )
 from totora.aio.remote import questions
-from totora.cli.demo.cluster import free_addresses
 from totora.core.messages import Propose
 from totora.wire import codec
 from totora.wire.frames import FRAME_BYTES_MAX, FrameReader

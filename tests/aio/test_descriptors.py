@@ -4,48 +4,22 @@ from __future__ import annotations
 
 import os
 import resource
-from collections.abc import Generator
-from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
 
 import pytest
 
-from tests.processes.waiting import run
+from support.ports import free_addresses
+from support.waiting import run
+from tests.aio.descriptors import none_left, null
 from totora import Client, Node, Settings
 from totora.aio.system import descriptors
 from totora.aio.system.descriptors import FOR_FILES, KEPT, LIMITS, hold, opened, raise_limit, refill, release
-from totora.cli.demo.cluster import free_addresses
 from totora.core import log
 from totora.errors import Unavailable
-
-ROOM: Final = 100
-
-
-def null() -> int:
-    return os.open(os.devnull, os.O_RDONLY)
 
 
 def count() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
-
-
-@contextmanager
-def none_left() -> Generator[None]:
-    """Use up all file descriptors that this process may open."""
-    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
-    highest = max(int(path.name) for path in Path("/proc/self/fd").iterdir())
-    taken: list[int] = []
-    resource.setrlimit(resource.RLIMIT_NOFILE, (highest + ROOM, limits[1]))
-    try:
-        with suppress(OSError):
-            while True:
-                taken.append(null())
-        yield
-    finally:
-        for descriptor in taken:
-            os.close(descriptor)
-        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
 def test_a_few_are_held_while_a_node_listens() -> None:

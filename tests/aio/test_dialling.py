@@ -12,12 +12,13 @@ from typing import Any, Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.certificates import run_on
-from tests.processes.waiting import eventually, run, running
+from tests.nodes import running
 from totora.aio.system import dialling
 from totora.aio.system.dialling import Dialler
 from totora.aio.system.resolving import Place, look_up
-from totora.cli.demo.cluster import free_addresses
 from totora.types import Address
 
 LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])

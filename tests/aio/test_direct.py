@@ -10,9 +10,10 @@ from typing import Any, Final
 
 import pytest
 
-from tests.processes.waiting import QUICK, run
+from support.ports import free_addresses
+from support.waiting import run
+from tests.nodes import QUICK
 from totora import Client, ConfigurationError, Node, Replicated, command, query
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Counter
 from totora.sim import Cluster
 

@@ -7,11 +7,12 @@ from dataclasses import replace
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
 from tests.cli.shell import totora
-from tests.processes.waiting import HANG_S, QUICK, eventually, run
+from tests.nodes import QUICK
 from totora import Client, ConfigurationError, Node, NodeStopped, Replicated, StorageError, command, query
 from totora.aio.server import directory_watch
-from totora.cli.demo.cluster import free_addresses
 from totora.core import log
 from totora.objects import Dict
 

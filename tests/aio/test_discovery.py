@@ -12,12 +12,13 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.certificates import Authority
 from tests.aio.strangers import Stranger, hello, streams_in_memory
-from tests.processes.waiting import QUICK, eventually, run
+from tests.nodes import QUICK
 from totora import ConfigurationError, Discovery, Node, NodeStopped, Settings, id_of_host
 from totora.aio.server.discovery import UNIDENTIFIED_MAX, BootstrapRunner
-from totora.cli.demo.cluster import free_addresses
 from totora.core.configuration import Member
 from totora.types import Address, NodeId
 from totora.wire.entry_types import NodeTypes

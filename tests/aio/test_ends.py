@@ -13,13 +13,14 @@ from typing import Any, Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually
 from tests.aio.answering import answering, says
 from tests.aio.certificates import run_on
 from tests.aio.strangers import Stranger, hello, streams_in_memory
-from tests.processes.waiting import QUICK, eventually
+from tests.nodes import QUICK
 from tests.wire.samples import framed
 from totora import Client, Node, NodeStopped, Settings
-from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import join_payloads
 from totora.core.messages import Propose, ProposeRejected
 from totora.ports import Stream

@@ -12,9 +12,10 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from tests.processes.waiting import QUICK, eventually, run
+from support.ports import free_addresses
+from support.waiting import eventually, run
+from tests.nodes import QUICK
 from totora import Client, Node, Replicated, command
-from totora.cli.demo.cluster import free_addresses
 from totora.errors import ConfigurationError
 from totora.wire.entry_types import EntryTypes
 

@@ -9,12 +9,13 @@ from typing import Any
 
 import pytest
 
-from tests.aio.test_ranges import KINDS, face_of
-from tests.processes.waiting import HANG_S, QUICK, run
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
+from tests.aio.callers import KINDS, face_of
+from tests.nodes import QUICK
 from totora import EntryTooLarge, InvalidRequest, NodeStopped, RaftError
 from totora.aio import Client, Node
 from totora.aio.api.log_api import LogApi
-from totora.cli.demo.cluster import free_addresses
 
 Ask = Callable[[LogApi[bytes]], "asyncio.Future[Any]"]
 

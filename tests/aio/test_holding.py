@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.logs import events
-from tests.processes.waiting import QUICK, eventually, run
+from tests.nodes import QUICK
 from totora import Client, LeaseLost, Node
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Dict, Locks, Queue
 
 

@@ -16,15 +16,15 @@ from typing import Any, Final
 import msgspec
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.strangers import Host, Stranger, hello, node_alone
 from tests.levels import by_level
 from tests.logs import events
-from tests.processes.waiting import eventually, run
 from tests.wire.samples import HANDSHAKES, SAMPLES, any_value, bits_flipped, framed
 from totora import Client, DecodeFailed, Node, Settings
 from totora.aio.links.streams import BUFFERED_BYTES_MAX
 from totora.aio.links.tcp import CLIENTS_MAX, UNIDENTIFIED_FEW, UNIDENTIFIED_MAX
-from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import join_payloads
 from totora.core.messages import (
     AppendEntries,

@@ -11,14 +11,15 @@ from typing import Any, Final
 import msgspec
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.answering import Answer, answering, says
 from tests.aio.certificates import complaints, peer, refusal
 from tests.aio.strangers import hello
-from tests.processes.waiting import QUICK, eventually, run
+from tests.nodes import QUICK
 from tests.wire.samples import SAMPLES, framed
 from totora import Node
 from totora.aio.links.tcp import Links
-from totora.cli.demo.cluster import free_addresses
 from totora.types import NodeId
 from totora.wire.frames import frame
 from totora.wire.handshake import Refusal, Welcome, encode_handshake

@@ -5,10 +5,10 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-from tests.processes.waiting import run
+from support.ports import free_addresses
+from support.waiting import run
 from totora import Node
 from totora.aio.system.disk import RealDisk
-from totora.cli.demo.cluster import free_addresses
 from totora.storage.frozen import frozen
 
 

@@ -13,10 +13,10 @@ from typing import Final
 import pytest
 
 import totora
-from tests.processes.waiting import run
+from support.ports import free_addresses
+from support.waiting import run
 from totora import Node
 from totora.aio.system.log_messages import EVENTS, message_of
-from totora.cli.demo.cluster import free_addresses
 
 LEVELS: Final = {"debug", "info", "warning", "error"}
 

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
 from tests.processes.till import Till
-from tests.processes.waiting import HANG_S, run
 from totora import Client, ConfigurationError, Node, NodeStopped
 from totora.aio.api import portal
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Counter
 
 

@@ -12,7 +12,9 @@ from typing import TypeAlias
 import msgspec
 import pytest
 
-from tests.processes.waiting import QUICK, eventually, run
+from support.ports import free_addresses
+from support.waiting import eventually, run
+from tests.nodes import QUICK
 from totora import (
     Address,
     Client,
@@ -24,7 +26,6 @@ from totora import (
     QueryFailed,
     RemoteError,
 )
-from totora.cli.demo.cluster import free_addresses
 
 
 class SoldOut(Exception):

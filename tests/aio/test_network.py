@@ -11,11 +11,11 @@ from typing import Any, Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually
 from tests.aio.certificates import Authority, run_on
 from tests.logs import events
-from tests.processes.waiting import eventually
 from totora.aio.system.network import AsyncioNetwork
-from totora.cli.demo.cluster import free_addresses
 from totora.ports import Stream
 from totora.types import Address
 

@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.processes.waiting import QUICK, eventually, run
+from support.ports import free_addresses
+from support.waiting import eventually, run
+from tests.nodes import QUICK
 from totora import (
     Client,
     Compacted,
@@ -22,7 +24,6 @@ from totora import (
     command,
     query,
 )
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Change, Counter, Dict, Queue, Set, Versioned
 
 

@@ -11,9 +11,10 @@ from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 
-from tests.processes.waiting import QUICK, eventually_in_thread, run
+from support.ports import free_addresses
+from support.waiting import eventually_in_thread, run
+from tests.nodes import QUICK
 from totora import Client, ConfigurationError, DecodeFailed, LeaseLost, Node, NotYet
-from totora.cli.demo.cluster import free_addresses
 from totora.machines.objects import Handle
 from totora.objects import Barriers, Change, Counter, Dict, Held, Jobs, Locks, Queue, Set
 

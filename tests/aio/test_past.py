@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import run
 from tests.cli.shell import totora
-from tests.processes.waiting import run
 from totora import Compacted, Node, OutOfRange, Replicated, Settings, command, query, state_at
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Locks
 
 

@@ -5,36 +5,22 @@ from __future__ import annotations
 import asyncio
 import gc
 import weakref
-from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
 from typing import Any
 
 import msgspec
 import pytest
 
-from tests.processes.waiting import HANG_S, QUICK, run
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
+from tests.aio.callers import KINDS, face_of
+from tests.nodes import QUICK
 from totora import Client, Entry, Node, OutOfRange, Overloaded, RangeTooLarge
 from totora.aio.api import log_api as face_module
 from totora.aio.api import ranges as ranges_module
-from totora.aio.api.log_api import LogApi
 from totora.aio.remote.questions import Questions
-from totora.cli.demo.cluster import free_addresses
 from totora.config import RANGE_BYTES_MAX
 from totora.core.batch import HEADER_BYTES
 from totora.wire.client import ReadRanges
-
-KINDS = pytest.mark.parametrize("kind", ["node", "client"])
-
-
-@asynccontextmanager
-async def face_of(kind: str) -> AsyncGenerator[LogApi[bytes]]:
-    nodes = free_addresses(1)
-    async with Node(1, nodes, entry_type=bytes, settings=QUICK) as node:
-        if kind == "node":
-            yield node
-        else:
-            async with Client(nodes, entry_type=bytes) as client:
-                yield client
 
 
 @KINDS

@@ -10,14 +10,14 @@ from dataclasses import replace
 
 import pytest
 
-from tests.aio.test_backup import NOW_NS, copied
-from tests.aio.test_restored import restored
-from tests.processes.waiting import QUICK, eventually, run
+from support.ports import free_addresses
+from support.waiting import eventually, run
+from tests.aio.backups import NOW_NS, copied, restored
+from tests.nodes import QUICK
 from tests.sim.bookings import release
 from totora import Client, CommandFailed, LocalFailure, Node, RaftError, ReplayMismatch
 from totora.aio.server import note_writer
 from totora.aio.server.local_failures import is_local
-from totora.cli.demo.cluster import free_addresses
 from totora.monitoring.health import Readiness
 
 
@@ -61,7 +61,7 @@ def test_later_release_restores_a_backup(tmp_path):
         ):
             await old.reserve(8)
             await copied(addresses, tmp_path)
-        data = restored(tmp_path, "new", addresses[1], NOW_NS)
+        data = restored(tmp_path, 1, addresses[1], "new", NOW_NS)
         async with Node(1, addresses, objects=[new := release(4)()], data_dir=data, settings=QUICK) as node:
             assert await new.all() == [8]
             assert node.status().first_index == 1

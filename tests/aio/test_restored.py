@@ -10,27 +10,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.aio.test_backup import NOW_NS, copied
-from tests.processes.waiting import QUICK, run, running
+from support.ports import free_addresses
+from support.waiting import run
+from tests.aio.backups import NOW_NS, copied, restored
+from tests.nodes import QUICK, running
 from totora import Address, Client, Compacted, ConfigurationError, Node, NodeId, Replicated, command
 from totora.aio.system.disk import RealDisk
-from totora.cli.demo.cluster import free_addresses
 from totora.core import versions
 from totora.machines.objects import Handle
 from totora.objects import Dict, Locks, Queue
-from totora.storage.backup import open_backup
 from totora.storage.rescue import rescue
-from totora.storage.restoring import plan, restore
 
 HOUR_NS = 3_600 * 10**9
-
-
-def restored(folder: Path, name: str, address: Address, now_ns: int) -> Path:
-    """Restore the backup in `folder`, and return the data directory of the new node 1."""
-    with open_backup(RealDisk(str(folder), read_only=True), "backup") as backup:
-        disk = RealDisk(str(folder / name))
-        restore(backup, plan(backup, 1, address), disk, random.Random(1), QUICK.segment_bytes, now_ns)
-    return folder / name
 
 
 @dataclass
@@ -63,7 +54,7 @@ def test_numbers_that_a_cluster_gave_out_after_its_copy_are_not_given_out_again(
             given = max([await old.numbers() for _ in range(3)])
             position = await node.read_index()
 
-        data = restored(tmp_path, "new", places[1], NOW_NS)
+        data = restored(tmp_path, 1, places[1], "new", NOW_NS)
         new, joined = Objects(), Objects()
         async with AsyncExitStack() as stack:
             node = await stack.enter_async_context(new.node(1, alone, data))
@@ -85,7 +76,7 @@ def test_numbers_that_a_cluster_gave_out_after_its_copy_are_not_given_out_again(
             later = await joined.numbers()
 
         for name, now_ns in (("second", NOW_NS + HOUR_NS), ("third", NOW_NS + 2 * HOUR_NS)):
-            data = restored(tmp_path, name, places[1], now_ns)
+            data = restored(tmp_path, 1, places[1], name, now_ns)
             new = Objects()
             async with new.node(1, alone, data):
                 before, later = later, await new.numbers()
@@ -103,7 +94,7 @@ def test_whoever_reads_a_log_goes_on_or_is_told_that_it_cannot(tmp_path: Path) -
             entries = [await nodes[1].propose(f"old {n}") for n in range(3)]
             await copied(places, tmp_path)
             lost = [await nodes[1].propose(f"lost {n}") for n in range(3)]
-        data = restored(tmp_path, "new", places[1], NOW_NS)
+        data = restored(tmp_path, 1, places[1], "new", NOW_NS)
         async with Node(1, places, entry_type=str, data_dir=data, settings=QUICK) as node:
             added = await node.propose("new")
             going_on = node.watch(entries[-1].index + 1)
@@ -156,7 +147,7 @@ def test_a_watcher_that_meets_the_restored_cluster_is_told_so(tmp_path: Path) ->
                 changes = there.prices.watch(revision=0)
                 assert (await anext(changes)).value == "old"
                 waiting = asyncio.ensure_future(anext(changes))
-            data = restored(tmp_path, "new", places[1], NOW_NS)
+            data = restored(tmp_path, 1, places[1], "new", NOW_NS)
             async with Objects().node(1, places, data):
                 with pytest.raises(
                     ConfigurationError, match="the former one was restored from a copy, or replaced"
@@ -198,7 +189,7 @@ def test_copies_have_the_original_state(rules, with_snapshot, tmp_path, monkeypa
                     await node.snapshot()
                 expected = await document.edit() + 1
                 await copied(nodes, tmp_path)
-        restored(tmp_path, "new", nodes[1], NOW_NS)
+        restored(tmp_path, 1, nodes[1], "new", NOW_NS)
         rescue(RealDisk(str(tmp_path / "old")), random.Random(1), QUICK.segment_bytes, NOW_NS)
         assert [await next_result("new"), await next_result("old")] == [expected] * 2, "restored state"
 

@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.waiting import QUICK, eventually, run
+from support.ports import free_addresses
+from support.waiting import eventually, run
+from tests.nodes import QUICK
 from totora import (
     Client,
     Compacted,
@@ -20,7 +22,6 @@ from totora import (
     SnapshotStatus,
     Unavailable,
 )
-from totora.cli.demo.cluster import free_addresses
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
 from totora.storage.snapshots import snapshot_name
 

@@ -14,9 +14,10 @@ from typing import Any, TypeVar
 
 import pytest
 
-from tests.processes.waiting import QUICK, run
+from support.ports import free_addresses
+from support.waiting import run
+from tests.nodes import QUICK
 from totora import ConfigurationError, Node, Replicated, SnapshotFailed, command
-from totora.cli.demo.cluster import free_addresses
 from totora.machines.encoding.state import Attribute
 
 ReplicatedT = TypeVar("ReplicatedT", bound=Replicated)

@@ -2,11 +2,12 @@
 
 import pytest
 
-from tests.aio.test_backup import copied, restored
-from tests.processes.waiting import QUICK, run
+from support.ports import free_addresses
+from support.waiting import run
+from tests.aio.backups import copied, restored
+from tests.nodes import QUICK
 from tests.released.release import programs, python
 from totora import Baseline, ConfigurationError, Node, state_at
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Dict
 
 

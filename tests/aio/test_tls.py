@@ -11,6 +11,8 @@ from typing import Any, Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
 from tests.aio.certificates import (
     Authority,
     Contexts,
@@ -21,11 +23,9 @@ from tests.aio.certificates import (
     with_tls,
 )
 from tests.aio.strangers import Stranger, hello
-from tests.processes.waiting import HANG_S, eventually, run
 from totora import Client, ConfigurationError, Node, RaftError, RaftNode, Settings, Unavailable
 from totora.aio.links.tcp import Links
 from totora.aio.system import network
-from totora.cli.demo.cluster import free_addresses
 from totora.types import NodeId
 from totora.wire.handshake import encode_handshake
 

@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.certificates import Authority, refusal, with_tls
 from tests.logs import events
-from tests.processes.waiting import eventually, run
 from totora import Client, tls_contexts
 from totora.aio.system import expiry
 from totora.aio.system.tls import current_context, tls_failure
-from totora.cli.demo.cluster import free_addresses
 
 DAY = dt.timedelta(days=1)
 

@@ -10,11 +10,12 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.strangers import Stranger, hello
-from tests.processes.waiting import QUICK, eventually, run
+from tests.nodes import QUICK
 from totora import Node
 from totora.aio.links.tcp import Links
-from totora.cli.demo.cluster import free_addresses
 from totora.wire.entries import EntryCodec
 from totora.wire.handshake import Hello, Refusal, StreamRole, Welcome, hash_of_list
 

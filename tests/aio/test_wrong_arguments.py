@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
 from totora import ConfigurationError, InvalidRequest, Node
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Counter, Dict
 
 

@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from tests.processes.waiting import HANG_S, eventually_in_thread
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
 from totora import NodeId
-from totora.cli.demo.cluster import free_addresses
 
 __all__ = ["TOTORA", "Cluster", "Ended", "environment", "python", "running_cluster", "started", "totora"]
 

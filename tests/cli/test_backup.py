@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from support.ports import free_addresses
+from tests.cli.damage import spoil
 from tests.cli.shell import Cluster, running_cluster, started, totora
-from tests.cli.test_offline import spoil
-from totora.cli.demo.cluster import free_addresses
 from totora.cli.support.text import NEW_NUMBERS
 
 

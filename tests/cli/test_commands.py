@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from support.waiting import HANG_S
 from tests.cli.shell import TOTORA, Cluster, environment, running_cluster, started, totora
-from tests.processes.waiting import HANG_S
+from tests.logs import read_log
 from totora import Entry
-from totora.cli.demo.logs import read_log
 
 LARGEST = 1 << 20
 

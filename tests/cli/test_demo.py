@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment, python, started, totora
 from tests.levels import by_level
-from tests.processes.waiting import HANG_S, eventually_in_thread
 from totora import Entry
 from totora.cli.demo.command import run_demo
 from totora.cli.demo.logs import read_log

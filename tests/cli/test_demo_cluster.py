@@ -7,8 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from tests.cli.test_demo_views import status
-from tests.processes.waiting import run
+from support.waiting import run
+from tests.cli.statuses import status
 from totora import NodeStatus
 from totora.cli.demo.cluster import LocalCluster
 

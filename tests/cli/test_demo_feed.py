@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.processes.waiting import run
+from support.waiting import run
 from totora import Entry, OutcomeUnknown
 from totora.cli.demo.feed import Feed
 from totora.cli.support.exits import Failed

@@ -10,32 +10,13 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from totora import NodeStatus
+from tests.cli.statuses import status
 from totora.cli.demo.command import _view as view_for
 from totora.cli.demo.live import LiveView
 from totora.cli.demo.views import Event, JsonView, Mark, PlainView, Scene, View
-from totora.types import RoleName
 
 KILLED = Event(5.27, "killed", "kill -9: node 3, the leader, is dead", "kill", {"node": 3})
 TOOK_OVER = Event(5.31, "took_over", "node 2 took over in term 2", "good", {"node": 2, "failover_ms": 40.2})
-
-
-def status(id: int, role: RoleName, commit_index: int) -> NodeStatus:
-    return NodeStatus(
-        id=id,
-        role=role,
-        term=2,
-        leader=2,
-        last_index=commit_index + 7,
-        commit_index=commit_index,
-        applied_index=commit_index,
-        durable_index=commit_index,
-        cluster_id="c",
-        store_id="s",
-        incarnation=1,
-        volatile=False,
-        peers=(),
-    )
 
 
 def scene(**marks: Mark) -> Scene:

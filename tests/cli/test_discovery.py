@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from support.waiting import eventually_in_thread
 from tests.cli.shell import Cluster, totora
-from tests.processes.waiting import eventually_in_thread
 from totora.types import NodeId
 
 

@@ -11,11 +11,11 @@ from typing import IO
 
 import pytest
 
+from support.waiting import HANG_S, eventually_in_thread, run
 from tests.cli.shell import Cluster, started
 from tests.levels import by_level
-from tests.processes.waiting import HANG_S, eventually_in_thread, run
+from tests.logs import read_log
 from totora import Client, NodeStatus
-from totora.cli.demo.logs import read_log
 
 CHUNK_LINES = 100
 

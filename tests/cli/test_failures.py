@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import run
 from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
-from tests.processes.waiting import QUICK, run
+from tests.nodes import QUICK
 from totora import Node
-from totora.cli.demo.cluster import free_addresses
 
 # -- no cluster
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually_in_thread
 from tests.cli.shell import Cluster, python, running_cluster, started, totora
 from tests.levels import by_level
-from tests.processes.waiting import eventually_in_thread
-from totora.cli.demo.cluster import free_addresses
 from totora.types import NodeId
 
 

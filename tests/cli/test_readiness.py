@@ -6,10 +6,10 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
 
+from support.ports import free_addresses
 from tests.aio.certificates import Authority
 from tests.cli.shell import started, totora
 from totora.aio.system.tls import tls_contexts
-from totora.cli.demo.cluster import free_addresses
 from totora.types import format_address
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from support.ports import free_addresses
 from tests.cli.shell import running_cluster, started, totora
-from totora.cli.demo.cluster import free_addresses
 
 
 def test_a_cluster_goes_on_from_its_last_node(tmp_path: Path) -> None:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
-from tests.processes.waiting import HANG_S, eventually_in_thread
-from totora.cli.demo.cluster import free_addresses
 
 
 @pytest.fixture(scope="module")

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, Cluster, environment, running_cluster, started
-from tests.processes.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
 
 SIGNALS = [(signal.SIGINT, 130, "interrupted"), (signal.SIGTERM, 143, "terminated")]

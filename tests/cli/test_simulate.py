@@ -7,19 +7,18 @@ import os
 import re
 import shlex
 import signal
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 
+from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.in_process import AGAIN, SEED, InThreads, invoke
 from tests.cli.shell import Ended, started, totora
-from tests.cli.test_terminal import terminal
-from tests.cli.test_usage import invoke
+from tests.cli.terminal import terminal
 from tests.levels import by_level, level
 from tests.mutants.example import BREAKS, BROKEN, planted_everywhere
-from tests.processes.waiting import HANG_S, eventually_in_thread
 from totora.cli.simulate.view import replay_words
 from totora.sim.faults import FAULTS
 from totora.sim.simulation import Plan
@@ -27,15 +26,6 @@ from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import load_history
 
 SHORT = ("--seconds", "5", "--jobs", "1", "--workload", "log")
-AGAIN = ("--seconds", f"{BREAKS.seconds:g}", "--jobs", "1", "--workload", "log")
-SEED = str(BREAKS.seed)
-
-
-class InThreads(ThreadPoolExecutor):
-    """Replaces the worker processes, each of which needs half a second to start."""
-
-    def kill(self) -> None:
-        self.shutdown(cancel_futures=True)
 
 
 def simulate(*words: str | Path) -> Ended:

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import running_cluster, started
-from tests.processes.waiting import HANG_S, eventually_in_thread
 from totora.cli.support import supervisor
 
 JOB = """

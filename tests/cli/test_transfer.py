@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually_in_thread
 from tests.cli.shell import Cluster, running_cluster, totora
-from tests.processes.waiting import eventually_in_thread
-from totora.cli.demo.cluster import free_addresses
 
 
 @pytest.fixture(scope="module")

@@ -20,6 +20,7 @@ from totora.core.messages import AppendAccepted, AppendEntries, TimeoutNow
 from totora.core.quorum import has_quorum
 from totora.core.roles import Follower, Leader
 
+from .changes import ask, wanted
 from .cluster import Cluster, Envelope, chosen, founded, store_id
 
 SETTINGS = Settings()
@@ -31,23 +32,6 @@ def led(size: int = 3, joiners: int = 0) -> Cluster:
     c.elect(1)
     c.advance(150)
     return c
-
-
-def wanted(id: int, *, voter: bool = True) -> Wanted:
-    return Wanted(id, "host", id, voter)
-
-
-def ask(
-    c: Cluster,
-    add: Iterable[Wanted] = (),
-    remove: Iterable[int] = (),
-    *,
-    id: int = 1,
-    basis: int | None = None,
-    number: int = 1,
-) -> list[fx.Effect]:
-    basis = c.nodes[id].configuration.version if basis is None else basis
-    return c.step(id, ev.ChangeRequested(("test", number), Change(tuple(add), tuple(remove), basis)))
 
 
 def refusals(c: Cluster, id: int = 1) -> list[str]:

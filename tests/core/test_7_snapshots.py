@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from totora.config import Settings
 from totora.core import effects as fx
 from totora.core import events as ev
 from totora.core import progress
@@ -24,42 +23,9 @@ from totora.core.summary import LogSummary, Snapshot
 from totora.errors import ProtocolError
 
 from .cluster import MS, Cluster, chosen, entry, founded, noop, sent, terms
+from .snapshots import PAYLOAD, STEP_BYTES, cluster, fill, left_behind
 
-STEP_BYTES = 1_000
 KEY = ("test", 5)
-PAYLOAD = b"x" * 400
-"""Two or three of these payloads cross a snapshot mark."""
-
-
-def cluster(*, snapshot_s: float | None = None, size: int = 3) -> Cluster:
-    """Return a cluster that server 1 leads and in which all servers take snapshots."""
-    settings = Settings(snapshot_bytes=STEP_BYTES, snapshot_s=snapshot_s)
-    c = Cluster(size, settings=settings, is_founded=True)
-    c.elect(1)
-    c.deliver()
-    return c
-
-
-def fill(c: Cluster, times: int = 3) -> None:
-    for _ in range(times):
-        c.propose(1, PAYLOAD)
-        c.deliver()
-    c.advance(c.settings.heartbeat_s * 1_000)
-
-
-def left_behind(snapshots: int = 2) -> Cluster:
-    """Return a cluster in which server 3 was disconnected while the leader took two snapshots.
-
-    Server 3 lacks compacted entries.
-    """
-    c = cluster()
-    c.crash(3)
-    for _ in range(snapshots):
-        fill(c)
-        c.take_snapshot(1)
-    c.drop()
-    c.restart(3)
-    return c
 
 
 # -- taking them

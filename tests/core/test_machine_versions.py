@@ -8,24 +8,9 @@ from totora.core import effects as fx
 from totora.core.batch import Kind
 from totora.errors import ConfigurationError
 
+from .changes import ask, in_force, upgraded, wanted
 from .cluster import Cluster
-from .test_6_membership import ask, wanted
-from .test_7_snapshots import left_behind
-
-
-def upgraded(c: Cluster, *ids: int, version: int = 2) -> None:
-    """Restart these servers, one after the other, with a newer version of the state machine."""
-    for id in ids:
-        c.crash(id)
-        c.machine_versions[id] = version
-        c.restart(id)
-        c.until_leader(within_ms=2_000)
-        c.advance(300)
-
-
-def in_force(c: Cluster) -> set[int]:
-    """Return the committed versions that the running servers have."""
-    return {node.log.summary.settled_version for id, node in c.nodes.items() if id not in c.down}
+from .snapshots import left_behind
 
 
 def led(*versions: int, joiners: int = 0) -> Cluster:

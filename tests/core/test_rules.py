@@ -5,8 +5,8 @@ from __future__ import annotations
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.summary import LogSummary
 
+from .changes import ask, wanted
 from .cluster import Cluster
-from .test_6_membership import ask, wanted
 
 
 def restarted(c: Cluster, id: int, rules: int) -> None:

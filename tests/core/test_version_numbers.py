@@ -11,8 +11,8 @@ from totora.core import versions
 from totora.core.version_numbers import includes, joined, library_of, library_version, program_of
 from totora.errors import ConfigurationError
 
+from .changes import in_force, upgraded
 from .cluster import Cluster
-from .test_machine_versions import in_force, upgraded
 
 NEEDS_2 = library_version(2)
 

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
 from bench.counts import _Profiler
-from tests.sim.test_watch import client_elsewhere
+from tests.sim.clients import client_elsewhere
 from totora.aio.remote.polls import POLL_NS
 from totora.sim.world import Host, World
 from totora.wire import codec

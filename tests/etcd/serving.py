@@ -9,10 +9,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from support.ports import free_addresses
+from support.waiting import HANG_S
 from tests.http.clients import Client1, Client2, connected
-from tests.processes.waiting import HANG_S
 from totora import Address, Node, NodeId
-from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd
 from totora.etcd.wire.message import Message
 from totora.etcd.wire.protobuf import decode, encode

@@ -9,12 +9,12 @@ from typing import NamedTuple
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, LOOK_S, eventually, run
+from tests.etcd.logins import asked, enable, login
 from tests.etcd.serving import GRPC, Member
-from tests.etcd.test_logins import asked, enable, login
 from tests.http.clients import Client2, connected
-from tests.processes.waiting import HANG_S, LOOK_S, eventually, run
 from totora import Node, Replicated, Settings
-from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd
 from totora.etcd.server import passwords, readiness
 from totora.etcd.server.methods import BY_NAME, METHODS, Right

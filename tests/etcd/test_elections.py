@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
+from support.waiting import eventually, run
 from tests.etcd.serving import ask, call, serving, subscribed
-from tests.processes.waiting import eventually, run
 from totora.etcd import KeyValue
 from totora.etcd.server.elections import _withdrawal
 from totora.etcd.store import Store

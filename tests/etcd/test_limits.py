@@ -9,11 +9,11 @@ from itertools import islice
 
 import pytest
 
+from support.waiting import eventually, run
 from tests.etcd.channel import channel, framed
 from tests.etcd.recorded import encoded_request, recorded
 from tests.etcd.serving import ask, serving
 from tests.levels import by_level
-from tests.processes.waiting import eventually, run
 from totora.core.versions import RULES
 from totora.etcd import EtcdError
 from totora.etcd.server import events, sender, services, watches

@@ -13,11 +13,12 @@ from typing import Any
 
 import pytest
 
+from support.waiting import run
 from tests.aio.certificates import Authority
+from tests.etcd.logins import asked, enable, login
 from tests.etcd.serving import Member, ask, serving
 from tests.http.clients import Client1, connected
-from tests.processes.waiting import run
-from totora import Address, Client, ConfigurationError
+from totora import Client, ConfigurationError
 from totora.etcd import Etcd, EtcdError, PutRequest
 from totora.etcd.server import passwords
 from totora.etcd.store import requests
@@ -30,38 +31,6 @@ NO_TOKEN = 401, 16, "etcdserver: invalid auth token"
 @pytest.fixture(autouse=True)
 def quick_hashes(monkeypatch):
     monkeypatch.setattr(passwords, "HASH_N", 2)
-
-
-async def asked(address: Address, path: str, body: dict[str, Any], token: str = "") -> Any:
-    """The answer, or the status, the code and the text of an error."""
-    async with connected(address) as streams:
-        headers = (("authorization", token),) if token else ()
-        response = await Client1(*streams).request(
-            "POST", f"/v3/{path}", *headers, body=json.dumps(body).encode()
-        )
-        answer = json.loads(response.data)
-        return answer if response.status == 200 else (response.status, answer["code"], answer["message"])
-
-
-async def login(member: Member, name: str, password: str) -> str:
-    answer = await asked(member.address, "auth/authenticate", {"name": name, "password": password})
-    token: str = answer["token"]
-    return token
-
-
-async def enable(member: Member) -> None:
-    """Require users: root, and ann, who may read and change the keys that begin with a."""
-    range_ = {"key": "YQ==", "range_end": "Yg=="}
-    for path, body in (
-        ("user/add", {"name": "root", "password": "secret"}),
-        ("user/grant", {"user": "root", "role": "root"}),
-        ("user/add", {"name": "ann", "password": "1234"}),
-        ("role/add", {"name": "writer"}),
-        ("role/grant", {"name": "writer", "perm": {"permType": "READWRITE", **range_}}),
-        ("user/grant", {"user": "ann", "role": "writer"}),
-        ("enable", {}),
-    ):
-        assert "header" in await asked(member.address, f"auth/{path}", body), path
 
 
 def test_users_may_do_what_their_roles_permit() -> None:

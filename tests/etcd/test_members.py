@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.etcd.serving import ask, serving
-from tests.processes.waiting import eventually, run
 from totora import ConfigurationError, Node
-from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd
 from totora.etcd.server import listener
 

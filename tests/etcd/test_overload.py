@@ -16,12 +16,12 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
 from tests.aio.strangers import hello
 from tests.etcd.channel import channel, framed
 from tests.http.clients import Client1, connected
-from tests.processes.waiting import HANG_S, run
 from totora import Client
-from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import join_payloads
 from totora.core.messages import Propose
 from totora.etcd import Etcd

@@ -5,12 +5,12 @@ import ssl
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.certificates import Authority
 from tests.etcd.serving import ask
 from tests.http.clients import connected
-from tests.processes.waiting import eventually, run
 from totora import Client, ConfigurationError, Node, RaftError, Stale, tls_server_context
-from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd
 from totora.objects import Counter
 

@@ -1,10 +1,10 @@
 """Health checks and metrics on the port for etcd's clients."""
 
+from support.ports import free_addresses
+from support.waiting import run
 from tests.etcd.serving import ask, call, serving, subscribed
 from tests.http.clients import Client1, connected
-from tests.processes.waiting import run
 from totora import Node, Settings
-from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd
 from totora.etcd.wire.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
 

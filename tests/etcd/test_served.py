@@ -12,13 +12,13 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.etcd.recorded import Recorded, recorded
 from tests.etcd.serving import ask, call, serving, subscribed
 from tests.http.clients import Client1, connected
 from tests.levels import by_level
-from tests.processes.waiting import eventually, run
 from totora import Address, Client, ConfigurationError
-from totora.cli.demo.cluster import free_addresses
 from totora.etcd import Etcd, EtcdError
 from totora.etcd.wire import kv
 from totora.etcd.wire.cluster import (

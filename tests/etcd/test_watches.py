@@ -7,9 +7,9 @@ import json
 
 import pytest
 
+from support.waiting import run
 from tests.etcd.serving import GRPC, Stream, serving, subscribed
 from tests.http.clients import Client2, connected
-from tests.processes.waiting import run
 from totora.etcd import Etcd, EtcdError, Event, EventType, PutRequest
 from totora.etcd.server import services, watches
 from totora.etcd.wire.kv import (

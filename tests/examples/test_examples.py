@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import urllib.error
 import urllib.request
 from collections.abc import Generator, Iterator
@@ -13,52 +12,17 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment, running_cluster, totora
-from tests.processes.waiting import HANG_S, eventually_in_thread
+from tests.examples.process import ROOT, Process
 from tests.programs import Program
-from totora.cli.demo.cluster import free_addresses
-
-ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with running_cluster(tmp_path_factory.mktemp("served"), command="serve") as cluster:
         yield cluster.spelled
-
-
-class Process:
-    """One that writes its words into a file."""
-
-    def __init__(self, out: Path, *words: str, cwd: Path = ROOT, **variables: str) -> None:
-        self._out = out
-        with out.open("wb") as file, open(os.devnull, "rb") as nothing:
-            self.program = Program(
-                ["-m", *words],
-                environment(**variables),
-                stdin=nothing,
-                stdout=file,
-                stderr=file,
-                cwd=cwd,
-            )
-
-    @property
-    def lines(self) -> list[str]:
-        return self._out.read_text().splitlines()
-
-    def end(self) -> None:
-        """kill -9."""
-        self.program.kill()
-        self.program.wait()
-
-    def says(self, what: str) -> str:
-        """Wait for a line with these words."""
-
-        def found() -> str | None:
-            assert self.program.poll() is None, self.lines
-            return next((line for line in self.lines if what in line), None)
-
-        return eventually_in_thread(f"it says {what!r}", found)
 
 
 @contextmanager

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from totora.cli.demo.cluster import free_addresses
+from support.ports import free_addresses
 
 
 def test_an_application_starts_again_in_the_next_test(

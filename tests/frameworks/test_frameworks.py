@@ -16,10 +16,11 @@ from typing import Any, Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
-from tests.processes.waiting import HANG_S, QUICK, eventually_in_thread
+from tests.nodes import QUICK
 from totora import Address, Node
-from totora.cli.demo.cluster import free_addresses
 from totora.objects import Counter
 
 PROGRAMS: Final = "tests.frameworks.programs"

@@ -14,11 +14,11 @@ from typing import Final
 
 import pytest
 
+from support.waiting import HANG_S, eventually, run
 from tests.aio.certificates import Authority, run_on
-from tests.aio.test_descriptors import none_left
+from tests.aio.descriptors import none_left
 from tests.http.clients import Client1, Client2, connected
 from tests.http.frames import PREFACE, raw
-from tests.processes.waiting import HANG_S, eventually, run
 from totora import Address
 from totora.http import connection, server
 from totora.http.exchange import Exchange, Handler

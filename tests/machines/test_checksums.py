@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.machines.test_restoring import CONTAINERS, RECORDS, Folder, holder, restart
+from tests.machines.holders import CONTAINERS, RECORDS, Folder, holder, restart
 from totora.machines import Buckets, Objects
 from totora.machines.encoding import pieces, state
 from totora.machines.snapshots.checksums import differing, fingerprint

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.levels import by_level
-from tests.machines.test_restoring import Booking, Paid, holder, restart
+from tests.machines.holders import Booking, Paid, holder, restart
 from totora import ConfigurationError, SnapshotFailed, evolved
 from totora.machines import Buckets, Objects
 from totora.machines.encoding.state import PART

@@ -3,63 +3,19 @@
 from __future__ import annotations
 
 import collections
-import enum
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, Final, Literal, TypedDict
+from typing import Any, Literal, TypedDict
 
 import msgspec
 import pytest
 
+from tests.machines.store import Colour, Label, Shelf, Store
 from totora.errors import ConfigurationError
 from totora.machines.builtin.plain import Counter
-from totora.machines.containers.buckets import Buckets
 from totora.machines.objects import Objects
 from totora.machines.replicated import Replicated, command, query
-
-
-class Colour(enum.Enum):
-    RED = "red"
-
-
-class Label(msgspec.Struct):
-    words: set[str]
-
-
-@dataclass
-class Shelf:
-    labels: list[Label]
-
-
-class Store(Replicated):
-    LIMIT: ClassVar[int] = 3
-    ROOM: Final = 4
-    stock: dict[str, int]
-    seen: set[str]
-    last: str | None
-    shelf: Shelf = Shelf([])
-    colour: Colour = Colour.RED
-    prices: Buckets[float]
-    rounds: int = 7
-    weight: float = 0
-
-    @command
-    def add(self, sku: str, count: int = 1, *, price: float, colour: Colour = Colour.RED) -> int:
-        """Put some in."""
-        self.stock[sku] = self.stock.get(sku, 0) + count
-        self.prices[sku] = price
-        self.colour, self.last = colour, sku
-        self.seen.add(sku)
-        return self.stock[sku]
-
-    @command
-    def all(self) -> dict[str, int]:
-        return self.stock
-
-    @query
-    def left(self, sku: str) -> int:
-        return self.stock.get(sku, 0)
 
 
 class Shop(Store):

@@ -7,79 +7,18 @@ from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from decimal import Decimal
-from functools import cached_property
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, TypedDict
 from uuid import UUID
 
 import msgspec
 import pytest
 
 from tests.levels import by_level
+from tests.machines.holders import CONTAINERS, Booking, Paid, holder, restart
 from totora import Replicated, command
 from totora.machines import Buckets, Objects
 from totora.machines.encoding.state import PART
 from totora.machines.snapshots import scan
-
-
-def holder(name="Shop", **attributes):
-    """An object with these attributes, each given as (annotation, value). A restart knows only the former."""
-
-    def touch(self) -> None: ...
-
-    body = {"__annotations__": {key: hint for key, (hint, _) in attributes.items()}, "touch": command(touch)}
-    replica = type(name, (Replicated,), body | {"__module__": __name__})()
-    for key, (_, value) in attributes.items():
-        setattr(replica, key, value)
-    return replica
-
-
-def restart(*replicas):
-    """The restored objects, followed by the losses."""
-    capture = Objects(replicas).capture()
-    parts = list(capture.parts())
-    for part in parts:
-        capture.verify(part)
-    copies = [type(each)() for each in replicas]
-    Objects(copies).restore(iter(parts))
-    return *copies, capture.losses
-
-
-RECORDS = {
-    "dataclass": lambda fields: make_dataclass("Row", fields),
-    "frozen dataclass": lambda fields: make_dataclass("Row", fields, frozen=True, slots=True),
-    "struct": lambda fields: msgspec.defstruct("Row", fields, rename="upper"),
-    "array struct": lambda fields: msgspec.defstruct("Row", fields, array_like=True, frozen=True, tag=True),
-    "named tuple": lambda fields: NamedTuple("Row", fields),
-    "typed dict": lambda fields: TypedDict("Row", dict(fields)),
-}
-
-
-def in_record(make):
-    def wrap(hint, value):
-        row = make([("id", int), ("it", hint)])
-        return list[row], [row(id=1, it=value)]
-
-    return wrap, lambda rows: rows[0]["it"] if isinstance(rows[0], dict) else rows[0].it
-
-
-CONTAINERS = {
-    "attribute": (lambda hint, value: (hint | None, value), lambda value: value),
-    "list": (lambda hint, value: (list[hint | None], [None, value]), lambda value: value[1]),
-    "dict": (lambda hint, value: (dict[int, list[hint]], {5: [], 3: [value]}), lambda value: value[3][0]),
-    "tuple": (lambda hint, value: (tuple[tuple[int, hint], ...], ((1, value),)), lambda value: value[0][1]),
-    "buckets": (lambda hint, value: (Buckets[hint], Buckets([("a", value)])), lambda value: value["a"]),
-    **{name: in_record(make) for name, make in RECORDS.items()},
-}
-"""How to put a value into each kind of container, and how to get it again."""
-
-
-@dataclass
-class Booking:
-    status: str = "held"
-
-    @cached_property
-    def loud(self):
-        return self.status.upper()
 
 
 @pytest.mark.parametrize("first", CONTAINERS)
@@ -177,11 +116,6 @@ def test_values_keep_their_classes(container):
 
 
 @dataclass
-class Paid(Booking):
-    cents: int = 0
-
-
-@dataclass
 class Ticket:
     rides: int
     left: int = field(init=False)
@@ -225,12 +159,6 @@ def test_a_loss_is_named(hint, value, loss):
     _, (found,) = restart(holder(rows=(list[hint], [value])))
     assert found.startswith("Shop.rows[...]")
     assert loss in found
-
-
-@dataclass
-class Folder:
-    parent: "Folder | None"
-    children: "list[Folder]"
 
 
 def test_buckets_changed_in_place_during_a_snapshot():

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.storage.directory import files_of
-from tests.storage.test_entry_types import directory, opened
+from tests.storage.typed_logs import directory, opened
 from totora import Baseline, ConfigurationError, Removed, Replicated, Since, command, evolved, migration
 from totora.aio.api.machine_api import codec_of
 from totora.machines import Buckets, Objects

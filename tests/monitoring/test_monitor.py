@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -14,36 +11,17 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as read_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as read_text
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.http.clients import Client1, Response, connected
-from tests.processes.waiting import QUICK, eventually, run
+from tests.monitoring.cluster import cluster
 from totora import Address, ConfigurationError, Node
-from totora.cli.demo.cluster import free_addresses
 from totora.monitoring import Monitor
-from totora.objects import Counter
 
 
 async def get(address: Address, path: str, *headers: tuple[str, str], method: str = "GET") -> Response:
     async with connected(address) as streams:
         return await Client1(*streams).request(method, path, *headers)
-
-
-@asynccontextmanager
-async def cluster(
-    count: int, data_dir: Path | None = None
-) -> AsyncGenerator[list[tuple[Node[Any], Counter]]]:
-    nodes = free_addresses(count)
-    members = []
-    for id in nodes:
-        objects = [counter := Counter()]
-        directory = data_dir and data_dir / str(id)
-        members.append((Node(id, nodes, objects=objects, data_dir=directory, settings=QUICK), counter))
-    async with asyncio.TaskGroup() as tasks:
-        for node, _ in members:
-            tasks.create_task(node.start())
-    try:
-        yield members
-    finally:
-        await asyncio.gather(*(node.stop() for node, _ in members))
 
 
 def values(monitor: Monitor) -> dict[str, float]:

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.monitoring.test_monitor import cluster
+from support.waiting import eventually, run
+from tests.monitoring.cluster import cluster
 from tests.player.browser import Page, browser
-from tests.processes.waiting import eventually, run
 from totora.monitoring import Monitor
 
 pytestmark = pytest.mark.ci

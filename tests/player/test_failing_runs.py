@@ -8,11 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_simulate import AGAIN, SEED, InThreads
-from tests.cli.test_usage import invoke
+from tests.cli.in_process import AGAIN, SEED, InThreads, invoke
 from tests.mutants.example import BROKEN, planted
 from tests.player.runs import data_of
-from tests.sim.plugin.test_seeds import Run, printed, run
+from tests.sim.plugin.runs import Run, printed, run
 from totora.trace.check import check_trace
 
 pytest_plugins = ["pytester"]

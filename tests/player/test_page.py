@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_usage import invoke
+from tests.cli.in_process import invoke
 from tests.player.runs import HOSTILE, data_of, hostile_trace, trace_with_a_violation
 from totora.config import Settings
 from totora.player import Failure, Note, make_page

@@ -9,7 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.waiting import HANG_S, QUICK, run
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
+from tests.logs import read_log
+from tests.nodes import QUICK
 from totora import (
     Entry,
     Err,
@@ -24,8 +27,6 @@ from totora import (
     append_request,
     index_range,
 )
-from totora.cli.demo.cluster import free_addresses
-from totora.cli.demo.logs import read_log
 
 Pair = tuple[Requests[str], Responses[str]]
 

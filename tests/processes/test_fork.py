@@ -10,9 +10,9 @@ from typing import Final
 
 import pytest
 
-from tests.processes.waiting import run
+from support.ports import free_addresses
+from support.waiting import run
 from totora import Node
-from totora.cli.demo.cluster import free_addresses
 
 SERVICE: Final = """
 import os, sys

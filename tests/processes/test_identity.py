@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from tests.processes.waiting import QUICK, eventually, run, running
+from support.ports import free_addresses
+from support.waiting import eventually, run
+from tests.nodes import QUICK, running
 from totora import ConfigurationError, Node, OutcomeUnknown, RaftError, Unavailable
-from totora.cli.demo.cluster import free_addresses
 from totora.types import Address, NodeId, PeerStatus
 
 

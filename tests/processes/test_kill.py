@@ -4,59 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import run
 from tests.levels import by_level
-from tests.processes.waiting import HANG_S, run
-from totora import Client, Entry
-from totora.cli.demo.cluster import LocalCluster, free_addresses
-from totora.cli.demo.logs import read_log
+from tests.logs import read_log
+from tests.processes.appends import Appends
+from totora import Client
+from totora.cli.demo.cluster import LocalCluster
 from totora.cli.demo.verify import compare
-
-CALLERS: Final = 16
-
-
-class Appends:
-    """Clients that append 1 to 4 unique lines at a time, and the acknowledged entries."""
-
-    def __init__(self, chance: random.Random) -> None:
-        self.lines: list[str] = []
-        self.acknowledged: dict[int, Entry[str]] = {}
-        self._chance = chance
-        self._ending = False
-        self._grew = asyncio.Event()
-
-    async def run(self, client: Client[str]) -> None:
-        """Append until `end` is called.
-
-        A failed append fails the test, because every call waits longer than any election takes.
-        """
-        async with asyncio.TaskGroup() as tasks:
-            for _ in range(CALLERS):
-                tasks.create_task(self._call(client))
-
-    async def _call(self, client: Client[str]) -> None:
-        while not self._ending:
-            first = len(self.lines)
-            lines = [f"line {first + n}" for n in range(self._chance.randint(1, 4))]
-            self.lines += lines
-            entries: Sequence[Entry[str]] = await client.append(lines, timeout_s=HANG_S)
-            self.acknowledged.update(enumerate(entries, first))
-            self._grew.set()
-
-    async def more(self, count: int) -> None:
-        """Wait until `count` more lines are acknowledged."""
-        goal = len(self.acknowledged) + count
-        while len(self.acknowledged) < goal:
-            self._grew.clear()
-            await self._grew.wait()
-
-    def end(self) -> None:
-        self._ending = True
 
 
 @pytest.mark.timeout(600)

@@ -10,8 +10,11 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.answering import answering
-from tests.processes.waiting import QUICK, eventually, run, running
+from tests.logs import read_log
+from tests.nodes import QUICK, running
 from totora import (
     Address,
     Client,
@@ -22,8 +25,6 @@ from totora import (
     RaftNode,
     Unavailable,
 )
-from totora.cli.demo.cluster import free_addresses
-from totora.cli.demo.logs import read_log
 
 
 def alone(nodes: dict[int, Address] | None = None, **others: Any) -> Node[str]:

@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.test_kill import Appends
-from tests.processes.waiting import HANG_S, run
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
+from tests.logs import read_log
+from tests.processes.appends import Appends
 from totora import Client
-from totora.cli.demo.cluster import LocalCluster, free_addresses
-from totora.cli.demo.logs import read_log
+from totora.cli.demo.cluster import LocalCluster
 from totora.cli.demo.verify import compare
 
 

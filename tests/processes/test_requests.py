@@ -16,8 +16,10 @@ from typing import Any, Final, TypeAlias
 import msgspec
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.logs import events
-from tests.processes.waiting import QUICK, eventually, run, running
+from tests.nodes import QUICK, running
 from totora import (
     Client,
     Entry,
@@ -31,7 +33,6 @@ from totora import (
     append_request,
 )
 from totora.aio.api.log_api import LogApi
-from totora.cli.demo.cluster import free_addresses
 from totora.core.batch import HEADER_BYTES
 
 ENTRY_MAX: Final = QUICK.entry_max_bytes

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, run
 from tests.processes.till import NewTill, Till
-from tests.processes.waiting import HANG_S, run
 from tests.programs import Program
 from totora import Client, VersionTooNew
-from totora.cli.demo.cluster import free_addresses
 
 CALLERS = 8
 

@@ -9,7 +9,7 @@ import asyncio
 import sys
 from pathlib import Path
 
-from tests.processes.waiting import QUICK
+from tests.nodes import QUICK
 from totora import Address, Node, NodeId, Replicated, command
 
 __all__ = ["NewTill", "Till"]

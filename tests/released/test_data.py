@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import run
 from tests.cli.shell import totora
-from tests.processes.waiting import run
 from tests.released.release import CONTENT, data
 from tests.released.stock import Objects
 from totora import Node
-from totora.cli.demo.cluster import free_addresses
 
 
 @asynccontextmanager

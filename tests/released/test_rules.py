@@ -14,9 +14,9 @@ from typing import Final
 
 import pytest
 
-from tests.processes.waiting import eventually_in_thread
+from support.ports import free_addresses
+from support.waiting import eventually_in_thread
 from tests.released.release import programs
-from totora.cli.demo.cluster import free_addresses
 
 ROOT: Final = Path(__file__).parents[2]
 

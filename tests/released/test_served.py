@@ -11,11 +11,11 @@ from contextlib import ExitStack
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import totora
-from tests.processes.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
 from tests.released.release import HERE, data, programs, python
-from totora.cli.demo.cluster import free_addresses
 from totora.etcd.server.methods import BY_GRPC_PATH
 from totora.types import format_address
 

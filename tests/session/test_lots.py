@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.session.test_proposals import FAR, Bench
+from tests.session.proposer import FAR, Bench
 from totora.core.batch import HEADER_BYTES, join_payloads
 from totora.errors import EntryTooLarge, NodeStopped, OutcomeUnknown, Overloaded, RaftError, Unavailable
 from totora.session import proposals as limits

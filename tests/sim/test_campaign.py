@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
+from support.waiting import eventually_in_thread
 from tests.levels import by_level
 from tests.mutants.example import BREAKS, BROKEN, planted
-from tests.processes.waiting import eventually_in_thread
 from totora.sim import campaign as campaigns
 from totora.sim.campaign import Campaign, Result, Run, Summary, play
 from totora.sim.ledger import Failed, Ledger, Played, plan_key, read_ledger, source_hash

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 import pytest
 
-from tests.sim.test_members import client_of
+from tests.sim.clients import client_of
 from totora import ChangeFailed, Leased
 from totora.config import Settings
 from totora.errors import InvalidRequest

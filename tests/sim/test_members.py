@@ -7,12 +7,11 @@ from typing import TypeVar
 
 import pytest
 
-from totora.aio.client import Client
+from tests.sim.clients import client_of
 from totora.config import Settings
 from totora.core.configuration import Wanted
 from totora.errors import ChangeFailed, InvalidRequest, OutcomeUnknown, RaftError, Unavailable
 from totora.sim.env.disk import MemoryDisk
-from totora.sim.env.gate import Gate
 from totora.sim.world import PORT, Host, World
 from totora.storage.rescue import rescue
 from totora.types import Membership
@@ -398,16 +397,6 @@ def test_a_change_survives_the_leader_that_was_asked() -> None:
         await world.stop_all()
 
     play(scenario, joiners=1)
-
-
-def client_of(world: World, *ids: int) -> Client[str]:
-    """Return a client on a separate machine that knows these nodes."""
-    return Client(
-        {id: world.addresses[id] for id in ids},
-        entry_type=str,
-        settings=world.settings,
-        ports=lambda: world.hosts[1]._ports(Gate()),
-    )
 
 
 def test_a_client_changes_the_members_through_any_node() -> None:

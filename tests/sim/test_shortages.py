@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.test_snapshots import VALUE, events, fill, play, settled
+from tests.sim.snapshot_runs import VALUE, events, fill, play, settled
 from totora import Settings
 from totora.core import log
 from totora.errors import RaftError, Unavailable

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Iterator
-from typing import Any, TypeVar
+from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
+from tests.sim.snapshot_runs import VALUE, events, fill, play, settled
 from totora import Replicated, Settings, command
 from totora.core.messages import ChunkAccepted
 from totora.errors import Compacted, OutcomeUnknown, RaftError
@@ -15,36 +16,6 @@ from totora.sim import Cluster
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put, Value
 from totora.sim.world import Host, World
 from totora.types import Entry
-
-R = TypeVar("R")
-
-SETTINGS = Settings(segment_bytes=8 << 10, snapshot_bytes=8 << 10)
-VALUE = "x" * 500
-
-
-def play(scenario: Callable[[World], Awaitable[R]], settings: Settings = SETTINGS, **options: Any) -> R:
-    chosen: dict[str, Any] = {"machine": KeyValue, "entry_type": Command, "settings": settings, **options}
-    return World(1, **chosen).run(scenario)
-
-
-async def fill(world: World, times: int = 60, keys: int = 5) -> None:
-    """Overwrite a few keys, so that the log grows but the state does not."""
-    leader = await world.until(world.leader)
-    for number in range(times):
-        await leader.running.apply(Put(f"key {number % keys}", f"{number} {VALUE}"))
-
-
-def events(world: World, host: Host, name: str) -> list[dict[str, Any]]:
-    return [fields for _, _, event, fields in world.log if event == name and fields["node"] == host.id]
-
-
-async def settled(world: World) -> None:
-    """Wait until all nodes have applied the same entries and no write is in progress."""
-    last = max(host.running.status().commit_index for host in world.hosts.values() if host.up)
-    await world.until(
-        lambda: all(h.running.status().applied_index >= last for h in world.hosts.values() if h.up)
-    )
-    await world.sleep(1)
 
 
 def machines(world: World) -> list[dict[str, Value]]:

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import pytest
 
-from tests.sim.test_members import client_of
+from tests.sim.clients import client_of
 from totora import Stale
 from totora.errors import InvalidRequest, Unavailable
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 import totora.storage
-from tests.sim.test_durability import restless
+from tests.sim.power_failures import restless
 from tests.sim.witness import Witness
 from tests.storage import (
     test_backup,
@@ -26,8 +26,8 @@ from tests.storage import (
     test_reserve,
     test_snapshot_crashes,
 )
-from tests.storage.test_crashes import live_through_power_failures
-from tests.storage.test_each_operation import crash_before
+from tests.storage.crash_points import crash_before
+from tests.storage.power_failures import live_through_power_failures
 from totora.sim.env.disk import MemoryDisk, MemoryFile
 from totora.sim.world import World
 

@@ -7,17 +7,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
 import pytest
 
 from tests.levels import by_level
+from tests.sim.clients import client_elsewhere
 from totora import Client, Compacted, Entry, Node, NodeId, NodeStopped, Settings
 from totora.sim import Cluster, Pending
-from totora.sim.env.clock import VirtualClock
-from totora.sim.env.gate import Gate
 from totora.sim.workloads.key_value import Command, CompareAndSet, KeyValue, Put
 from totora.sim.world import Host, World
 
@@ -28,18 +26,6 @@ SHORT_LOGS = Settings(segment_bytes=8 << 10, snapshot_bytes=8 << 10)
 
 def play(scenario: Callable[[World], Awaitable[R]], **options: Any) -> R:
     return World(1, **options).run(scenario)
-
-
-def client_elsewhere(world: World, *ids: NodeId) -> Client[str]:
-    """Return a client on a separate machine, which partitions between nodes do not affect."""
-    gate = Gate()
-    ports = replace(
-        world.hosts[1]._ports(gate),
-        network=world.ether.port("elsewhere", gate),
-        clock=VirtualClock(world.loop, gate),
-    )
-    nodes = {id: world.addresses[id] for id in ids or world.nodes}
-    return Client(nodes, entry_type=str, settings=world.settings, ports=lambda: ports)
 
 
 def follower(world: World) -> Host:

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.processes.waiting import HANG_S
+from support.waiting import HANG_S
 from tests.programs import Program
 from totora.testing.maelstrom_messages import LINE_BYTES_MAX, Lines
 

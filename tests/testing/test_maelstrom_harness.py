@@ -12,8 +12,8 @@ from typing import Any, Final
 
 import pytest
 
+from support.waiting import HANG_S
 from tests.levels import by_level
-from tests.processes.waiting import HANG_S
 from tests.programs import Program
 from totora.testing.maelstrom_clients import _understood
 from totora.testing.maelstrom_cluster import Broken, Weather, halves, isolated, ring

@@ -9,10 +9,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, TypeAlias, TypeVar
 
-from tests.processes.waiting import HANG_S, QUICK
+from support.ports import free_addresses
+from support.waiting import HANG_S
+from tests.nodes import QUICK
 from tests.programs import Program
 from totora import Entry, Err, Ok, RaftNode, Requests, Response, Responses, Settings
-from totora.cli.demo.cluster import free_addresses
 from totora.threads import node as threads
 
 __all__ = [

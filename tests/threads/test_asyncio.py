@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from tests.processes.waiting import HANG_S, eventually, run
+from support.waiting import HANG_S, eventually, run
 from tests.threads.pairs import alone, channel_of, cut_off, held_up, pair_of, received, values
 from totora import Overloaded, Requests, Response, Responses, append_request
 from totora.aio.system.loops import new_event_loop

@@ -9,7 +9,7 @@ from typing import Final
 
 import pytest
 
-from tests.processes.waiting import HANG_S, eventually, eventually_in_thread, run
+from support.waiting import HANG_S, eventually, eventually_in_thread, run
 from tests.threads.pairs import alone, channel_of, cut_off, held_up, pair_of, received, values
 from totora import Overloaded, Requests, append_request, index_range
 from totora.session.channel import REQUESTS_MAX, RESPONSES_MAX

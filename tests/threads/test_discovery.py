@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.waiting import HANG_S, QUICK, eventually_in_thread
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
+from tests.nodes import QUICK
 from tests.threads.pairs import Pair, drained, node_threads, received, script, values
 from totora import ConfigurationError, Discovery, RaftNode, append_request, index_range
-from totora.cli.demo.cluster import free_addresses
 from totora.types import Address, NodeId
 
 
@@ -100,11 +101,11 @@ def ended():
     eventually_in_thread("no thread is left", lambda: not node_threads())
     waiting.join(HANG_S)
 
-from tests.processes.waiting import HANG_S, eventually_in_thread
+from support.waiting import HANG_S, eventually_in_thread
 from tests.threads.pairs import node_threads
 from tests.threads.test_discovery import start
 from totora import NodeStopped
-from totora.cli.demo.cluster import free_addresses
+from support.ports import free_addresses
 
 looks = threading.Event()
 

@@ -12,7 +12,10 @@ from typing import Any
 
 import pytest
 
-from tests.processes.waiting import HANG_S, QUICK, eventually_in_thread, run
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread, run
+from tests.logs import read_log
+from tests.nodes import QUICK
 from tests.threads.pairs import (
     alone,
     channel_of,
@@ -34,8 +37,6 @@ from totora import (
     append_request,
     index_range,
 )
-from totora.cli.demo.cluster import free_addresses
-from totora.cli.demo.logs import read_log
 
 
 def start(folder: Path | None = None) -> tuple[Requests[str], Responses[str]]:

@@ -9,18 +9,19 @@ from typing import Final
 import msgspec
 import pytest
 
+from support.ports import free_addresses
+from tests.logs import read_log
 from tests.threads.pairs import script
 from totora.aio.system.disk import RealDisk
-from totora.cli.demo.cluster import free_addresses
-from totora.cli.demo.logs import read_log
 from totora.storage.identity import IDENTITY, Identity
 from totora.storage.recovery import recover
 
 PRELUDE: Final = """
 import os, sys, threading, warnings
-from tests.processes.waiting import HANG_S, QUICK
+from support.waiting import HANG_S
+from tests.nodes import QUICK
 from totora import *
-from totora.cli.demo.cluster import free_addresses
+from support.ports import free_addresses
 
 def start(folder, **others):
     return RaftNode.start(1, free_addresses(1), entry_type=str, data_dir=folder, settings=QUICK, **others)

@@ -12,7 +12,8 @@ from typing import Final
 
 import pytest
 
-from tests.processes.waiting import HANG_S, eventually, run
+from support.waiting import HANG_S, eventually, run
+from tests.logs import read_log
 from tests.threads.pairs import PATIENT, alone, channel_of, held_up, received, thread_of, values
 from totora import (
     Err,
@@ -25,7 +26,6 @@ from totora import (
     index_range,
 )
 from totora.aio.system import disk
-from totora.cli.demo.logs import read_log
 
 _SYNC: Final = disk._sync
 _PWRITEV: Final = disk._pwritev

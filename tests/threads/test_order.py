@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import pytest
 
+from support.waiting import HANG_S
 from tests.levels import by_level
-from tests.processes.waiting import HANG_S
 from tests.threads.pairs import alone, error_in, held_up, received, values
 from totora import (
     ClientRequest,

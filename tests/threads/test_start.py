@@ -11,11 +11,12 @@ from typing import Any
 
 import pytest
 
-from tests.processes.waiting import HANG_S, QUICK, eventually_in_thread
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
+from tests.logs import read_log
+from tests.nodes import QUICK
 from tests.threads.pairs import alone, drained, error_in, node_threads, received, thread_of, values
 from totora import ConfigurationError, Err, InvalidRequest, Node, RaftNode, append_request, index_range
-from totora.cli.demo.cluster import free_addresses
-from totora.cli.demo.logs import read_log
 
 
 @pytest.mark.parametrize("form", [dict, list, tuple], ids=["mapping", "list of pairs", "tuple of pairs"])

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.levels import by_level
-from tests.trace.test_linearizability import in_real_time, makes_sense, op, random_history
+from tests.trace.histories import in_real_time, makes_sense, op, random_history
 from totora.trace.history.explanation import Part, smallest_part
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation

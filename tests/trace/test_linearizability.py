@@ -6,22 +6,12 @@ import itertools
 import random
 from typing import Any
 
-import msgspec
 import pytest
 
 from tests.levels import by_level
+from tests.trace.histories import in_real_time, makes_sense, op, random_history
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation, dump_history, load_history
-
-
-def op(kind: str, value: Any, call: int, end: int | None, **more: Any) -> Operation:
-    """Return an operation. Without an end its outcome is unknown."""
-    fields: dict[str, Any] = {
-        "client": 0,
-        "key": "x",
-        "status": "ok" if end is not None else "unknown",
-    } | more
-    return Operation(op=kind, value=value, call_ns=call, return_ns=end or 0, **fields)  # type: ignore[arg-type]
 
 
 def is_linearizable(*history: Operation) -> bool:
@@ -152,63 +142,6 @@ def plainly(history: list[Operation]) -> bool:
                 if in_real_time(order) and makes_sense(order):
                     return True
     return False
-
-
-def in_real_time(order: tuple[Operation, ...]) -> bool:
-    return not any(
-        later.status != "unknown" and later.return_ns < earlier.call_ns
-        for earlier, later in itertools.combinations(order, 2)
-    )
-
-
-def makes_sense(order: tuple[Operation, ...]) -> bool:
-    state: Any = None
-    for o in order:
-        match o.op:
-            case "get":
-                if o.value != state:
-                    return False
-            case "put":
-                state = o.value
-            case "delete":
-                state = None
-            case "append":
-                state = (state or "") + o.value
-            case "cas":
-                if o.mismatch:
-                    if state == o.value[0] or (o.actual is not msgspec.UNSET and o.actual != state):
-                        return False
-                elif state != o.value[0]:
-                    return False
-                else:
-                    state = o.value[1]
-    return True
-
-
-def random_history(chance: random.Random) -> list[Operation]:
-    history = []
-    for _ in range(chance.randint(2, 6)):
-        call = chance.randrange(20)
-        end = None if chance.random() < 0.2 else call + chance.randint(1, 8)
-        values = [None, "a", "b"]
-        match chance.choice(["get", "get", "put", "append", "cas", "cas", "delete"]):
-            case "get":
-                history.append(op("get", chance.choice([*values, "ab", "aa"]), call, end))
-            case "put":
-                history.append(op("put", chance.choice("ab"), call, end))
-            case "append":
-                history.append(op("append", chance.choice("ab"), call, end))
-            case "delete":
-                history.append(op("delete", None, call, end))
-            case _:
-                swap = [chance.choice(values), chance.choice("ab")]
-                more: dict[str, Any] = {}
-                if end is not None and chance.random() < 0.5:
-                    more = {"status": "fail", "mismatch": True}
-                    if chance.random() < 0.5:
-                        more["actual"] = chance.choice(values)
-                history.append(op("cas", swap, call, end, **more))
-    return history
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=4, ci=15)))

@@ -12,7 +12,7 @@ import pytest
 
 from tests.core import cluster as cores
 from tests.levels import by_level
-from tests.sim.test_durability import restless
+from tests.sim.power_failures import restless
 from totora.core import effects as fx
 from totora.core import events as ev
 from totora.core.configuration import Change

@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from tests.processes.waiting import eventually
+from support.waiting import eventually
 from totora.aio import Node
 from totora.aio.links.interface import Counters
 from totora.aio.system.network import AsyncioNetwork

@@ -14,12 +14,12 @@ from typing import Any
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
 from tests.aio.certificates import complaints
-from tests.processes.waiting import HANG_S, eventually, run
+from tests.logs import read_log
 from tests.udp.cluster import UDP, Faults, counters, leader_of, peer, running
 from totora import Client, ConfigurationError, Entry, Node, NodeStatus, RaftNode, append_request
-from totora.cli.demo.cluster import free_addresses
-from totora.cli.demo.logs import read_log
 from totora.config import SECONDS_MAX
 
 

@@ -10,12 +10,12 @@ from typing import Any, Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
 from tests.levels import by_level
-from tests.processes.waiting import HANG_S, eventually, run
+from tests.logs import read_log
 from tests.udp.cluster import Faults, counters, leader_of, running
 from totora import Client, Entry, LogMismatch, Node
-from totora.cli.demo.cluster import free_addresses
-from totora.cli.demo.logs import read_log
 
 SENDERS: Final = 4
 """One at each of three nodes, and a client process."""

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.waiting import run
+from support.ports import free_addresses
+from support.waiting import run
 from tests.udp.cluster import UDP, running
 from totora import Client, ConfigurationError, EntryTooLarge, Node
-from totora.cli.demo.cluster import free_addresses
 from totora.config import UDP_BATCH_BYTES_MAX
 from totora.core.batch import HEADER_BYTES
 

@@ -13,14 +13,14 @@ from typing import Any, Final
 import msgspec
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.certificates import complaints
 from tests.levels import by_level
-from tests.processes.waiting import eventually, run
 from tests.udp.cluster import Faults, Raw, counters, peer, raw_socket, running
-from tests.udp.test_json_datagrams import KINDS, example, with_checksum
+from tests.udp.datagrams import KINDS, example, with_checksum
 from totora import Node
 from totora.aio.system.rate_limit import CAUSES_MAX
-from totora.cli.demo.cluster import free_addresses
 from totora.core.messages import AppendEntries, RequestVote
 from totora.types import NodeId
 from totora.wire.entries import EntryCodec

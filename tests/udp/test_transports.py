@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually, run
 from tests.aio.certificates import complaints
-from tests.processes.waiting import eventually, run
 from tests.udp.cluster import UDP, peer
 from totora import Client, Node, NodeStatus, OutcomeUnknown, Unavailable
-from totora.cli.demo.cluster import free_addresses
 
 TCP = dataclasses.replace(UDP, transport="tcp")
 

@@ -5,14 +5,14 @@ import json
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import run
 from tests.cli.shell import totora
 from tests.levels import by_level
-from tests.processes.waiting import run
 from tests.upgrades.deployment import Deployment, history
 from tests.upgrades.edits import EDITS, Edit, method, objects_of
-from tests.upgrades.test_edits import documented
+from tests.upgrades.guide import documented
 from totora import ConfigurationError, Node, ReplayMismatch, check_upgrade, state_at
-from totora.cli.demo.cluster import free_addresses
 from totora.machines import Objects
 
 OLD, CHANGED = EDITS["change a command that returns nothing"].releases("dataclass")

@@ -1,24 +1,11 @@
 """Each kind of edit, in each situation, has the outcome that the table in the guide gives."""
 
-from itertools import takewhile
-from pathlib import Path
-
 import pytest
 
 from tests.levels import by_level
 from tests.upgrades.deployment import SITUATIONS
 from tests.upgrades.edits import EDITS, PAID, Edit
-
-GUIDE = Path(__file__).parents[2] / "docs/guide/upgrades.md"
-
-
-def documented():
-    """The outcomes in the guide, by edit and situation."""
-    text = GUIDE.read_text()
-    lines = takewhile(bool, text[text.index("| edit | clean stop |") :].splitlines())
-    head, _, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in lines)
-    return {row[0]: dict(zip(head[1:], row[1:], strict=True)) for row in rows}
-
+from tests.upgrades.guide import documented
 
 CASES = [(name, record, how) for name, edit in EDITS.items() for record in edit.records for how in SITUATIONS]
 

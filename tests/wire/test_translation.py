@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import msgspec
 import pytest
 
-from tests.wire.test_schema import EVERYTHING
+from tests.wire.schema_types import EVERYTHING
 from totora import ConfigurationError, VersionTooNew, evolved
 from totora.wire.compatibility import difference
 from totora.wire.entries import EntryCodec

@@ -8,8 +8,8 @@ import subprocess
 from collections.abc import Generator
 from contextlib import contextmanager
 
+from support.waiting import HANG_S
 from tests.etcd.clients.servers import find_program
-from tests.processes.waiting import HANG_S
 
 __all__ = ["Etcdctl", "Running"]
 

@@ -16,10 +16,10 @@ from typing import Any, Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
 from tests.etcd.clients.guide import find_configuration, replace_addresses
 from tests.etcd.clients.servers import ENVIRONMENT, Cluster, find_program
-from tests.processes.waiting import HANG_S, eventually_in_thread
-from totora.cli.demo.cluster import free_addresses
 
 __all__ = ["Database", "Databases"]
 

@@ -18,10 +18,10 @@ from typing import Any, Final
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import eventually_in_thread
 from tests.etcd.clients.guide import find_command, replace_addresses
-from tests.processes.waiting import eventually_in_thread
 from totora import Address, NodeId
-from totora.cli.demo.cluster import free_addresses
 
 __all__ = ["ENVIRONMENT", "REFERENCE", "Cluster", "find_program", "running_servers"]
 

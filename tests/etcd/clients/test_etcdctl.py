@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from support.waiting import eventually_in_thread
 from tests.etcd.clients.etcdctl import Etcdctl
 from tests.etcd.clients.servers import Cluster
-from tests.processes.waiting import eventually_in_thread
 
 pytestmark = pytest.mark.ci
 

@@ -8,9 +8,9 @@ from typing import Final
 
 import pytest
 
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import totora
 from tests.etcd.clients.servers import Cluster, running_servers
-from tests.processes.waiting import HANG_S, eventually_in_thread
 
 pytestmark = pytest.mark.ci
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S
 from tests.aio.certificates import Authority
 from tests.cli.shell import running_cluster
 from tests.etcd.clients.servers import ENVIRONMENT
-from tests.processes.waiting import HANG_S
-from totora.cli.demo.cluster import free_addresses
 
 pytestmark = pytest.mark.ci
 

@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import pytest
 
+from support.waiting import HANG_S
 from tests.etcd.clients.servers import ENVIRONMENT, Cluster, find_program
-from tests.processes.waiting import HANG_S
 
 pytestmark = pytest.mark.ci
 

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 import pytest
 
+from support.waiting import eventually_in_thread
 from tests.etcd.clients.kubernetes import ControlPlane
 from tests.etcd.clients.servers import running_servers
 from tests.etcd.clients.writer import Writer
-from tests.processes.waiting import eventually_in_thread
 
 pytestmark = pytest.mark.ci
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from support.waiting import HANG_S, eventually_in_thread
 from tests.etcd.clients.guide import find_user_commands
 from tests.etcd.clients.postgresql import Databases
 from tests.etcd.clients.servers import find_program, running_servers
 from tests.etcd.clients.writer import Writer
-from tests.processes.waiting import HANG_S, eventually_in_thread
 
 pytestmark = pytest.mark.ci
 

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import Self
 
-from tests.processes.waiting import eventually_in_thread
+from support.waiting import eventually_in_thread
 
 __all__ = ["Writer"]
 

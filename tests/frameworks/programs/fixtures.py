@@ -8,8 +8,8 @@ from collections.abc import AsyncGenerator, Generator
 import pytest
 import pytest_asyncio
 
+from support.ports import free_addresses
 from totora import Node
-from totora.cli.demo.cluster import free_addresses
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

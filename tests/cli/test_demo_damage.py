@@ -1,4 +1,4 @@
-"""Tests of the checker that the demo and the kill test use. It finds each kind of damage to a log and reports its position."""
+"""Tests of the checker that the demo uses. It finds each kind of damage to a log and reports its position."""
 
 from __future__ import annotations
 

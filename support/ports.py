@@ -1,0 +1,37 @@
+"""Finds free ports on the loopback interface."""
+
+from __future__ import annotations
+
+import os
+import random
+import socket
+from itertools import islice
+from typing import Final
+
+from totora import Address, NodeId
+
+__all__ = ["free_addresses"]
+
+HOST: Final = "127.0.0.1"
+PORTS: Final = range(20_000, 32_000)
+"""Below the ports of outgoing connections, one of which could take a port before its server listens."""
+
+
+def free_addresses(count: int) -> dict[NodeId, Address]:
+    """Return addresses for nodes 1 to `count` that are free for TCP and UDP.
+
+    Each worker of pytest-xdist has its own ports, so that no test takes the port of another test's stopped node.
+    """
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    ports = PORTS[worker :: int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))]
+    free = filter(_is_free, random.Random().sample(ports, len(ports)))
+    return {id: (HOST, port) for id, port in enumerate(islice(free, count), 1)}
+
+
+def _is_free(port: int) -> bool:
+    try:
+        with socket.create_server((HOST, port)), socket.socket(type=socket.SOCK_DGRAM) as datagrams:
+            datagrams.bind((HOST, port))
+    except OSError:
+        return False
+    return True

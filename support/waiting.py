@@ -1,0 +1,44 @@
+"""Waits for conditions, with deadlines that are exceeded only if a program hangs."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import Final, TypeVar
+
+__all__ = ["HANG_S", "eventually", "eventually_in_thread", "run"]
+
+HANG_S: Final = 60.0
+LOOK_S: Final = 0.01
+
+
+T = TypeVar("T")
+
+
+def run(scenario: Awaitable[T], hang_s: float = 2 * HANG_S) -> T:
+    """Call `asyncio.run` with a timeout."""
+
+    async def bounded() -> T:
+        async with asyncio.timeout(hang_s):
+            return await scenario
+
+    return asyncio.run(bounded())
+
+
+async def eventually(what: str, condition: Callable[[], T | None]) -> T:
+    """Return the first true result of `condition`."""
+    deadline = time.monotonic() + HANG_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"never: {what}"
+        await asyncio.sleep(LOOK_S)
+    return result
+
+
+def eventually_in_thread(what: str, condition: Callable[[], T | None]) -> T:
+    """Do the same as `eventually`, without an event loop."""
+    deadline = time.monotonic() + HANG_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"never: {what}"
+        time.sleep(LOOK_S)
+    return result

@@ -1,0 +1,37 @@
+"""Makes and restores backups for tests."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.nodes import QUICK
+from totora import Address, NodeId
+from totora.aio.remote.backup import back_up
+from totora.aio.system.disk import RealDisk
+from totora.aio.system.real import real_ports
+from totora.storage.backup import Account, BackupWriter, Details, open_backup
+from totora.storage.restoring import plan, restore
+
+NOW_NS = 1_800_000_000 * 10**9
+
+
+async def copied(
+    nodes: dict[NodeId, Address],
+    folder: Path,
+    begin: Callable[[Details], BackupWriter] | None = None,
+    timeout_s: float = 5.0,
+) -> Account:
+    disk = RealDisk(str(folder))
+    usual = lambda details: BackupWriter(disk, "backup", details)  # noqa: E731
+    return await back_up(list(nodes.values()), real_ports(None, None), begin or usual, timeout_s)
+
+
+def restored(folder: Path, node_id: NodeId, address: Address, name: str = "", now_ns: int = NOW_NS) -> Path:
+    """Restore the backup, and return the data directory of the new cluster."""
+    data = folder / (name or f"restored-{node_id}")
+    with open_backup(RealDisk(str(folder), read_only=True), "backup") as backup:
+        wanted = plan(backup, node_id, address)
+        restore(backup, wanted, RealDisk(str(data)), random.Random(1), QUICK.segment_bytes, now_ns)
+    return data

@@ -1,0 +1,35 @@
+"""Creates clients for tests, and inspects their connections."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sized
+from contextlib import asynccontextmanager
+from typing import Any
+
+from totora import (
+    Address,
+    Client,
+    NodeId,
+)
+from totora.aio.remote.client_link import ClientLink
+
+
+def at_least(things: Sized, count: int) -> bool:
+    return len(things) >= count
+
+
+def link(client: Client[Any]) -> ClientLink:
+    return client._find_backend()
+
+
+def begin_with(client: Client[Any], address: Address) -> None:
+    """Set the node that the client tries first. Otherwise, it is chosen at random."""
+    link(client)._connection._place = link(client)._addresses.index(address)
+
+
+@asynccontextmanager
+async def client_of(nodes: dict[NodeId, Address], first: NodeId | None = None) -> AsyncGenerator[Client[str]]:
+    async with Client(nodes, entry_type=str) as client:
+        if first is not None:
+            begin_with(client, nodes[first])
+        yield client

@@ -1,0 +1,13 @@
+"""Damages the files of a data directory."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+
+def spoil(path: Path, offset: int) -> None:
+    with path.open("r+b") as file:
+        file.seek(offset)
+        byte = file.read(1)
+        file.seek(offset)
+        file.write(bytes([byte[0] ^ 1]))

@@ -1,0 +1,46 @@
+"""Runs an example as a process."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from support.waiting import eventually_in_thread
+from tests.cli.shell import environment
+from tests.programs import Program
+
+ROOT = Path(__file__).parents[2]
+
+
+class Process:
+    """One that writes its words into a file."""
+
+    def __init__(self, out: Path, *words: str, cwd: Path = ROOT, **variables: str) -> None:
+        self._out = out
+        with out.open("wb") as file, open(os.devnull, "rb") as nothing:
+            self.program = Program(
+                ["-m", *words],
+                environment(**variables),
+                stdin=nothing,
+                stdout=file,
+                stderr=file,
+                cwd=cwd,
+            )
+
+    @property
+    def lines(self) -> list[str]:
+        return self._out.read_text().splitlines()
+
+    def end(self) -> None:
+        """kill -9."""
+        self.program.kill()
+        self.program.wait()
+
+    def says(self, what: str) -> str:
+        """Wait for a line with these words."""
+
+        def found() -> str | None:
+            assert self.program.poll() is None, self.lines
+            return next((line for line in self.lines if what in line), None)
+
+        return eventually_in_thread(f"it says {what!r}", found)

@@ -1,0 +1,33 @@
+"""Runs nodes with monitors for tests."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+from support.ports import free_addresses
+from tests.nodes import QUICK
+from totora import Node
+from totora.objects import Counter
+
+
+@asynccontextmanager
+async def cluster(
+    count: int, data_dir: Path | None = None
+) -> AsyncGenerator[list[tuple[Node[Any], Counter]]]:
+    nodes = free_addresses(count)
+    members = []
+    for id in nodes:
+        objects = [counter := Counter()]
+        directory = data_dir and data_dir / str(id)
+        members.append((Node(id, nodes, objects=objects, data_dir=directory, settings=QUICK), counter))
+    async with asyncio.TaskGroup() as tasks:
+        for node, _ in members:
+            tasks.create_task(node.start())
+    try:
+        yield members
+    finally:
+        await asyncio.gather(*(node.stop() for node, _ in members))

@@ -1,0 +1,19 @@
+"""Adapts the examples of the documentation to this machine."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+from support.ports import free_addresses
+
+ROOT: Final = Path(__file__).parents[1]
+PORT: Final = re.compile(r"\b700\d\b")
+
+
+def with_free_ports(text: str) -> str:
+    ports = sorted(set(PORT.findall(text)))
+    free = [str(port) for _, port in free_addresses(max(1, len(ports))).values()]
+    places = dict(zip(ports, free, strict=False))
+    return PORT.sub(lambda found: places[found[0]], text)

@@ -1,0 +1,32 @@
+"""Clients on separate machines of a simulated world."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from totora import Client, NodeId
+from totora.sim.env.clock import VirtualClock
+from totora.sim.env.gate import Gate
+from totora.sim.world import World
+
+
+def client_of(world: World, *ids: int) -> Client[str]:
+    """Return a client on a separate machine that knows these nodes."""
+    return Client(
+        {id: world.addresses[id] for id in ids},
+        entry_type=str,
+        settings=world.settings,
+        ports=lambda: world.hosts[1]._ports(Gate()),
+    )
+
+
+def client_elsewhere(world: World, *ids: NodeId) -> Client[str]:
+    """Return a client on a separate machine, which partitions between nodes do not affect."""
+    gate = Gate()
+    ports = replace(
+        world.hosts[1]._ports(gate),
+        network=world.ether.port("elsewhere", gate),
+        clock=VirtualClock(world.loop, gate),
+    )
+    nodes = {id: world.addresses[id] for id in ids or world.nodes}
+    return Client(nodes, entry_type=str, settings=world.settings, ports=lambda: ports)
