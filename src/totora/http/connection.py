@@ -122,22 +122,21 @@ class Connection:
         for event in events:
             exchange = event.exchange
             try:
-                match event:
-                    case DataReceived():
-                        exchange.on_data(event.data)
-                    case Ended():
-                        exchange.on_end()
-                    case Started():
-                        self._owner.handler(exchange)
-                        if "expect" in exchange.request.headers and self._http is not None:
-                            self._http.invite(exchange)
-                    case Cancelled():
-                        exchange.on_closed()
-                        exchange.release()
-                    case Drained():
-                        exchange.on_drained()
-                    case _:
-                        assert_never(event)
+                if type(event) is Started:  # Several times as fast as `match`.
+                    self._owner.handler(exchange)
+                    if "expect" in exchange.request.headers and self._http is not None:
+                        self._http.invite(exchange)
+                elif type(event) is DataReceived:
+                    exchange.on_data(event.data)
+                elif type(event) is Ended:
+                    exchange.on_end()
+                elif type(event) is Cancelled:
+                    exchange.on_closed()
+                    exchange.release()
+                elif type(event) is Drained:
+                    exchange.on_drained()
+                else:
+                    assert_never(event)
             except Exception as error:
                 fields = {"method": exchange.request.method, "path": exchange.request.path}
                 log_event(logging.ERROR, "http_failed", fields, error=error)

@@ -7,11 +7,14 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from .buffers import Account
+from .buffers import SMALL_BYTES, Account
 
 __all__ = ["Exchange", "Handler", "Headers", "Request"]
 
 Headers = Iterable[tuple[str, str]]
+
+EXCHANGE_BYTES: Final = 3_000
+"""The memory for an open request and its handler, without headers and body."""
 
 HEADER_BYTES: Final = 150
 """The memory for a header, without its text."""
@@ -45,7 +48,7 @@ def _ignore(*_: object) -> None:
 
 
 class Exchange(ABC):
-    """One request and its response.
+    """One request and its response. Their memory counts in the buffers of the server.
 
     A handler sets these functions, and answers at any time:
 
@@ -61,6 +64,18 @@ class Exchange(ABC):
         self.on_end: Callable[[], None] = _ignore
         self.on_drained: Callable[[], None] = _ignore
         self.on_closed: Callable[[], object] = _ignore
+        self.body_bytes = 0
+        """How much of the body is in memory."""
+        self.is_received = False
+        """Whether the request is complete."""
+        self.is_paused = False
+        """Whether the client must wait before it sends more of the body."""
+        self.is_begun = False
+        """Whether the handler has begun the response."""
+        self.is_closed = False
+        """Whether the response is complete, or the client has gone."""
+        self._charged_bytes, self._unwritten_bytes = EXCHANGE_BYTES + request.size_bytes, 0
+        account.add_requests(self._charged_bytes)
 
     def release(self) -> None:
         """Forget the functions of the handler. They often refer to the exchange, and would keep it in memory after its end."""
@@ -82,26 +97,73 @@ class Exchange(ABC):
     def reply(self, status: int, headers: Headers, data: bytes, trailers: Headers = ()) -> None:
         """Send a whole response. It has the effect of `begin`, `write` and `end`, and is faster."""
 
-    @abstractmethod
+    # -- memory
+
     def keep(self, size_bytes: int) -> None:
         """Say how much of the received body the handler still has. Otherwise all counts until the response begins."""
+        before = self.body_bytes
+        if self.is_closed or size_bytes == before:
+            return
+        self.body_bytes = size_bytes
+        self.account.add_requests(size_bytes - before)
+        if before <= SMALL_BYTES:
+            if size_bytes > SMALL_BYTES:
+                self.is_paused = True
+                self.account.buffers.begin_upload(self)
+        elif size_bytes <= SMALL_BYTES:
+            self.account.buffers.end_upload(self)
+            self.resume()
+        elif size_bytes > before and not self.is_paused:
+            self.account.sent_bytes += size_bytes - before
 
-    @abstractmethod
     def charge(self, size_bytes: int) -> None:
         """Count other memory that the handler needs for this request. The size is negative if it is freed."""
+        if not self.is_closed:
+            self._charged_bytes += size_bytes
+            self.account.add_requests(size_bytes)
 
-    @abstractmethod
     def charge_response(self, size_bytes: int) -> None:
         """The same for a part of the response that the handler has not written yet."""
+        if not self.is_closed:
+            cost = self.account.buffers.cost
+            before, self._unwritten_bytes = self._unwritten_bytes, self._unwritten_bytes + size_bytes
+            self.account.add_responses(cost(self._unwritten_bytes) - cost(before))
 
-    @abstractmethod
     def has_room(self, size_bytes: int) -> bool:
         """Whether this client and the server have room for a part of this size. If not, wait for `on_drained`."""
+        account = self.account
+        if self.is_full or account.is_closed:
+            return False
+        if account.has_room(size_bytes):
+            return True
+        account.wait(self.report_drained)
+        return False
 
     @property
     @abstractmethod
     def is_full(self) -> bool:
         """Whether much data waits for this client. A handler that can produce more should wait for `on_drained`."""
+
+    # -- for the connection and its buffers
+
+    def close(self) -> None:
+        """The exchange is over."""
+        if self._unwritten_bytes:
+            self.charge_response(-self._unwritten_bytes)
+        self.is_closed, account = True, self.account
+        account.add_requests(-self._charged_bytes - self.body_bytes)
+        if account.buffers.waiting:
+            account.cancel(self.report_drained)
+        if self.body_bytes > SMALL_BYTES:
+            account.buffers.end_upload(self)
+
+    @abstractmethod
+    def resume(self) -> None:
+        """End `is_paused`."""
+
+    @abstractmethod
+    def report_drained(self) -> None:
+        """Call `on_drained` soon."""
 
 
 Handler = Callable[[Exchange], None]

@@ -75,12 +75,10 @@ def frame(kind: int, flags: int, id: int, data: bytes) -> bytes:
 
 
 @lru_cache(maxsize=1_024)
-def header_frames(
-    status: int, fields: Fields, flags: int = 0, start: bytes = b""
-) -> tuple[tuple[bytes, bytes], ...]:
+def header_frames(status: int, fields: Fields, flags: int = 0, start: bytes = b"") -> tuple[bytes, ...]:
     """The frames with the headers of a response, or with trailers. Servers send the same ones again and again.
 
-    Each frame is a pair: the number of the stream belongs between both parts.
+    Join the returned parts with the number of the stream.
 
     status: 0 for trailers.
     start: precedes the fields.
@@ -88,13 +86,11 @@ def header_frames(
     Raises ValueError if a name or value contains invalid characters.
     """
     block = start + encode_fields(((":status", str(status)), *fields) if status else fields)
-    frames: list[tuple[bytes, bytes]] = []
-    kind = HEADERS
+    parts, kind = [b""], HEADERS
     while True:
         part, block = block[:FRAME_BYTES_MAX], block[FRAME_BYTES_MAX:]
-        frames.append(
-            (len(part).to_bytes(3, "big") + bytes((kind, flags | (0 if block else END_HEADERS))), part)
-        )
+        parts[-1] += len(part).to_bytes(3, "big") + bytes((kind, flags | (0 if block else END_HEADERS)))
+        parts.append(part)
         if not block:
-            return tuple(frames)
+            return tuple(parts)
         kind, flags = CONTINUATION, 0

@@ -10,7 +10,6 @@ import h11
 
 from .backlog import Backlog
 from .buffers import Account
-from .counted import CountedExchange
 from .exchange import Exchange, Headers, Request
 from .protocol import (
     FULL_BYTES,
@@ -35,7 +34,7 @@ BODY_BYTES_MAX: Final = 64 << 20
 _CLOSE: Final = ("connection", "close")
 
 
-class _Exchange(CountedExchange):
+class _Exchange(Exchange):
     """A request and its response.
 
     has_body: whether the response has one. Those to HEAD requests do not.

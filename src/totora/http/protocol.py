@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, final
 
 import msgspec
 
@@ -37,12 +37,14 @@ OUTPUT_BYTES: Final = 256 << 10
 """About how much data of responses is sent at once, so that large responses do not delay small ones."""
 
 
+@final
 class Started(msgspec.Struct):
     """The headers of a request have arrived."""
 
     exchange: Exchange
 
 
+@final
 class DataReceived(msgspec.Struct):
     """A part of the body has arrived."""
 
@@ -50,18 +52,21 @@ class DataReceived(msgspec.Struct):
     data: bytes
 
 
+@final
 class Ended(msgspec.Struct):
     """The request is complete."""
 
     exchange: Exchange
 
 
+@final
 class Cancelled(msgspec.Struct):
     """The client has gone, or does not want the response any more."""
 
     exchange: Exchange
 
 
+@final
 class Drained(msgspec.Struct):
     """The client has read enough after `Exchange.is_full` was true."""
 

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from typing import Final
 
 from .backlog import Backlog
-from .buffers import Account
-from .counted import CountedExchange
-from .exchange import Headers, Request
+from .buffers import SMALL_BYTES, Account
+from .exchange import Exchange, Headers, Request
 from .frames import (
     DATA,
     END_STREAM,
+    FRAME,
     FRAME_BYTES_MAX,
     RST_STREAM,
     WINDOW_UPDATE,
@@ -35,36 +35,30 @@ WINDOW_BYTES: Final = 1 << 20
 If a connection did, all its requests could remain incomplete.
 """
 
-_NO_BYTES: Final = bytes(3)
-_DATA: Final = (bytes((DATA, 0)), bytes((DATA, END_STREAM)))
 
-
-class Stream(CountedExchange):
+class Stream(Exchange):
     """A request and its response.
 
     number: the ID of the stream, as frames contain it.
     window: how much data the client accepts.
     """
 
-    room = FIRST_WINDOW_BYTES
-    """How much the client may send."""
-    missing = -1
-    """How much of the body has not arrived, if the request says how long it is."""
-    is_ended = False
-    """Whether the handler has completed the response."""
-    is_answered = False
-    """Whether the client was sent data."""
-    waiting: Backlog | None = None
-    """Data that the client is not ready for. `last` follows, which ends the response."""
-    last = b""
-    was_full = False
-
     def __init__(self, responses: Responses, id: int, request: Request) -> None:
-        super().__init__(request, responses.account)
+        Exchange.__init__(self, request, responses.account)
         self.responses = responses
         self.id = id
         self.number = id.to_bytes(4, "big")
         self.window = responses.initial_window
+        self.room = FIRST_WINDOW_BYTES
+        """How much the client may send."""
+        self.missing = -1
+        """How much of the body has not arrived, if the request says how long it is."""
+        self.is_answered = False
+        """Whether the client was sent data."""
+        self.waiting: Backlog | None = None
+        """Data that the client is not ready for. `last` follows, which ends the response."""
+        self.last = b""
+        self.was_full = False
 
     def begin(self, status: int, headers: Headers = ()) -> None:
         if not self.is_closed:
@@ -77,7 +71,7 @@ class Stream(CountedExchange):
     def write(self, data: bytes) -> None:
         if not self.is_closed and data:
             assert self.is_begun, "data follows the headers"
-            assert not self.is_ended, "nothing follows the end"
+            assert not self.last, "nothing follows the end"
             if self.request.method != "HEAD":
                 self.responses.send_data(self, data)
                 self.responses.wake()
@@ -85,9 +79,8 @@ class Stream(CountedExchange):
     def end(self, trailers: Headers = ()) -> None:
         if not self.is_closed:
             assert self.is_begun, "a response ends after its headers"
-            assert not self.is_ended, "a response ends once"
+            assert not self.last, "a response ends once"
             self.responses.send_end(self, tuple(trailers))
-            self.is_ended = True
             self.release()
             self.responses.wake()
 
@@ -105,9 +98,9 @@ class Stream(CountedExchange):
             responses.send_data(self, data, 0 if trailers else END_STREAM)
         if trailers:
             responses.send_end(self, trailers)
-        self.is_ended = True
         self.release()  # The handler and its request are freed while the client reads.
-        self.keep(0)
+        if not self.is_closed:
+            self.keep(0)
         responses.wake()
 
     @property
@@ -127,7 +120,7 @@ class Stream(CountedExchange):
 
     def update_window(self) -> None:
         """Let the client send more if it has used half of its window, unless it must wait."""
-        window = WINDOW_BYTES if self.is_large else FIRST_WINDOW_BYTES
+        window = WINDOW_BYTES if self.body_bytes > SMALL_BYTES else FIRST_WINDOW_BYTES
         if self.room < window >> 1 and not (self.is_paused or self.is_received):
             self.responses.out.append(
                 frame(WINDOW_UPDATE, 0, self.id, (window - self.room).to_bytes(4, "big"))
@@ -159,11 +152,9 @@ class Responses:
         self._queue: OrderedDict[Stream, None] = OrderedDict()
 
     def send_fields(self, stream: Stream, status: int, fields: Fields, flags: int = 0) -> None:
-        """Send headers. status: 0 for trailers."""
-        frames = header_frames(status, fields, flags, self._start)
+        """Send headers."""
+        self.out.append(stream.number.join(header_frames(status, fields, flags, self._start)))
         self._start = b""
-        for head, block in frames:
-            self.out += head, stream.number, block
         if flags:
             self._finish(stream)
 
@@ -193,17 +184,16 @@ class Responses:
         self.window -= size
         self._room -= size
         self.has_sent = stream.is_answered = True
-        self.out += size.to_bytes(3, "big"), _DATA[flags], stream.number, data
+        self.out += FRAME.pack(size >> 8, size & 255, DATA, flags, stream.id), data
 
     def send_end(self, stream: Stream, trailers: Fields) -> None:
         """End a response after its data."""
-        if stream.waiting:
-            frames = header_frames(0, trailers, END_STREAM) if trailers else ((_NO_BYTES + _DATA[1], b""),)
-            stream.last = b"".join(head + stream.number + block for head, block in frames)
-        elif trailers:
-            self.send_fields(stream, 0, trailers, END_STREAM)
+        if trailers:
+            stream.last = stream.number.join(header_frames(0, trailers, END_STREAM))
         else:
-            self.out.append(frame(DATA, END_STREAM, stream.id, b""))
+            stream.last = frame(DATA, END_STREAM, stream.id, b"")
+        if not stream.waiting:
+            self.out.append(stream.last)
             self._finish(stream)
 
     def _finish(self, stream: Stream) -> None:
