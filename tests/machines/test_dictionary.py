@@ -234,6 +234,6 @@ def test_what_ends_ends_in_order_and_once(steps: list[tuple[str, int, str]]) -> 
             case _:
                 age_ns += ns
                 due = sorted((end_ns, key) for key, end_ns in model.items() if end_ns <= age_ns)
-                assert deadlines.take_due(age_ns) == [key for _, key in due]
+                assert list(deadlines.take_due(age_ns)) == [key for _, key in due]
                 model = {key: end_ns for key, end_ns in model.items() if end_ns > age_ns}
         assert deadlines.earliest() == min(model.values(), default=None)

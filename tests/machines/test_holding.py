@@ -11,7 +11,7 @@ from totora.machines.builtin.barriers import Barriers
 from totora.machines.builtin.leases import LeaseHolder
 from totora.machines.builtin.locks import Holder, Locks
 from totora.machines.builtin.queues import Job, Jobs, Queue
-from totora.machines.containers.deadlines import OUTDATED_MAX, Deadlines
+from totora.machines.containers.deadlines import Deadlines
 from totora.machines.objects import Objects
 from totora.machines.replicated import Replicated
 
@@ -41,9 +41,9 @@ def test_what_is_put_off_ends_at_its_last_end_alone() -> None:
     deadlines.put("b", 5)
     deadlines.drop("c")
     assert deadlines.earliest() == 1
-    assert deadlines.take_due(4) == ["a"]
+    assert list(deadlines.take_due(4)) == ["a"]
     assert deadlines.earliest() == 5
-    assert deadlines.take_due(5) == ["b"]
+    assert list(deadlines.take_due(5)) == ["b"]
     assert deadlines.earliest() is None
 
 
@@ -53,9 +53,9 @@ def test_ends_that_are_put_off_for_ever_cost_no_memory() -> None:
     deadlines = Deadlines(ends)
     for end_ns in range(10, 10_000):
         deadlines.put("late", end_ns)
-    assert len(deadlines._heap) <= 2 * len(ends) + OUTDATED_MAX
-    assert deadlines.take_due(9_998) == ["soon"]
-    assert deadlines.take_due(9_999) == ["late"]
+    assert len(list(deadlines._order)) == len(ends)
+    assert list(deadlines.take_due(9_998)) == ["soon"]
+    assert list(deadlines.take_due(9_999)) == ["late"]
 
 
 # -- leases

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
 from inspect import Parameter
 from types import MethodType
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import msgspec
 
@@ -26,6 +26,7 @@ from .encoding.values import custom_types, may_change, refused, resolved, spelle
 from .own import is_ready_made
 from .replicated import Method, Replicated
 from .running import running_here
+from .steps import Steps, advance, steps_of
 
 __all__ = ["CallType", "result_schema"]
 
@@ -39,9 +40,21 @@ class CallType:
     schema: the schema of `message`; None: the method is a query, or belongs to totora.
     removed: the version that removed the method or its object; 0: none.
     run: the function that executes a call. Its arguments are the fields of the message.
+    start: the same, but it may raise `steps.Unfinished`; None: the method does not run in steps.
     """
 
-    __slots__ = ("message", "method", "removed", "replica", "returns", "run", "schema", "since", "version")
+    __slots__ = (
+        "message",
+        "method",
+        "removed",
+        "replica",
+        "returns",
+        "run",
+        "schema",
+        "since",
+        "start",
+        "version",
+    )
 
     def __init__(self, replica: Replicated, method: Method[..., Any]) -> None:
         self.replica, self.method = replica, method
@@ -55,7 +68,9 @@ class CallType:
         hints = {name: filled_in(hint, scope, mark=name != "return") for name, hint in hints.items()}
         if method.changes:
             _require_encodable(f"{kind.__name__}.{method.name}", hints)
-        self.returns = hints.get("return", Any)
+        steps = steps_of(method.function)
+        self.start = None if steps is None else _first_step(MethodType(steps, replica))
+        self.returns = hints.get("return", Any) if steps is None else get_args(hints["return"])[-1]
         _, *parameters = inspect.signature(method.function).parameters.values()
         tag = f"{replica.__totora__.name}.{method.name}"
         # All classes that derive from a generic class share its methods, but have different argument types.
@@ -75,6 +90,10 @@ class CallType:
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns)
         self.run = MethodType(function, replica)
+
+
+def _first_step(steps: Callable[..., Steps[Any]]) -> Callable[..., Any]:
+    return lambda *values: advance(steps(*values))
 
 
 def _with_stored_result(function: Callable[..., Any], returns: Any) -> Callable[..., Any]:

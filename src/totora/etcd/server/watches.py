@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from ..store import Change, Store
 from ..store.feed import Feed
-from ..store.ordered import bounds
+from ..store.ranges import bounds
 from ..wire.kv import FilterType, WatchCreateRequest, WatchRequest, WatchResponse
 from ..wire.protobuf import encode
 from .events import responses, split

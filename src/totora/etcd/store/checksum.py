@@ -7,7 +7,7 @@ from typing import Final
 from zlib import crc32
 
 from .history import History
-from .ordered import END
+from .ranges import END
 from .versions import key_of
 
 __all__ = ["checksums"]

@@ -9,8 +9,7 @@ from typing import Final, TypeAlias
 
 from ..wire.kv import CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, SortTarget, TxnRequest
 from .history import History
-from .ordered import bounds
-from .ranges import Ranges
+from .ranges import Ranges, bounds
 from .reading import read_limit, select, sizes_of, versions_in
 from .transactions import operations
 

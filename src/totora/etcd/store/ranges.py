@@ -1,15 +1,26 @@
-"""Sets of ranges of keys."""
+"""Ranges of keys, and sets of them. Keys are text in the encoding Latin-1, which has the order of the bytes."""
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from typing import Self
+from typing import Final, Self
 
-__all__ = ["Ranges"]
+__all__ = ["END", "Ranges", "bounds"]
+
+END: Final = "\u0100"
+"""The end of a range without end. It is greater than any key, because keys are text in the encoding Latin-1."""
+
+
+def bounds(key: bytes, range_end: bytes) -> tuple[str, str]:
+    """The begin and the end of a range in a request: a single key, all keys from one on, or all keys between two."""
+    begin = key.decode("latin-1")
+    if not range_end:
+        return begin, begin + "\0"
+    return begin, END if range_end == b"\0" else range_end.decode("latin-1")
 
 
 class Ranges:
-    """A set of ranges of keys as text, see `ordered.bounds`. Ranges that overlap or touch are joined."""
+    """A set of ranges of keys as text, see `bounds`. Ranges that overlap or touch are joined."""
 
     def __init__(self) -> None:
         self._begins: list[str] = []
@@ -35,5 +46,5 @@ class Ranges:
 
     def covers(self, begin: str, end: str) -> bool:
         """Whether the set contains each key of a range."""
-        place = bisect_right(self._begins, begin)
-        return place > 0 and begin < self._ends[place - 1] and end <= self._ends[place - 1]
+        index = bisect_right(self._begins, begin)
+        return index > 0 and begin < self._ends[index - 1] and end <= self._ends[index - 1]

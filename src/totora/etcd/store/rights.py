@@ -9,8 +9,7 @@ import msgspec
 from ..wire.auth import PermissionType
 from ..wire.kv import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest
 from ..wire.message import Message
-from .ordered import bounds
-from .ranges import Ranges
+from .ranges import Ranges, bounds
 
 __all__ = ["ROOT", "Access", "Permitted", "Rights", "TokenAddRequest", "User"]
 

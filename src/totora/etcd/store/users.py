@@ -29,7 +29,7 @@ from ..wire.protobuf import encode
 from ..wire.status import Code, EtcdError
 from .answers import error
 from .guard import has_access_rules
-from .ordered import bounds
+from .ranges import bounds
 from .rights import ROOT, Permitted, Rights, TokenAddRequest, User
 
 TOKENS_MAX: Final = 64

@@ -2,59 +2,52 @@
 
 from __future__ import annotations
 
-from heapq import heapify, heappop, heappush
-from typing import Final, Generic, Self, TypeVar
+from collections.abc import Iterator
+from typing import Generic, Self, TypeVar
+
+from .sorted_keys import SortedKeys
 
 __all__ = ["Deadlines"]
 
 K = TypeVar("K", int, str)
 
-OUTDATED_MAX: Final = 64
-"""The heap is rebuilt when it has more outdated entries than the number of deadlines plus this number."""
-
 
 class Deadlines(Generic[K]):
-    """A priority queue of deadlines by key. Times are ages of the log in nanoseconds (`Replicated.log_age_ns`).
+    """A priority queue of deadlines by key. Times are ages of the log (`Replicated.log_age_ns`).
 
-    ends: the deadlines by key. This dictionary is part of the caller's state and is changed in place. The heap is derived from
-        it.
+    ends: the deadlines by key. This dictionary may be part of the caller's state, and is changed in place.
     """
 
     def __init__(self, ends: dict[K, int]) -> None:
         self._ends: dict[K, int] = ends
-        self._sort()
+        self._order: SortedKeys[tuple[int, K]] = SortedKeys((end_ns, key) for key, end_ns in ends.items())
 
     def __reduce__(self) -> tuple[type[Self], tuple[dict[K, int]]]:
-        """Copy and compare only the deadlines. The number of outdated heap entries may differ between replicas."""
+        """Copy and compare only the deadlines."""
         return type(self), (self._ends,)
 
-    def _sort(self) -> None:
-        self._heap: list[tuple[int, K]] = [(end_ns, key) for key, end_ns in self._ends.items()]
-        heapify(self._heap)
+    def __len__(self) -> int:
+        return len(self._ends)
 
     def put(self, key: K, end_ns: int) -> None:
         """Set or replace the deadline of a key."""
+        if (former_ns := self._ends.get(key)) is not None:
+            self._order.remove((former_ns, key))
         self._ends[key] = end_ns
-        heappush(self._heap, (end_ns, key))
-        if len(self._heap) > 2 * len(self._ends) + OUTDATED_MAX:
-            self._sort()
+        self._order.add((end_ns, key))
 
     def drop(self, key: K) -> None:
         """Remove the deadline of a key, if it has one."""
-        self._ends.pop(key, None)
+        if (end_ns := self._ends.pop(key, None)) is not None:
+            self._order.remove((end_ns, key))
 
-    def take_due(self, age_ns: int) -> list[K]:
-        """Remove and return the keys whose deadline has been reached, in the order of their deadlines."""
-        due: list[K] = []
-        while (end_ns := self.earliest()) is not None and end_ns <= age_ns:
-            _, key = heappop(self._heap)
-            del self._ends[key]
-            due.append(key)
-        return due
+    def take_due(self, age_ns: int) -> Iterator[K]:
+        """Remove the keys whose deadline has been reached, one at a time, and yield them in that order."""
+        while (first := self._order.first()) is not None and first[0] <= age_ns:
+            self.drop(first[1])
+            yield first[1]
 
     def earliest(self) -> int | None:
         """The earliest deadline; None: there is none."""
-        heap = self._heap
-        while heap and self._ends.get(heap[0][1]) != heap[0][0]:
-            heappop(heap)
-        return heap[0][0] if heap else None
+        first = self._order.first()
+        return None if first is None else first[0]

@@ -1,95 +1,111 @@
-"""Keys in sorted order, for range queries. They are in short lists, and each list is sorted only when it is read.
-
-So adding and removing keys is cheap: it only needs to find the list. Most keys are added and removed without any range query.
-"""
+"""Keys in sorted order, for range queries. They are in short lists, so no change moves many of them."""
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator
-from typing import Final, Self
+from itertools import chain
+from typing import Any, Final, Generic, Protocol, Self, TypeVar
 
 __all__ = ["CHUNK_MAX", "SortedKeys"]
 
 CHUNK_MAX: Final = 1_024
 
+INSERTED_MAX: Final = 32
+"""Up to this number of new keys, inserting each is faster than sorting their chunk."""
 
-class _Chunk:
-    """A list of neighbouring keys.
 
-    keys: sorted only if `is_sorted` is True.
-    gone: the removed keys that are still in `keys`.
-    """
+class _Comparable(Protocol):
+    def __lt__(self, other: Any, /) -> bool: ...
 
-    __slots__ = ("gone", "is_sorted", "keys")
 
-    def __init__(self, keys: list[str], *, is_sorted: bool) -> None:
-        self.keys, self.is_sorted = keys, is_sorted
-        self.gone: set[str] = set()
+K = TypeVar("K", bound=_Comparable)
 
-    def tidy(self) -> list[str]:
-        """Drop the removed keys, sort the others, and return them."""
-        if self.gone:
-            gone, self.gone = self.gone, set()
-            self.keys = [key for key in self.keys if key not in gone]
-        if not self.is_sorted:
+
+class _Chunk(Generic[K]):
+    """Adjacent keys. keys: those that are sorted. added: the others, until the order is needed."""
+
+    __slots__ = ("added", "keys")
+
+    def __init__(self, keys: list[K]) -> None:
+        self.keys = keys
+        self.added: list[K] = []
+
+    def sorted(self) -> list[K]:
+        if len(self.added) > INSERTED_MAX:
+            self.keys += self.added
             self.keys.sort()
-            self.is_sorted = True
+            self.added.clear()
+        while self.added:
+            insort(self.keys, self.added.pop())
         return self.keys
 
 
-class SortedKeys:
-    """A set of strings that can be read in order of their code points."""
+class SortedKeys(Generic[K]):
+    """A set that can be read in order. It must not change during an iteration."""
 
-    def __init__(self, keys: Iterable[str] = ()) -> None:
+    __slots__ = ("_bounds", "_chunks")
+
+    def __init__(self, keys: Iterable[K] = ()) -> None:
         # Only a sample of the keys is sorted at once, so that other threads can run in between.
         keys = list(keys)
-        # The first key of each chunk. No key is less than "".
-        self._firsts = ["", *sorted(keys[:: CHUNK_MAX // 2])[1:]]
-        chunks: list[list[str]] = [[] for _ in self._firsts]
+        self._bounds = sorted(keys[:: CHUNK_MAX // 2])[1:]
+        """Where each chunk after the first begins. A chunk is empty only if there is no other."""
+        self._chunks: list[_Chunk[K]] = [_Chunk([]) for _ in range(len(self._bounds) + 1)]
         for key in keys:
-            chunks[bisect_right(self._firsts, key) - 1].append(key)
-        self._chunks = [_Chunk(chunk, is_sorted=False) for chunk in chunks]
+            self._chunks[bisect_right(self._bounds, key)].added.append(key)
 
-    def __reduce__(self) -> tuple[type[Self], tuple[list[str]]]:
+    def __reduce__(self) -> tuple[type[Self], tuple[list[K]]]:
         """Copy and compare only the keys. Their distribution over the lists may differ between replicas."""
-        return type(self), (list(self.after("", inclusive=True)),)
+        return type(self), (list(self),)
 
-    def add(self, key: str) -> None:
+    def __iter__(self) -> Iterator[K]:
+        return chain.from_iterable(chunk.sorted() for chunk in self._chunks)
+
+    def add(self, key: K) -> None:
         """Add a key, which must not exist."""
-        place = bisect_right(self._firsts, key) - 1
-        chunk = self._chunks[place]
-        if chunk.gone and key in chunk.gone:
-            chunk.gone.remove(key)
-            return
-        chunk.keys.append(key)
-        chunk.is_sorted = False
-        if len(chunk.keys) > CHUNK_MAX:
-            self._divide(place, chunk.tidy())
+        index = bisect_right(self._bounds, key)
+        chunk = self._chunks[index]
+        chunk.added.append(key)
+        if len(chunk.keys) + len(chunk.added) > CHUNK_MAX:
+            keys = chunk.sorted()
+            half = len(keys) // 2
+            self._bounds.insert(index, keys[half])
+            self._chunks[index : index + 1] = _Chunk(keys[:half]), _Chunk(keys[half:])
 
-    def _divide(self, place: int, keys: list[str]) -> None:
-        half = len(keys) // 2
-        self._firsts.insert(place + 1, keys[half])
-        self._chunks[place : place + 1] = [
-            _Chunk(keys[:half], is_sorted=True),
-            _Chunk(keys[half:], is_sorted=True),
-        ]
-
-    def remove(self, key: str) -> None:
+    def remove(self, key: K) -> None:
         """Remove a key, which must exist."""
-        place = bisect_right(self._firsts, key) - 1
-        chunk = self._chunks[place]
-        chunk.gone.add(key)
-        if 2 * len(chunk.gone) > len(chunk.keys) and not chunk.tidy() and place:
-            del self._firsts[place], self._chunks[place]
+        index = bisect_right(self._bounds, key)
+        keys = self._chunks[index].sorted()
+        del keys[bisect_left(keys, key)]
+        if not keys and self._bounds:
+            del self._bounds[max(index - 1, 0)], self._chunks[index]
 
-    def after(self, key: str, *, inclusive: bool = False) -> Iterator[str]:
-        """The keys after `key`, in order.
+    def first(self) -> K | None:
+        """The smallest key; None: there is none."""
+        keys = self._chunks[0].sorted()
+        return keys[0] if keys else None
 
-        inclusive: whether to include `key` itself.
-        """
-        place = bisect_right(self._firsts, key) - 1
-        keys = self._chunks[place].tidy()
+    def after(self, key: K, *, inclusive: bool = False) -> Iterator[K]:
+        """The keys after `key`, in order. inclusive: whether to include `key` itself."""
+        first = bisect_right(self._bounds, key)
+        keys = self._chunks[first].sorted()
         yield from keys[(bisect_left if inclusive else bisect_right)(keys, key) :]
-        for chunk in self._chunks[place + 1 :]:
-            yield from chunk.tidy()
+        for index in range(first + 1, len(self._chunks)):
+            yield from self._chunks[index].sorted()
+
+    def within(self, begin: K, end: K, *, reverse: bool = False) -> Iterator[K]:
+        """The keys from `begin` on that are less than `end`, in order."""
+        indexes = range(bisect_right(self._bounds, begin), bisect_right(self._bounds, end) + 1)
+        for index in reversed(indexes) if reverse else indexes:
+            keys = self._chunks[index].sorted()
+            found = keys[bisect_left(keys, begin) : bisect_left(keys, end)]
+            yield from reversed(found) if reverse else found
+
+    def count(self, begin: K, end: K) -> int:
+        """The number of keys that `within` returns. Only the ends of the range are read."""
+        if not begin < end:
+            return 0
+        chunks = self._chunks[bisect_right(self._bounds, begin) : bisect_right(self._bounds, end) + 1]
+        count = sum([len(chunk.keys) + len(chunk.added) for chunk in chunks[:-1]])
+        return count - bisect_left(chunks[0].sorted(), begin) + bisect_left(chunks[-1].sorted(), end)

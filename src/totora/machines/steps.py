@@ -1,0 +1,125 @@
+"""Long work of a state machine, in steps between which the event loop can run.
+
+The work is a generator that yields how many items it has handled. A node executes nothing else on
+the state machine until it has ended, so its effect does not depend on where it was interrupted
+(docs/design/long-operations.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator
+from functools import wraps
+from heapq import merge
+from itertools import islice
+from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
+
+__all__ = [
+    "Steps",
+    "Unfinished",
+    "advance",
+    "collect",
+    "finish",
+    "in_steps",
+    "portions",
+    "sort",
+    "steps_of",
+    "total",
+]
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+Steps: TypeAlias = Generator[int, None, T]
+
+STEP_ITEMS: Final = 256
+"""A step ends when it has handled this many items. An item may take up to about 20 us."""
+
+
+class Unfinished(Exception):
+    """Raised in place of a result if the work needs more steps."""
+
+    def __init__(self, steps: Steps[Any]) -> None:
+        self.steps: Final = steps
+
+
+def advance(steps: Steps[T]) -> T:
+    """Run one step, and return the result if it was the last. Otherwise raises Unfinished."""
+    count = 0
+    try:
+        while count < STEP_ITEMS:
+            count += next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    raise Unfinished(steps)
+
+
+def finish(steps: Steps[T]) -> T:
+    """Run all steps at once."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+
+
+def in_steps(function: Callable[P, Steps[T]]) -> Callable[P, T]:
+    """Mark a command, a query or `pass_time` that a node runs in steps. Other callers run it at once.
+
+    The result is not copied, so it must not contain mutable parts of the state.
+    """
+
+    @wraps(function)
+    def at_once(*args: P.args, **kwargs: P.kwargs) -> T:
+        return finish(function(*args, **kwargs))
+
+    _GENERATORS[at_once] = function
+    return at_once
+
+
+_GENERATORS: Final[dict[object, Callable[..., Steps[Any]]]] = {}
+
+
+def steps_of(function: object) -> Callable[..., Steps[Any]] | None:
+    """The generator function behind `in_steps`; None: the function is not marked."""
+    return _GENERATORS.get(function)
+
+
+def portions(items: Iterable[T]) -> Iterator[list[T]]:
+    """The items in lists, one for each step."""
+    rest = iter(items)
+    while portion := list(islice(rest, STEP_ITEMS)):
+        yield portion
+
+
+def collect(items: Iterable[T | None], limit: int = 0) -> Steps[list[T]]:
+    """The items that are not None. limit: their maximum number; 0: all."""
+    found: list[T] = []
+    rest = iter(items)
+    while portion := list(islice(rest, min(STEP_ITEMS, limit - len(found)) if limit else STEP_ITEMS)):
+        found += [item for item in portion if item is not None]
+        yield len(portion)
+    return found
+
+
+def total(numbers: Iterable[int]) -> Steps[int]:
+    """The same as `sum`."""
+    result = 0
+    for portion in portions(numbers):
+        result += sum(portion)
+        yield len(portion)
+    return result
+
+
+def sort(
+    items: Iterable[T], key: Callable[[T], Any] = lambda item: item, *, reverse: bool = False, limit: int = 0
+) -> Steps[list[T]]:
+    """The same as `sorted`. limit: return only this many; 0: all."""
+    runs: list[list[T]] = []
+    for portion in portions(items):
+        runs.append(sorted(portion, key=key, reverse=reverse)[: limit or None])
+        yield len(portion)
+    if len(runs) <= 1:
+        return runs[0] if runs else []
+    return (yield from collect(merge(*runs, key=key, reverse=reverse), limit))
