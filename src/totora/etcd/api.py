@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Iterable
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from secrets import randbits
-from typing import Final, TypeVar
+from typing import Final, Unpack
 
 from ..config import SECONDS_MAX
 from ..errors import ConfigurationError
 from ..http.listening import checked_listener
-from ..machines.replicated import Replicated
 from ..objects.holding import until_answered
-from ..objects.requests import Stream, request
+from ..objects.requests import Options, ReadyMade, Stream, reads, writes
 from ..types import Address
 from .server.python_calls import PythonCalls
 from .store import Answer, Store
@@ -47,8 +46,6 @@ from .wire.status import EtcdError
 
 __all__ = ["QUOTA_BYTES", "Etcd", "end_of_prefix"]
 
-T = TypeVar("T")
-
 PAGE: Final = 500
 """Keys that `items` reads at a time."""
 
@@ -63,7 +60,7 @@ def _bytes(text: str | bytes) -> bytes:
     return text.encode() if isinstance(text, str) else text
 
 
-class Etcd:
+class Etcd(ReadyMade[Store]):
     """A key-value store with the semantics of etcd. Pass it to `Node(..., objects=[...])`, beside your own objects::
 
         async with Node(1, nodes, objects=[inventory, kv := Etcd()], data_dir="data/1"):
@@ -80,15 +77,9 @@ class Etcd:
     """
 
     def __init__(self, name: str = "etcd", *, quota_bytes: int = QUOTA_BYTES, user: str = ROOT) -> None:
-        self.machine: Final = Store(name, quota_bytes)
-        self._replica: Final = self.machine
+        super().__init__(Store(name, quota_bytes))
         self._quota_bytes, self._user = quota_bytes, user
         self._calls: PythonCalls | None = None
-
-    @property
-    def replicated(self) -> Sequence[Replicated]:
-        """The replicated objects that it consists of."""
-        return (self.machine,)
 
     def listen(
         self,
@@ -121,34 +112,37 @@ class Etcd:
 
         return serve(self.machine, place, tls, advertise, name, self._quota_bytes, token_ttl_s)
 
-    async def _call(self, method: str, message: Message) -> Answer:
+    def _call(self, options: Options, method: str, message: Message) -> Awaitable[Answer]:
         if self._calls is None or self._calls.caller is not self.machine.caller:
             self._calls = PythonCalls(self.machine, self._user)
-        return await self._calls.call(method, encode(message))
+        return self._calls.call(method, encode(message), options)
 
     # -- keys
 
-    @request
-    async def put(self, key: str | bytes, value: str | bytes, *, lease: int = 0) -> int:
+    @writes
+    async def put(self, options: Options, key: str | bytes, value: str | bytes, *, lease: int = 0) -> int:
         """Set a value. Returns the revision of the change.
 
         lease: the lease with which the key ends (`grant`); 0: the key does not end.
         """
         message = PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
-        return _accepted(await self._call("put", message)).revision
+        return _accepted(await self._call(options, "put", message)).revision
 
-    @request
-    async def get(self, key: str | bytes, *, revision: int = 0) -> KeyValue | None:
+    @reads
+    async def get(self, options: Options, key: str | bytes, *, revision: int = 0) -> KeyValue | None:
         """The value of a key, with its revisions; None: the key does not exist.
 
         revision: the revision to read; 0: the latest.
         """
         message = RangeRequest(key=_bytes(key), revision=revision)
-        found = _decoded(RangeResponse, await self._call("range", message)).kvs
+        found = _decoded(RangeResponse, await self._call(options, "range", message)).kvs
         return found[0] if found else None
 
-    def items(self, prefix: str | bytes = b"") -> Stream[KeyValue]:
-        """Iterate over the keys that begin with `prefix`, in order. All of them are read at the same revision."""
+    def items(self, prefix: str | bytes = b"", **options: Unpack[Options]) -> Stream[KeyValue]:
+        """Iterate over the keys that begin with `prefix`, in order. All of them are read at the same revision.
+
+        options: `read` and `timeout_s` for each page, as in `using`.
+        """
         key, end = _bytes(prefix) or b"\0", end_of_prefix(_bytes(prefix))
         revision, is_over = 0, False
 
@@ -157,7 +151,7 @@ class Etcd:
             if is_over:
                 return None
             message = RangeRequest(key=key, range_end=end, revision=revision, limit=PAGE)
-            answer = await self._call("range", message)
+            answer = await self._call(options, "range", message)
             page = _decoded(RangeResponse, answer)
             revision = revision or answer.revision
             is_over = not page.more
@@ -167,21 +161,22 @@ class Etcd:
 
         return Stream(read, self.machine)
 
-    @request
-    async def delete(self, key: str | bytes) -> bool:
+    @writes
+    async def delete(self, options: Options, key: str | bytes) -> bool:
         """Delete a key. Returns whether it existed."""
         message = DeleteRangeRequest(key=_bytes(key))
-        return bool(_decoded(DeleteRangeResponse, await self._call("delete_range", message)).deleted)
+        return bool(_decoded(DeleteRangeResponse, await self._call(options, "delete_range", message)).deleted)
 
-    @request
-    async def delete_prefix(self, prefix: str | bytes) -> int:
+    @writes
+    async def delete_prefix(self, options: Options, prefix: str | bytes) -> int:
         """Delete all keys that begin with `prefix`. Returns their number."""
         message = DeleteRangeRequest(key=_bytes(prefix) or b"\0", range_end=end_of_prefix(_bytes(prefix)))
-        return _decoded(DeleteRangeResponse, await self._call("delete_range", message)).deleted
+        return _decoded(DeleteRangeResponse, await self._call(options, "delete_range", message)).deleted
 
-    @request
+    @writes
     async def txn(
         self,
+        options: Options,
         compare: Iterable[Compare],
         success: Iterable[Message] = (),
         failure: Iterable[Message] = (),
@@ -196,12 +191,14 @@ class Etcd:
             failure=list(map(_operation, failure)),
         )
         check_count(message)
-        return _decoded(TxnResponse, await self._call("txn_reads" if only_reads(message) else "txn", message))
+        return _decoded(
+            TxnResponse, await self._call(options, "txn_reads" if only_reads(message) else "txn", message)
+        )
 
-    @request
-    async def compact(self, revision: int) -> None:
+    @writes
+    async def compact(self, options: Options, revision: int) -> None:
         """Forget the history before a revision."""
-        _accepted(await self._call("compact", CompactionRequest(revision=revision)))
+        _accepted(await self._call(options, "compact", CompactionRequest(revision=revision)))
 
     def watch(self, prefix: str | bytes = b"", *, revision: int = 0) -> Stream[Event]:
         """Iterate over the changes of keys that begin with `prefix`, in their order. The iteration does not end.
@@ -215,7 +212,7 @@ class Etcd:
 
         async def read() -> Iterable[Event]:
             if not wanted.start_revision:
-                answer = await self._call("range", RangeRequest(key=b"\0", count_only=True))
+                answer = await self._call({}, "range", RangeRequest(key=b"\0", count_only=True))
                 wanted.start_revision = answer.revision + 1
             answer = await until_answered(
                 self.machine.caller,
@@ -229,23 +226,23 @@ class Etcd:
 
     # -- leases
 
-    @request
-    async def grant(self, ttl_s: int) -> int:
+    @writes
+    async def grant(self, options: Options, ttl_s: int) -> int:
         """Create a lease that ends after `ttl_s` seconds, unless it is renewed. Returns its ID, for `put`."""
         lease = randbits(62) + 1
-        _accepted(await self._call("grant", LeaseGrantRequest(ttl=ttl_s, id=lease)))
+        _accepted(await self._call(options, "grant", LeaseGrantRequest(ttl=ttl_s, id=lease)))
         return lease
 
-    @request
-    async def keep_alive(self, lease: int) -> bool:
+    @writes
+    async def keep_alive(self, options: Options, lease: int) -> bool:
         """Renew a lease. Returns False if it has ended."""
-        answer = await self._call("keep_alive", LeaseKeepAliveRequest(id=lease))
+        answer = await self._call(options, "keep_alive", LeaseKeepAliveRequest(id=lease))
         return _decoded(LeaseKeepAliveResponse, answer).ttl > 0
 
-    @request
-    async def revoke(self, lease: int) -> None:
+    @writes
+    async def revoke(self, options: Options, lease: int) -> None:
         """End a lease, and delete its keys."""
-        _accepted(await self._call("revoke", LeaseRevokeRequest(id=lease)))
+        _accepted(await self._call(options, "revoke", LeaseRevokeRequest(id=lease)))
 
 
 def _accepted(answer: Answer) -> Answer:

@@ -2,36 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 from ..machines.builtin.barriers import Barriers as Machine
-from ..machines.replicated import Replicated
 from .holding import TTL_S, Keeper, ttl_ns_of
-from .requests import request
+from .requests import Options, ReadyMade, waits
 
 __all__ = ["Barriers"]
 
 
-class Barriers:
+class Barriers(ReadyMade[Machine]):
     """Barriers by name. Pass it to `Node(..., objects=[...])` and to every `Client`."""
 
     def __init__(self, name: str | None = None) -> None:
-        self.machine: Final = Machine(name)
-        self._replica: Final = self.machine
+        super().__init__(Machine(name))
         self._keeper: Final = Keeper(self.machine)
 
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.machine.__totora__.name!r}>"
-
-    @property
-    def replicated(self) -> Sequence[Replicated]:
-        """The replicated objects that it consists of."""
-        return (self.machine,)
-
-    @request
+    @waits
     async def wait(
-        self, name: str, size: int, *, timeout_s: float | None = None, ttl_s: float = TTL_S
+        self, options: Options, name: str, size: int, *, timeout_s: float | None = None, ttl_s: float = TTL_S
     ) -> None:
         """Wait until `size` processes have arrived at the barrier. Then all of them continue, and the barrier can be used again.
 
@@ -50,7 +39,7 @@ class Barriers:
             lambda patience_s: self.machine.arrive.using(timeout_s=patience_s)(name, size, ttl_ns),
             self.machine.is_through,
             ttl_ns,
-            timeout_s,
+            options.get("timeout_s") if timeout_s is None else timeout_s,
             what=f"the place at barrier {name!r}",
             again=False,
         )

@@ -7,6 +7,7 @@ from typing import Final
 
 from ...aio.node import Node
 from ...errors import RaftError
+from ...machines.wrapper import Options
 from ..store import Answer, Store
 from ..store.methods import QUERIES
 from ..store.rights import ROOT
@@ -31,12 +32,13 @@ class PythonCalls:
         self._reading: asyncio.Task[RaftError | None] | None = None
         self._read_again_ns = 0
 
-    async def call(self, method: str, request: bytes) -> Answer:
+    async def call(self, method: str, request: bytes, options: Options) -> Answer:
         """Call a method of `store.methods`. Raises EtcdError, RaftError."""
+        if method in QUERIES:
+            return await self._sender.query(method, request, self._user, **options)
         if self._is_client and self.caller.clock.now_ns() >= self._read_again_ns:
             await self._await_quota()
-        send = self._sender.query if method in QUERIES else self._sender.command
-        return await send(method, request, self._user)
+        return await self._sender.command(method, request, self._user, options.get("timeout_s"))
 
     async def _await_quota(self) -> None:
         """Concurrent requests wait for the same answer, so they keep their order."""

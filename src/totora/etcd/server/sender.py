@@ -17,7 +17,7 @@ from ...aio.api.futures import new_future, settle
 from ...errors import Overloaded
 from ...http.buffers import LARGE_BYTES, Account
 from ...machines.replicated import Call
-from ...session.requests import Stale
+from ...session.requests import Leased, Stale
 from ..store import Answer, Store
 from ..store.answers import requests_too_many
 from ..store.limits import RESERVE_MORE, with_limits
@@ -104,16 +104,27 @@ class Sender:
             )
         }
 
-    def query(self, method: str, request: bytes, user: User, read: Stale | None = None) -> Awaitable[Answer]:
+    def query(
+        self,
+        method: str,
+        request: bytes,
+        user: User,
+        read: Stale | Leased | None = None,
+        timeout_s: float | None = None,
+    ) -> Awaitable[Answer]:
         """Read the state. read: how old it may be; None: it is the latest."""
-        send = partial(self._query, method, request, user, read)
-        return self._begin(send, len(request), self._small if read is None else self._serializable)
+        send = partial(self._query, method, request, user, read, timeout_s)
+        return self._begin(send, len(request), self._serializable if isinstance(read, Stale) else self._small)
 
-    def command(self, method: str, request: bytes, user: User) -> Awaitable[Answer]:
+    def command(
+        self, method: str, request: bytes, user: User, timeout_s: float | None = None
+    ) -> Awaitable[Answer]:
         """Change the state. Raises EtcdError if the request is too large."""
         if len(request) > REQUEST_BYTES_MAX:
             raise EtcdError(Code.INVALID_ARGUMENT, "etcdserver: request is too large")
-        return self._begin(partial(self._command, method, request, user), len(request), self._small)
+        return self._begin(
+            partial(self._command, method, request, user, timeout_s), len(request), self._small
+        )
 
     # -- memory
 
@@ -125,33 +136,40 @@ class Sender:
     # -- calls of the store
 
     def _query(
-        self, method: str, request: bytes, user: User, read: Stale | None, reserved_bytes: int
+        self,
+        method: str,
+        request: bytes,
+        user: User,
+        read: Stale | Leased | None,
+        timeout_s: float | None,
+        reserved_bytes: int,
     ) -> Awaitable[Answer]:
         request = with_limits(request, reserved_bytes, self.quota_bytes)
         plain = self._plain.get(method)
         if user is ANYBODY and plain is not None:
-            return plain(request) if read is None else plain.using(read=read)(request)
-        ask = self._store.read_as_user if read is None else self._store.read_as_user.using(read=read)
-        return ask(*user, method, request)
+            return plain.using(read=read, timeout_s=timeout_s)(request)
+        return self._store.read_as_user.using(read=read, timeout_s=timeout_s)(*user, method, request)
 
-    def _command(self, method: str, request: bytes, user: User, reserved_bytes: int) -> Awaitable[Answer]:
+    def _command(
+        self, method: str, request: bytes, user: User, timeout_s: float | None, reserved_bytes: int
+    ) -> Awaitable[Answer]:
         request = with_limits(request, reserved_bytes, self.quota_bytes)
         if len(request) > PART_BYTES:
-            return self._in_parts(method, request, user)
+            return self._in_parts(method, request, user, timeout_s)
         plain = self._plain.get(method)
         if user is ANYBODY and plain is not None:
-            return plain(request)
-        return self._store.as_user(*user, method, request)
+            return plain.using(timeout_s=timeout_s)(request)
+        return self._store.as_user.using(timeout_s=timeout_s)(*user, method, request)
 
-    async def _in_parts(self, method: str, request: bytes, user: User) -> Answer:
+    async def _in_parts(self, method: str, request: bytes, user: User, timeout_s: float | None) -> Answer:
         """Send a request in several entries, and again if the uploads of other senders have displaced a part."""
         *parts, rest = (request[at : at + PART_BYTES] for at in range(0, len(request), PART_BYTES))
         displaced = requests_too_many()
         for _ in range(ATTEMPTS_MAX):
             upload = secrets.randbits(62) + 1
             for part in parts:
-                await self._store.stage(upload, part)
-            answer = await self._store.as_user(*user, method, rest, upload)
+                await self._store.stage.using(timeout_s=timeout_s)(upload, part)
+            answer = await self._store.as_user.using(timeout_s=timeout_s)(*user, method, rest, upload)
             if answer.code != displaced.code or answer.body != displaced.text.encode():
                 return answer
         raise displaced

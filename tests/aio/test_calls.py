@@ -1,0 +1,234 @@
+"""Tests that all public methods of users' objects, ready-made objects and `Etcd` are called alike."""
+
+import asyncio
+import copy
+import inspect
+from contextlib import asynccontextmanager, suppress
+
+import pytest
+
+import totora.objects
+from support.ports import free_addresses
+from support.waiting import run
+from tests.nodes import QUICK
+from totora import Client, ConfigurationError, InvalidRequest, Node, NotYet, Replicated, Stale, command
+from totora.aio.api.machine_api import MachineApi
+from totora.etcd import Etcd, PutRequest
+from totora.machines.objects import Objects
+from totora.objects import Barriers, Counter, Dict, Locks, Queue, Set
+
+COMMANDS = {
+    "Counter.add": (1,),
+    "DeadLetters.remove": (1,),
+    "DeadLetters.requeue": (1,),
+    "Dict.delete": ("a",),
+    "Dict.put": ("a", "b"),
+    "Dict.put_if": ("a", "b", 0),
+    "Dict.swap": ("a", None, "b"),
+    "Etcd.put": ("a", "b"),
+    "Etcd.compact": (1,),
+    "Etcd.delete": ("a",),
+    "Etcd.delete_prefix": ("a",),
+    "Etcd.grant": (600,),
+    "Etcd.keep_alive": (1,),
+    "Etcd.revoke": (1,),
+    "Etcd.txn": ([], [PutRequest(b"a", b"b")]),
+    "Held.release": (),
+    "Lock.try_acquire": (),
+    "Queue.put": ("a",),
+    "Queue.try_take": (),
+    "Set.add": ("a",),
+    "Set.remove": ("a",),
+    "Task.done": (),
+    "Task.give_back": (),
+    "Task.reject": (),
+}
+QUERIES = {
+    "Counter.get": (),
+    "DeadLetters.count": (),
+    "Dict.get": ("a",),
+    "Dict.revision": (),
+    "Dict.size": (),
+    "Dict.versioned": ("a",),
+    "Election.leader": (),
+    "Etcd.get": ("a",),
+    "Lock.holders": (),
+    "Queue.count": (),
+    "Set.all": (),
+    "Set.has": ("a",),
+    "Set.size": (),
+}
+WAITING = {"Barriers.wait": ("a", 2), "Held.ended": (), "Lock.acquire": (), "Queue.take": ()}
+ITERATORS = {"Dict.items", "Etcd.items"}
+OTHERS = {
+    *("Dict.watch", "Election.observe", "Etcd.listen", "Etcd.watch"),
+    *("Held.check", "Held.end", "Held.lose", "Held.renewed"),
+    *("Locks.election", "Locks.lock", "Locks.semaphore"),
+}
+
+
+class Marker(Replicated):
+    @command
+    def mark(self) -> None: ...
+
+
+def all_objects():
+    queue = Queue(str, ttl_s=600, deliveries_max=9)
+    objects = Barriers(), Counter(), Dict(str), Etcd(), Locks(), Marker(), queue, Set(str)
+    return {type(each).__name__: each for each in objects}
+
+
+@asynccontextmanager
+async def running(caller):
+    nodes, local, remote = free_addresses(1), all_objects(), all_objects()
+    async with (
+        Node(1, nodes, objects=local.values(), settings=QUICK),
+        Client(nodes, objects=remote.values(), settings=QUICK),
+    ):
+        await local["Marker"].mark()
+        yield local if caller == "node" else remote
+
+
+async def method_of(objects, name):
+    kind, method = name.split(".")
+    queue = objects["Queue"]
+    match kind:
+        case "Lock" | "Election":
+            owner = objects["Locks"].election("a", ttl_s=600)
+        case "DeadLetters":
+            owner = queue.dead_letters
+        case "Task" | "Held":
+            await queue.put("a")
+            task = await queue.take()
+            owner = task if kind == "Task" else task.held
+        case _:
+            owner = objects[kind]
+    return getattr(owner, method)
+
+
+def record(monkeypatch, kind, *names):
+    """Record the first argument and the keyword arguments of the calls of these methods."""
+    calls = []
+
+    def recording(original):
+        def method(self, first, *args, **kwargs):
+            calls.append((first, kwargs))
+            return original(self, first, *args, **kwargs)
+
+        return method
+
+    for name in names:
+        monkeypatch.setattr(kind, name, recording(getattr(kind, name)))
+    return calls
+
+
+def test_tables_list_every_public_method():
+    kinds = [Etcd, *(getattr(totora.objects, name) for name in totora.objects.__all__)]
+    methods = {
+        f"{kind.__name__}.{name}"
+        for kind in kinds
+        for name in vars(kind)
+        if not name.startswith("_") and callable(getattr(kind, name))
+    }
+    assert methods - OTHERS == {*COMMANDS, *QUERIES, *WAITING, *ITERATORS}
+
+
+@pytest.mark.parametrize("caller", ["node"])
+def test_commands_keep_call_order(caller, monkeypatch):
+    applied = record(monkeypatch, Objects, "apply")
+
+    async def scenario():
+        async with running(caller) as objects:
+            mark = objects["Marker"].mark
+            for name, arguments in COMMANDS.items():
+                method = await method_of(objects, name)
+                applied.clear()
+                for call in reversed([mark(), method(*arguments), mark()]):
+                    with suppress(totora.etcd.EtcdError):
+                        await call
+                assert ["mark" in type(each).__name__ for each, _ in applied] == [True, False, True], name
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("caller", ["node"])
+def test_options_reach_every_request(caller, monkeypatch):
+    sent = record(monkeypatch, MachineApi, "apply", "query")
+
+    async def check(name, call, read):
+        sent.clear()
+        with suppress(totora.etcd.EtcdError):
+            await call
+        assert sent, name
+        for _, options in sent:
+            assert 300 < options["timeout_s"] <= 400, name
+            assert options.get("read") == read, name
+
+    async def scenario():
+        async with running(caller) as objects:
+            for name, arguments in (COMMANDS | QUERIES).items():
+                read = Stale(60) if name in QUERIES else None
+                method = (await method_of(objects, name)).using(timeout_s=400, read=read)
+                await check(name, method.run(*arguments), read)
+                method = (await method_of(objects, name)).using(timeout_s=400, read=read)
+                await check(name, asyncio.to_thread(method.wait, *arguments), read)
+            for name in ITERATORS:
+                items = (await method_of(objects, name))(timeout_s=400, read=Stale(60))
+                await check(name, anext(items, None), Stale(60))
+            for name in COMMANDS | WAITING:
+                with pytest.raises(ConfigurationError, match="read= is for queries"):
+                    (await method_of(objects, name)).using(read=Stale(60))
+
+    run(scenario())
+
+
+def test_timeout_ends_waiting():
+    async def scenario():
+        async with running("node") as objects:
+            await objects["Locks"].lock("a", ttl_s=600).acquire()
+            for name, arguments in WAITING.items():
+                method = await method_of(objects, name)
+                with pytest.raises((NotYet, totora.OutcomeUnknown, totora.Unavailable)):
+                    await method.using(timeout_s=0.05)(*arguments)
+
+    run(scenario())
+
+
+def test_started_commands_are_coroutines():
+    async def scenario():
+        async with running("node") as objects:
+            put, loop = objects["Queue"].put, asyncio.get_running_loop()
+            assert inspect.iscoroutinefunction(put)
+            assert inspect.iscoroutine(call := put("a"))
+            assert await asyncio.create_task(call) == 1
+            sent = await asyncio.to_thread(lambda: asyncio.run_coroutine_threadsafe(put("b"), loop))
+            assert await asyncio.wrap_future(sent) == 2
+            refused, third = await asyncio.gather(put(7), put("c"), return_exceptions=True)
+            assert (type(refused), third) == (InvalidRequest, 3)
+            assert await asyncio.create_task(objects["Dict"].get("a")) is None
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("how", ["cancel", "close"])
+def test_abandoned_try_acquire_frees_the_lock(how):
+    async def scenario():
+        async with running("node") as objects:
+            lock = objects["Locks"].lock("a", ttl_s=600)
+            call = lock.try_acquire()
+            if how == "cancel":
+                asyncio.create_task(call).cancel()
+            else:
+                call.close()
+            async with lock as held:
+                assert [holder.token for holder in await lock.holders()] == [held.token]
+
+    run(scenario())
+
+
+def test_options_are_not_a_parameter():
+    get = Dict(str).get
+    assert list(inspect.signature(Dict.get).parameters) == ["self", "key"]
+    assert copy.copy(get.using(timeout_s=1)) == get.using(timeout_s=1) != get
+    with pytest.raises(TypeError, match=r"^Dict\.get\(\): too many positional arguments$"):
+        get("a", "b")
