@@ -99,7 +99,7 @@ def real_ports(
         # Not SystemRandom: a follower draws an election timeout for each message of its leader.
         random=random.Random(),
         disk=disk,
-        writer=ThreadWorker(loop, "totora-writer"),
+        writer=ThreadWorker(loop, "totora-writer", use_pipe=True),
         reader=ThreadWorker(loop, "totora-reader"),
         keeper=ThreadWorker(loop, "totora-keeper"),
         log=_log,
