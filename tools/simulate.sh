@@ -1,5 +1,5 @@
 #!/bin/sh
-# Random runs from a seed on, for so many minutes. Without a seed: one that no earlier run of this had, of the commit and the time.
+# simulate.sh SEED MINUTES: random runs from this seed on. Without a seed, it is made from the commit and the time.
 set -eu
 seed=$1 minutes=$2
 if [ -z "$seed" ]; then
