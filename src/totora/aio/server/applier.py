@@ -42,9 +42,10 @@ from ..api.backend import Deliver
 from ..api.execution import Run, marked
 from ..system.program import fingerprint_of
 from ..system.rate_limit import RateLimiter
-from .calls import Calls, KeptResults, Query
+from .calls import Calls, KeptResults
 from .local_failures import is_local
 from .notes import CHECKED_RULES, Digests
+from .parked import Query
 from .parts import CustomCapture, StateParts, parts_of
 from .reading import LogReader
 from .timekeeping import MachineTime
@@ -133,7 +134,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._rules = 0
         """Of the batch that was applied last."""
         self._queries: EntryCodec[Any] | None = None
-        self.calls = Calls()
+        self.calls = Calls(lambda name: self._warn("wake_missed", object=name))
         self.time = MachineTime(machine, has_objects=signature.has_objects)
         self._kept = KeptResults()
         self.digests = Digests()
@@ -330,10 +331,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             steps *= 2
             if not left or self._clock.now_ns() >= until_ns:
                 break
-        if self.calls.to_look:
-            self.calls.look()
+        calls = self.calls
+        for _ in range(0 if calls.is_held else min(len(calls.ready), self._slice_steps)):
+            calls.ask_next()
+            if not calls.ready or self._clock.now_ns() >= until_ns:
+                break
         self._scheduled = False
-        if done or self.calls.to_look:
+        if done or (calls.ready and not calls.is_held):
             self.wake()
         elif not self._pauses:
             self._rested(self.applied_index)
@@ -379,7 +383,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if batch.machine_version > self.time.version or batch.rules != self._rules:
             self._upgrade(batch)
         if self.time.follow(batch) and self.calls.parked:
-            self.calls.look_again()
+            self.calls.parked.changed()
 
     def _begin_commands(self, batch: Batch) -> None:
         self._enter(batch)
@@ -401,6 +405,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if skips_to(batch) == self._first_index:
             self.digests.restart()
             self.time.skip_numbers(self._first_index)
+            self.calls.parked.wake_all()
             self.changed_index = batch.last_index
         if self.listener is not None:
             self.listener.noted(batch)
@@ -420,7 +425,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                     cast("Objects", self.machine).migrate(before, self.time.version)
             self.changed_index = batch.last_index
             self._log("info", "machine_version", version=version, index=batch.first_index)
-        self.calls.look_again()
+        self.calls.parked.wake_all()
 
     def _check_baseline(self, batch: Batch) -> None:
         if self.listener is None:  # No member can supply the state.
@@ -519,7 +524,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.calls.applied(first_index, outcomes)
         self.calls.reached(self._first_index - 1)
         if self.calls.parked:
-            self.calls.look_again()
+            self.calls.parked.changed()
 
     def _refill(self) -> bool:
         start = self._first_index
@@ -629,6 +634,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def expire(self, now: int) -> None:
         """End all calls whose deadline has passed."""
         self.calls.expire(now, self.applied_index)
+        if self.calls.ready:
+            self.wake()
 
     def stop(self, cause: BaseException | None) -> None:
         """The node stops. End all calls."""

@@ -15,12 +15,14 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from ...errors import NodeStopped, NotYet, OutcomeUnknown, QueryFailed, RaftError, Unavailable
+from ...machines.waiters import topic_of
 from ...session.expiry import next_look_ns
 from ...types import FAR_NS, LogIndex
 from ...wire.results import Results, decode_results
 from ..api.backend import Deliver
+from .parked import Parked, Query
 
-__all__ = ["RESULTS_MAX", "Calls", "KeptResults", "Query"]
+__all__ = ["RESULTS_MAX", "Calls", "KeptResults"]
 
 RESULTS_MAX: Final = 65_536
 RESULTS_BYTES_MAX: Final = 16 << 20
@@ -32,10 +34,10 @@ OLD_RESULTS_BYTES_MAX: Final = 1 << 20
 PART_BATCHES: Final = 256
 """The results of this many batches are one part of a snapshot."""
 
-LOOKS_MAX: Final = 256
-"""The maximum number of waiting queries that are tried again in one slice."""
+GRACE_NS: Final = 50_000_000
+"""A query that was never woken is repeated after its timeout, if the state machine is free within this time."""
 
-C = TypeVar("C", "Query", "_Range")
+C = TypeVar("C", Query, "_Range")
 
 
 @dataclass(slots=True, order=True)
@@ -52,21 +54,6 @@ class _Range:
     def select(self, first_index: LogIndex, outcomes: Sequence[object]) -> Sequence[object]:
         start = self.index - first_index
         return outcomes[start : start + self.count] if self.count else outcomes
-
-
-@dataclass(slots=True, order=True)
-class Query:
-    """A query that needs the entries up to `index`. ask: calls the state machine, and raises its errors.
-
-    refusal: the error of the state machine when it had no answer yet.
-    """
-
-    index: LogIndex
-    number: int
-    deadline_ns: int = field(compare=False)
-    ask: Callable[[], Any] = field(compare=False)
-    respond: Callable[[Any], None] = field(compare=False)
-    refusal: NotYet | None = field(default=None, compare=False)
 
 
 class KeptResults:
@@ -129,22 +116,30 @@ _DECODER: Final = msgspec.msgpack.Decoder(list[tuple[LogIndex, Results]])
 class Calls:
     """The pending commands and queries of one state machine.
 
-    count: their number. parked: queries that later commands may answer. to_look: how many of them to repeat now.
-    earliest_ns: when to call `expire`, if there are calls. is_held: no call gets an answer until `release`.
+    wake_missed: called with the name of an object that did not wake a query which has an answer.
+    count: their number. parked: queries that later commands may answer. ready: queries for `ask_next`.
+    is_held: no call gets an answer until `release`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, wake_missed: Callable[[str], None]) -> None:
+        self._wake_missed = wake_missed
         self.count = 0
         self._ranges: list[_Range] = []
         self._queries: list[Query] = []
-        self.parked: deque[Query] = deque()
-        self.to_look = 0
+        self.parked = Parked(self._make_ready)
+        self.ready: deque[Query] = deque()
         self._number = 0
-        self.earliest_ns = FAR_NS
+        self._earliest_ns = FAR_NS
+        """Of the calls that are not parked."""
         self.is_held = False
 
+    @property
+    def earliest_ns(self) -> int:
+        """When to call `expire`, if there are calls."""
+        return min(self._earliest_ns, self.parked.deadline_ns())
+
     def _next(self, deadline_ns: int) -> int:
-        self.earliest_ns = min(self.earliest_ns, deadline_ns)
+        self._earliest_ns = min(self._earliest_ns, deadline_ns)
         self._number += 1
         return self._number
 
@@ -172,18 +167,36 @@ class Calls:
     # -- queries
 
     def ask(self, query: Query) -> None:
-        """Ask the state machine now. If it has no answer yet, ask again after `look_again`."""
+        """Ask the state machine now. If it has no answer yet, park the query."""
+        unwoken = self.parked.unsubscribe(query.number) if query.is_late else None
         try:
             answer = query.ask()
         except NotYet as refusal:
-            query.refusal = refusal
-            self.count += 1
-            self.parked.append(query)
-            self._next(query.deadline_ns)
+            self._park(query, refusal.with_traceback(None))
+            return
         except Exception as error:
-            query.respond(error if isinstance(error, RaftError) else QueryFailed(error))
-        else:
-            query.respond(answer)
+            answer = error if isinstance(error, RaftError) else QueryFailed(error)
+        if unwoken is not None and not unwoken.reports_progress:
+            self._wake_missed(unwoken.waiters.name)
+        query.respond(answer)
+
+    def _park(self, query: Query, refusal: NotYet) -> None:
+        if query.is_late:
+            query.respond(refusal)
+            return
+        self.count += 1
+        self._number += 1
+        query.number, query.refusal = self._number, refusal
+        self.parked.add(query, topic_of(refusal))
+
+    def _make_ready(self, query: Query) -> None:
+        self._earliest_ns = min(self._earliest_ns, query.deadline_ns)
+        self.ready.append(query)
+
+    def ask_next(self) -> None:
+        """Ask the first query of `ready`."""
+        self.count -= 1
+        self.ask(self.ready.popleft())
 
     def await_index(
         self,
@@ -203,22 +216,16 @@ class Calls:
             self.count -= 1
             self.ask(heappop(queries))
 
-    def look_again(self) -> None:
-        """Commands were executed, so queries without an answer may have one now."""
-        self.to_look = 0 if self.is_held else len(self.parked)
-
-    def look(self) -> None:
-        """Repeat some of the queries that have no answer yet."""
-        for _ in range(min(self.to_look, LOOKS_MAX)):
-            self.to_look -= 1
-            self.count -= 1
-            self.ask(self.parked.popleft())
-
     # -- time, and the end
 
     def expire(self, now: int, applied_index: LogIndex) -> None:
-        """End all calls whose deadline has passed."""
-        if not self.count or now < self.earliest_ns:
+        """End all calls whose deadline has passed. Parked queries become ready for a last attempt instead."""
+        if not self.count:
+            return
+        for query in self.parked.take_due(now):
+            query.is_late, query.deadline_ns = True, now + GRACE_NS
+            self._make_ready(query)
+        if now < self._earliest_ns:
             return
         behind = f"this node has applied up to {applied_index}"
         if self.is_held:
@@ -229,11 +236,12 @@ class Calls:
                     OutcomeUnknown(f"committed at {call.index}, {behind}: its result is not known in time")
                 )
             elif call.refusal is not None:
+                self.parked.unsubscribe(call.number)
                 call.respond(call.refusal)
             else:
                 call.respond(Unavailable(f"{behind}, and the query has to see {call.index}"))
-        waiting: list[_Range | Query] = [*self._ranges, *self._queries, *self.parked]
-        self.earliest_ns = next_look_ns([call.deadline_ns for call in waiting], now)
+        waiting: list[_Range | Query] = [*self._ranges, *self._queries, *self.ready]
+        self._earliest_ns = next_look_ns([call.deadline_ns for call in waiting], now)
 
     def stop(self, cause: BaseException | None) -> None:
         """The node stops. Committed commands take effect on the other nodes, and here after a restart."""
@@ -241,6 +249,7 @@ class Calls:
 
     def refuse(self, why: str, error: Callable[[], RaftError]) -> None:
         """End all calls. why: commands have no result. error: makes the outcome of a query."""
+        self.parked.wake_all()
         for call in self._take_out(lambda deadline_ns: True):
             if isinstance(call, _Range):
                 call.deliver(OutcomeUnknown(f"committed at {call.index}; {why}"))
@@ -248,10 +257,11 @@ class Calls:
                 call.respond(error())
 
     def hold(self) -> None:
-        self.is_held, self.to_look = True, 0
+        self.is_held = True
 
     def drop_results(self) -> None:
-        """The state is replaced, so the results that are held do not count."""
+        """The state is replaced, so the results that are held do not count, and any query may have an answer."""
+        self.parked.wake_all()
         for call in self._ranges:
             call.held = None
 
@@ -266,7 +276,6 @@ class Calls:
                 self.count -= call.count or 1
                 call.deliver(call.held or kept(call.index, call.count))
         self.reached(index)
-        self.look_again()
 
     def _take_out(self, is_over: Callable[[int], bool]) -> list[_Range | Query]:
         taken: list[_Range | Query] = []
@@ -283,7 +292,6 @@ class Calls:
         self._ranges, self._queries = split(self._ranges), split(self._queries)
         heapify(self._ranges)
         heapify(self._queries)
-        self.parked = deque(split(self.parked))
-        self.to_look = min(self.to_look, len(self.parked))
+        self.ready = deque(split(self.ready))
         self.count -= sum((call.count or 1) if isinstance(call, _Range) else 1 for call in taken)
         return taken

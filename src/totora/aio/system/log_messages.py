@@ -43,6 +43,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "directory_lost": "serves only its status and backups: {cause}",
     "entry_passed_over": "skipped entry {index:,}: it is not a command of this state machine",
     "call_ignored": "ignored a call of {call} inside a command at entry {index:,}: use .direct(...) there",
+    "wake_missed": "answered a query of {object} only at its timeout: a change before entry {index:,} must call wake()",
     "not_saved": "changed {attribute} at entry {index:,}, which no snapshot contains: annotate {attribute} in its class",
     "not_restorable": "may lose state at a restart: {cause}",
     "machine_version": "uses version {version} of the state machine from entry {index:,} on",

@@ -9,11 +9,12 @@ from typing import Final
 import msgspec
 
 from ...core.skipping import unknown_position
-from ...errors import Compacted, NotYet
+from ...errors import Compacted
 from ...wire.value_forms import Form
 from ..containers.buckets import Buckets
 from ..containers.deadlines import Deadlines
 from ..containers.sorted_keys import SortedKeys
+from ..idle_prefixes import IdlePrefixes
 from ..replicated import Replicated, command, query
 
 __all__ = ["CHANGES_MAX", "Dictionary", "Item"]
@@ -27,8 +28,8 @@ PAGE_BYTES_MAX: Final = 1 << 20
 """A page ends with the item that reaches one of these limits."""
 
 PASSED_OVER: Final = 16
-"""A watcher gets a new revision, even without a matching change, when more than 1/16 of the kept changes have passed. So the
-revision from which it continues stays available.
+"""A watcher that asks again gets a new revision, even without a matching change, when more than 1/16 of the kept
+changes have passed. So it can continue at another node.
 """
 
 
@@ -66,6 +67,7 @@ class Dictionary(Replicated):
         self._deadlines = Deadlines({key: item.end_ns for key, item in self.items.items() if item.end_ns})
         self._keys = SortedKeys(self.items)
         self._changes_bytes = sum(map(_size, self.changes))
+        self._idle = IdlePrefixes(self.__totora__)
 
     # -- changes
 
@@ -125,6 +127,7 @@ class Dictionary(Replicated):
         self._remember(Item(key, b"", self.revision + 1, is_gone=True))
 
     def _remember(self, change: Item) -> None:
+        self._idle.wake(change.key, self.revision)
         self.revision = change.revision
         changes = self.changes
         changes.append(change)
@@ -150,6 +153,7 @@ class Dictionary(Replicated):
         items again.
         """
         if self.revision < next_number - 1:
+            self._idle.wake(None, self.revision)
             self.revision = next_number - 1
             self.changes, self._changes_bytes = [], 0
 
@@ -200,13 +204,17 @@ class Dictionary(Replicated):
         if revision > self.revision:
             raise unknown_position(revision, self.revision + 1)
         first = self.revision - len(self.changes) + 1
-        if revision + 1 < first:
+        start = self._idle.skip(prefix, revision, self.revision) + 1
+        if start < first:
             raise Compacted(first)
-        later = iter(self.changes[revision + 1 - first :])
+        later = iter(self.changes[start - first :])
         found = tuple(_page(change for change in later if change.key.startswith(prefix)))
-        if not found and (self.revision - revision) * PASSED_OVER <= len(self.changes):
-            raise NotYet(f"nothing changed since revision {revision}")
-        return next((change.revision for change in later), self.revision + 1) - 1, found
+        reached = next((change.revision for change in later), self.revision + 1) - 1
+        if reached == self.revision:
+            self._idle.add(prefix, found[-1].revision if found else revision)
+        if not found and (reached - revision) * PASSED_OVER <= len(self.changes):
+            raise self._idle.not_yet(prefix, f"nothing changed since revision {revision}")
+        return reached, found
 
 
 def _page(items: Iterator[Item]) -> Iterator[Item]:
