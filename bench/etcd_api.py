@@ -22,7 +22,8 @@ from bench.loads import Figure
 from bench.options import options_of
 from bench.peers import figure_of
 from bench.processor import Spent
-from tests.etcd.clients.servers import Cluster, running_servers
+from support.etcd import Cluster
+from tests.etcd.clients.servers import running_servers
 
 __all__ = ["main"]
 

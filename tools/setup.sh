@@ -62,8 +62,8 @@ etcd)
         --only-binary :all: --no-binary python-etcd,ydiff --requirement requirements/etcd.txt
     if command -v go >/dev/null; then
         printf '%-9s %s\n' setup 'build/etcd-clients, Go programs'
-        go build -C tests/etcd/clients/go -o "$PWD/build/etcd-clients" . || {
-            echo "error: cannot build the Go programs in tests/etcd/clients/go. They need Go 1.26 or newer, and the module registry." >&2
+        go build -C support/etcd_clients -o "$PWD/build/etcd-clients" . || {
+            echo "error: cannot build the Go programs in support/etcd_clients. They need Go 1.26 or newer, and the module registry." >&2
             exit 1
         }
     fi

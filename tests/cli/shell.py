@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from support.ports import free_addresses
+from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
 from totora import NodeId
@@ -101,8 +102,7 @@ class Cluster:
         self.spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in self.addresses.items())
         self._folder = folder
         self._options = options
-        self._processes: dict[NodeId, Program] = {}
-        self._starts = 0
+        self._processes = Processes(folder, lambda words, **streams: Program(words, environment(), **streams))
 
     def data_dir(self, id: NodeId) -> Path:
         return self._folder / f"node-{id}"
@@ -114,38 +114,21 @@ class Cluster:
     def start(self, *ids: NodeId) -> None:
         """Start these nodes. Default: all nodes."""
         for id in ids or self.addresses:
-            self._starts += 1
             words = [self._command, *self.others(id), "--data", str(self.data_dir(id)), "--json"]
-            said = self._said(id)
-            with (
-                open(os.devnull, "rb") as nothing,
-                said.open("wb") as out,
-                said.with_suffix(".err").open("wb") as err,
-            ):
-                self._processes[id] = Program(
-                    [*MODULE, *words, *(option.format(id=id) for option in self._options)],
-                    environment(),
-                    stdin=nothing,
-                    stdout=out,
-                    stderr=err,
-                )
-
-    def _said(self, id: NodeId) -> Path:
-        return self._folder / f"node-{id}.json"
+            self._processes.start(id, [*MODULE, *words, *(option.format(id=id) for option in self._options)])
 
     def events(self, id: NodeId) -> list[dict[str, Any]]:
         """Return the events that a node has printed since its last start."""
-        whole, _, _ = self._said(id).read_text().rpartition("\n")
-        return [json.loads(line) for line in whole.splitlines()]
+        return [json.loads(line) for line in self._processes.lines(id)]
 
     def complaints(self, id: NodeId) -> str:
         """Return what a node has written to stderr since its last start."""
-        return self._said(id).with_suffix(".err").read_text()
+        return self._processes.stderr(id)
 
     def wait_until(self, id: NodeId, event: str) -> dict[str, Any]:
         def found() -> dict[str, Any] | None:
-            assert self._processes[id].poll() is None, self.complaints(id)
-            return next((told for told in self.events(id) if told["event"] == event), None)
+            self._processes.assert_running(id)
+            return next((record for record in self.events(id) if record["event"] == event), None)
 
         return eventually_in_thread(f"node {id}: {event}", found)
 
@@ -154,8 +137,8 @@ class Cluster:
 
         def found() -> tuple[NodeId, int] | None:
             best: tuple[NodeId, int] | None = None
-            for id, process in self._processes.items():
-                roles = [told for told in self.events(id) if told["event"].startswith("became_")]
+            for id, process in self._processes.running.items():
+                roles = [record for record in self.events(id) if record["event"].startswith("became_")]
                 if process.poll() is None and roles and roles[-1]["event"] == "became_leader":
                     term = roles[-1]["term"]
                     if term > max(not_in_term, best[1] if best else 0):
@@ -166,31 +149,21 @@ class Cluster:
 
     def failure(self, id: NodeId) -> str:
         """Wait until a node has failed, and return what it wrote to stderr."""
-        process = self._processes.pop(id)
-        assert process.wait(HANG_S) == 1, self.complaints(id)
+        assert self._processes.wait(id) == 1, self.complaints(id)
         return self.complaints(id)
 
     def kill(self, id: NodeId) -> None:
-        process = self._processes.pop(id)
-        process.kill()
-        process.wait()
+        self._processes.kill(id)
 
     def signal(self, id: NodeId, number: signal.Signals) -> int:
-        process = self._processes.pop(id)
-        process.send_signal(number)
-        return process.wait(HANG_S)
+        return self._processes.kill(id, number)
 
     def stop(self) -> None:
-        for process in self._processes.values():
-            process.terminate()
-        codes = {id: process.wait(HANG_S) for id, process in self._processes.items()}
-        self._processes.clear()
+        codes = self._processes.kill_all(signal.SIGTERM)
         assert not any(codes.values()), f"nodes end cleanly: {codes}"
 
     def abandon(self) -> None:
-        for process in self._processes.values():
-            process.kill()
-            process.wait()
+        self._processes.kill_all()
 
     def __call__(self, command: str, *words: str | Path, stdin: str | bytes = b"") -> Ended:
         return totora(command, "--nodes", self.spelled, *words, stdin=stdin)

@@ -7,7 +7,7 @@ from typing import Final
 
 import pytest
 
-from bench.counts import Count, count
+from support.counts import Count, count
 from totora.aio.api.log_api import WAKE_MAX
 from totora.config import Settings
 from totora.sim.env.disk import MemoryFile

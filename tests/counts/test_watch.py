@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from bench.counts import _Profiler
+from support.counts import Profiler
 from tests.sim.clients import client_elsewhere
 from totora.aio.remote.polls import POLL_NS
 from totora.sim.world import Host, World
@@ -24,7 +24,7 @@ IDLE_S: Final = 60
 
 async def calls_of(host: Host) -> Counter[str]:
     """Of functions, by name, while one entry after the other is committed."""
-    profiler = _Profiler()
+    profiler = Profiler()
     sys.setprofile(profiler)
     try:
         for number in range(COMMITS):

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from support.waiting import HANG_S
+from tests.logs import read_log
 from totora import Client, Entry
 
 CALLERS: Final = 16
@@ -50,3 +51,13 @@ class Appends:
 
     def end(self) -> None:
         self._ending = True
+
+    async def verify(self, cluster):
+        """Stop the cluster, and check that each log on disk has exactly the acknowledged entries, in order."""
+        expected = [entry for _, entry in sorted(self.acknowledged.items())]
+        assert [entry.value for entry in expected] == self.lines, "every append was answered"
+        members = list(cluster.running)
+        assert len(members) == 3
+        await cluster.stop(expected[-1].index)
+        for id in members:
+            assert read_log(cluster.data_dir(id)) == expected

@@ -7,17 +7,16 @@ from __future__ import annotations
 
 import asyncio
 import random
+import signal
 from pathlib import Path
 
 import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
-from tests.logs import read_log
 from tests.processes.appends import Appends
+from tests.processes.cluster import Cluster
 from totora import Client
-from totora.cli.demo.cluster import LocalCluster
-from totora.cli.demo.verify import compare
 
 
 @pytest.mark.ci  # tests/cli/test_members.py replaces members of real processes at each level.
@@ -34,7 +33,7 @@ def test_members_are_replaced_while_others_are_killed(tmp_path: Path) -> None:
 
     async def scenario() -> None:
         addresses = free_addresses(3 + replaced)
-        cluster = LocalCluster(addresses, tmp_path, segment_bytes=1 << 20)
+
         founders = {id: addresses[id] for id in (1, 2, 3)}
         members = [1, 2, 3]
         appends = Appends(chance)
@@ -42,32 +41,26 @@ def test_members_are_replaced_while_others_are_killed(tmp_path: Path) -> None:
         async def kill_one() -> None:
             await asyncio.sleep(chance.random() * 0.1)
             victim = chance.choice(members)
-            await cluster.processes[victim].kill()
-            await cluster.start(victim, nodes={victim: addresses[victim]}, join=True)
+            cluster.kill(victim)
+            await cluster.start_node(victim, nodes={victim: addresses[victim]}, join=True)
 
-        try:
+        with Cluster(tmp_path) as cluster:
             for id in founders:
-                await cluster.start(id, nodes=founders)
+                await cluster.start_node(id, nodes=founders)
             async with Client(addresses, entry_type=str) as client, asyncio.TaskGroup() as tasks:
                 tasks.create_task(appends.run(client))
                 for new in range(4, 4 + replaced):
                     await appends.more(chance.randint(1, 500))
                     old = chance.choice(members)
-                    await cluster.start(new, nodes={new: addresses[new]}, join=True)
+                    await cluster.start_node(new, nodes={new: addresses[new]}, join=True)
                     killing = asyncio.ensure_future(kill_one())
                     after = await client.members.replace(old, new, addresses[new], timeout_s=HANG_S)
                     await killing
                     members.remove(old)
                     members.append(new)
                     assert sorted(member.id for member in after.members) == sorted(members)
-                    await cluster.processes[old].stop()
+                    cluster.kill(old, signal.SIGTERM)
                 appends.end()
-            await cluster.agreed(3)
-            assert await cluster.stop() == [], "every node stops cleanly"
-        finally:
-            await cluster.stop()
-        logs = {id: read_log(cluster.data_dir(id)) for id in members}
-        assert len(appends.acknowledged) == len(appends.lines), "every append was answered"
-        assert [str(finding) for finding in compare(logs, appends.lines, appends.acknowledged)] == []
+            await appends.verify(cluster)
 
     run(scenario(), hang_s=500.0)

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from support.etcd import Cluster
 from tests.etcd.clients.kubernetes import is_installed
-from tests.etcd.clients.servers import Cluster, running_servers
+from tests.etcd.clients.servers import running_servers
 
 if not is_installed():
     collect_ignore = ["test_kubernetes.py"]

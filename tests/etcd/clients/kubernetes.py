@@ -13,9 +13,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from support.etcd import Cluster
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
-from tests.etcd.clients.servers import Cluster
 
 __all__ = ["Answer", "ControlPlane", "is_installed"]
 

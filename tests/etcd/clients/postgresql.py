@@ -16,10 +16,11 @@ from typing import Any, Final
 
 import pytest
 
+from support.etcd import Cluster
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.etcd.clients.guide import find_configuration, replace_addresses
-from tests.etcd.clients.servers import ENVIRONMENT, Cluster, find_program
+from tests.etcd.clients.servers import ENVIRONMENT, find_program
 
 __all__ = ["Database", "Databases"]
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from support.etcd import Cluster
 from support.waiting import eventually_in_thread
 from tests.etcd.clients.etcdctl import Etcdctl
-from tests.etcd.clients.servers import Cluster
 
 pytestmark = pytest.mark.ci
 

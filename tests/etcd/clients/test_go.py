@@ -4,22 +4,20 @@ from __future__ import annotations
 
 import subprocess
 from pathlib import Path
-from typing import Final
 
 import pytest
 
+from support.etcd import GO_CLIENTS, Cluster
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import totora
-from tests.etcd.clients.servers import Cluster, running_servers
+from tests.etcd.clients.servers import running_servers
 
 pytestmark = pytest.mark.ci
-
-PROGRAM: Final = Path(__file__).parents[3] / "build/etcd-clients"
 
 
 @pytest.fixture(autouse=True)
 def built() -> None:
-    if not PROGRAM.exists():
+    if not GO_CLIENTS.exists():
         pytest.fail("build/etcd-clients is missing: install Go, and run tools/setup.sh etcd", pytrace=False)
 
 
@@ -33,7 +31,7 @@ def built() -> None:
 )
 def test_the_package_concurrency(program: str, printed: str, cluster: Cluster) -> None:
     ended = subprocess.run(
-        [PROGRAM, program, "-endpoints", cluster.endpoints],
+        [GO_CLIENTS, program, "-endpoints", cluster.endpoints],
         capture_output=True,
         text=True,
         timeout=2 * HANG_S,
@@ -47,7 +45,7 @@ def test_a_history_under_failures_is_linearizable(tmp_path: Path) -> None:
     out = tmp_path / "history"
     with running_servers(tmp_path) as cluster:
         with subprocess.Popen(
-            [PROGRAM, "history", "-endpoints", cluster.endpoints, "-out", out],
+            [GO_CLIENTS, "history", "-endpoints", cluster.endpoints, "-out", out],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

@@ -10,8 +10,9 @@ from typing import Any, Final
 
 import pytest
 
+from support.etcd import Cluster
 from support.waiting import HANG_S
-from tests.etcd.clients.servers import ENVIRONMENT, Cluster, find_program
+from tests.etcd.clients.servers import ENVIRONMENT, find_program
 
 pytestmark = pytest.mark.ci
 

@@ -1,0 +1,43 @@
+"""Tests of `totora demo --tour`."""
+
+from pathlib import Path
+
+from tests.cli.shell import python, totora
+from tests.levels import by_level
+
+SIZE, LEFT = by_level(quick=(2, 1), ci=(5, 3))
+"""The number of members after the first and the last phase of the tour."""
+TOUR = f"""
+import sys
+from totora.cli.demo import tour as demo_tour
+from totora.cli.main import main
+demo_tour.SIZE, demo_tour.LEFT = {SIZE}, {LEFT}
+sys.argv = ["totora", "demo", "--tour", "--json"]
+main()
+"""
+
+
+def test_the_tour_loses_nothing() -> None:
+    """The members change from one node to SIZE nodes, to SIZE others, and to LEFT of them. The logs of these are checked."""
+    ended = python("-c", TOUR)
+    assert (ended.code, ended.err) == (0, "")
+    events = [told["event"] for told in ended.objects]
+    assert events == [
+        "started",
+        *["added"] * (SIZE - 1),
+        *["replaced"] * SIZE,
+        *["removed"] * (SIZE - LEFT),
+        "acknowledged",
+        "verified",
+    ]
+    left = [*range(2 * SIZE + 1 - LEFT, 2 * SIZE + 1)]
+    assert [told["members"] for told in ended.objects if "members" in told][-1] == left
+    assert ended.objects[-1]["entries"] >= ended.objects[-2]["acknowledged"] > 0
+    assert ended.objects[-2]["longest_pause_s"] > 0
+
+
+def test_the_tour_has_lines_of_its_own(tmp_path: Path) -> None:
+    for words in (["--entries", "100"], [str(tmp_path)]):
+        ended = totora("demo", "--tour", *words)
+        assert ended.code == 2
+        assert "--tour has its own lines" in ended.err
