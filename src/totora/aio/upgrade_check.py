@@ -219,8 +219,8 @@ async def _try_snapshot(node: _Node) -> tuple[str, ...]:
         await node.snapshot(timeout_s=SNAPSHOT_TIMEOUT_S)
     except SnapshotFailed as error:
         return (error.why,)
-    why = node.status().why
-    return () if why is None else (why,)
+    status = node.status()
+    return () if status.why is None or status.why in status.slow else (status.why,)
 
 
 def _ports(directory: Path) -> Ports:

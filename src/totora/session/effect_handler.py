@@ -8,7 +8,7 @@ from typing import Protocol
 from ..core import effects as fx
 from ..core.configuration import Configuration, Member
 from ..core.effects import Persist
-from ..core.messages import Message, StateReport
+from ..core.messages import HealthReport, Message, StateReport
 from ..core.summary import Snapshot
 from ..types import LogIndex, NodeId, RoleName, Term
 from .forwarded import ClientKey
@@ -46,8 +46,8 @@ class EffectHandler(SnapshotOutlet, Protocol):
         """A peer runs with an old copy of its data directory. why: the evidence."""
         ...
 
-    def reported(self, peer: NodeId, report: StateReport) -> None:
-        """A peer has sent a report about its state machine."""
+    def reported(self, peer: NodeId, report: StateReport | HealthReport) -> None:
+        """A peer has sent a report about its state machine or its health."""
         ...
 
     def reconfigured(self, configuration: Configuration, neighbours: Sequence[Member]) -> None: ...

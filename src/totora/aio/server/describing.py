@@ -11,6 +11,7 @@ from ...session.engine import Engine
 from ...session.explain import explain
 from ...types import NodeId, NodeStatus, PeerStatus, format_address
 from ..api.members import lease_s_of, role_of
+from .delays import Delays
 from .opening import Opened
 from .replica import Replica
 
@@ -23,6 +24,7 @@ def describe(
     refusals: Mapping[NodeId, str],
     now: int,
     replica: Replica | None,
+    delays: Delays,
 ) -> NodeStatus:
     """The state of a node, for users and monitoring."""
     raft = engine.raft
@@ -63,7 +65,13 @@ def describe(
         snapshot_index=0 if raft.snapshot is None else raft.snapshot.last_included_index,
         lease_s=lease_s_of(configuration),
     )
-    return status if replica is None else _with_state(status, replica)
+    return _with_delays(status if replica is None else _with_state(status, replica), delays)
+
+
+def _with_delays(status: NodeStatus, delays: Delays) -> NodeStatus:
+    parts = delays.describe_parts()
+    why = status.why or next(iter(parts), None)
+    return msgspec.structs.replace(status, why=why, slow=(*parts, *delays.describe_calls()))
 
 
 def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:

@@ -44,15 +44,22 @@ class Histogram:
     counts: the number of durations in each bucket of `BOUNDS_S`, and the number of longer ones.
     """
 
-    __slots__ = ("counts", "sum_s")
+    __slots__ = ("_longest_s", "counts", "sum_s")
 
     def __init__(self) -> None:
         self.counts = [0] * (len(BOUNDS_S) + 1)
         self.sum_s = 0.0
+        self._longest_s: float | None = None
 
     def add(self, duration_s: float) -> None:
         self.counts[bisect_left(BOUNDS_S, duration_s)] += 1
         self.sum_s += duration_s
+        self._longest_s = max(self._longest_s or 0.0, duration_s)
+
+    def take_longest(self) -> float | None:
+        """The longest duration since the last call. None: there was none."""
+        longest_s, self._longest_s = self._longest_s, None
+        return longest_s
 
 
 class Event(NamedTuple):
@@ -69,12 +76,13 @@ class Measures:
 
     writes: durations of writes with their sync, from the request until the result.
     commits: durations from the moment when a leader sends entries to others and to its own disk, until they are committed.
+    lag: delays of a timer of the event loop.
     leader_changes: how often this node followed another leader than before.
     """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self.writes, self.commits = Histogram(), Histogram()
+        self.writes, self.commits, self.lag = Histogram(), Histogram(), Histogram()
         self.events: deque[Event] = deque(maxlen=EVENTS_MAX)
         self.event_counts: Counter[str] = Counter()
         self.leader_changes = 0

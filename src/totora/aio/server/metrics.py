@@ -13,6 +13,7 @@ from ...session.proposals import PENDING_PROPOSALS_MAX
 from ...session.reads import PENDING_READS_MAX
 from ...types import NodeId, NodeStatus
 from .applier import PENDING_CALLS_MAX, Applier
+from .delays import PARTS, Delays
 from .measures import BOUNDS_S, Histogram, Measures
 
 __all__ = ["Metric", "Sample", "collect", "histogram"]
@@ -49,6 +50,7 @@ def collect(
     engine: Engine,
     applier: Applier[Any, Any, Any, Any] | None,
     measures: Measures,
+    delays: Delays,
     received_bytes: Mapping[NodeId, int],
 ) -> Iterator[Metric]:
     """The metrics of a node at this moment."""
@@ -95,6 +97,8 @@ def collect(
         "Time until entries that the leader appended are committed. A sample is measured.",
         measures.commits,
     )
+    yield histogram("totora_event_loop_lag_seconds", "Delay of a timer of the event loop.", measures.lag)
+    yield from _delays(delays)
     yield from _queues(engine, applier)
     yield from _peers(status, received_bytes)
     yield _counter(
@@ -137,6 +141,21 @@ def _log(status: NodeStatus) -> Iterator[Metric]:
         "totora_unapplied_entries",
         "Committed entries that the state machine has not executed.",
         max(0, status.commit_index - status.applied_index),
+    )
+
+
+def _delays(delays: Delays) -> Iterator[Metric]:
+    yield Metric(
+        "totora_slow",
+        "gauge",
+        "Whether the event loop or the disk has long delays again and again.",
+        tuple(Sample(part in delays.slow, {"part": part}) for part in PARTS),
+    )
+    yield Metric(
+        "totora_slow_calls",
+        "counter",
+        "Commands and queries that blocked the event loop for long, by name.",
+        tuple(Sample(count, {"call": name}, "_total") for name, count in sorted(delays.slow_calls.items())),
     )
 
 
