@@ -41,7 +41,7 @@ BUGS: Final = (
         "change_told_twice",
         "A watch returns each change once.",
         "etcd's watches",
-        [(Dictionary.changes_since.function, "revision + 1 - first :", "max(revision - first, 0) :")],
+        [(Dictionary.changes_since.function, "start - first :", "max(start - 1 - first, 0) :")],
         violates=["N steps"],
         tests=["test_changes_begin_after_the_revision"],
         workload="dict",
