@@ -9,7 +9,7 @@ import pytest
 
 from tests.etcd.recorded.requests import ask, put, restored, state
 from totora.aio.api.execution import marked
-from totora.etcd.store import Answer, Store, lease_rights
+from totora.etcd.store import Answer, Store, lease_rights, users
 from totora.etcd.store.rights import Access, TokenAddRequest
 from totora.etcd.store.users import TOKENS_MAX
 from totora.etcd.wire import auth, kv
@@ -316,3 +316,30 @@ def test_a_large_request_of_a_user(store: Store) -> None:
     assert store.as_user.direct("ann", 0, "put", data[60:], 5).code == 0
     assert store.as_user.direct("ann", 0, "put", data[60:], 5).code == Code.RESOURCE_EXHAUSTED
     assert store.as_user.direct("ann", 0, "range", data).code == Code.UNIMPLEMENTED
+
+
+@pytest.mark.parametrize(
+    ("limit", "method", "asked"),
+    [
+        ("USERS_MAX", "user_add", auth.UserAddRequest("bob")),
+        ("RIGHTS_BYTES_MAX", "user_add", auth.UserAddRequest("bob")),
+        ("RIGHTS_BYTES_MAX", "role_add", auth.RoleAddRequest("writer")),
+        ("RIGHTS_BYTES_MAX", "user_grant_role", auth.UserGrantRoleRequest("root", "reader")),
+        ("RIGHTS_BYTES_MAX", "role_grant_permission", permission(PermissionType.READ, b"z")),
+    ],
+)
+def test_rights_cannot_grow_beyond_their_limits(store, limit, method, asked, monkeypatch):
+    monkeypatch.setattr(users, limit, 2)
+    before = store.rights
+    assert change(store, method, asked)[0] == Code.RESOURCE_EXHAUSTED
+    assert store.rights == before
+    with marked(3):
+        assert change(store, method, asked) == (0, "")
+    for other in [
+        ("role_grant_permission", permission(PermissionType.READ, b"b")),
+        ("role_revoke_permission", auth.RoleRevokePermissionRequest("reader", b"b")),
+        ("user_change_password", auth.UserChangePasswordRequest("ann", hashed_password="longer")),
+        ("token_add", TokenAddRequest("ann", b"digest")),
+        ("user_revoke_role", auth.UserRevokeRoleRequest("ann", "reader")),
+    ]:
+        assert change(store, *other) == (0, "")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from ..wire.auth import (
@@ -35,6 +36,11 @@ from .rights import ROOT, Permitted, Rights, TokenAddRequest, User
 TOKENS_MAX: Final = 64
 """Maximum number of tokens of a user. Beyond it the oldest becomes invalid."""
 
+USERS_MAX: Final = 10_000
+RIGHTS_BYTES_MAX: Final = 2 << 20
+"""Maximum encoded size of all names and permissions. The number of users limits their passwords and tokens."""
+
+_too_large = error(Code.RESOURCE_EXHAUSTED, "too many users, roles or permissions: delete some of them")
 _root_user_missing = error(Code.FAILED_PRECONDITION, "root user does not exist")
 _root_role_missing = error(Code.FAILED_PRECONDITION, "root user does not have root role")
 _user_exists = error(Code.FAILED_PRECONDITION, "user name already exists")
@@ -74,6 +80,21 @@ def disable(rights: Rights, _: NoArguments) -> Rights:
 
 def status(rights: Rights, _: NoArguments) -> bytes:
     return encode(AuthStatusResponse(enabled=rights.is_enabled, auth_revision=rights.revision))
+
+
+def _limited(before: Rights, after: Rights) -> Rights:
+    """The changed rights. Raises EtcdError if they have grown beyond a limit."""
+    if has_access_rules():
+        if len(after.users) > max(USERS_MAX, len(before.users)):
+            raise _too_large()
+        if (size_bytes := _size_bytes(after)) > RIGHTS_BYTES_MAX and size_bytes > _size_bytes(before):
+            raise _too_large()
+    return after
+
+
+def _size_bytes(rights: Rights) -> int:
+    granted = [user.roles for user in rights.users.values()]
+    return len(msgspec.msgpack.encode((list(rights.users), granted, rights.roles)))
 
 
 # -- users
@@ -144,7 +165,7 @@ def _user(rights: Rights, name: str) -> User:
 
 
 def _with_user(rights: Rights, name: str, user: User) -> Rights:
-    return replace(rights, revision=rights.revision + 1, users={**rights.users, name: user})
+    return _limited(rights, replace(rights, revision=rights.revision + 1, users={**rights.users, name: user}))
 
 
 def _without(user: User, role: str) -> User:
@@ -236,4 +257,5 @@ def _role(rights: Rights, name: str) -> tuple[Permitted, ...]:
 
 
 def _with_role(rights: Rights, name: str, permissions: tuple[Permitted, ...]) -> Rights:
-    return replace(rights, revision=rights.revision + 1, roles={**rights.roles, name: permissions})
+    roles = {**rights.roles, name: permissions}
+    return _limited(rights, replace(rights, revision=rights.revision + 1, roles=roles))
