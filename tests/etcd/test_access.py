@@ -124,10 +124,10 @@ def expected(case, caller, available):
 class Call:
     """A call that was sent."""
 
-    def __init__(self, client, protocol, case, token):
+    def __init__(self, client, protocol, case, token, *metadata):
         self._client, self._protocol, self._method = client, protocol, BY_NAME[case.method]
         method, body = self._method, json.dumps(case.body or {}).encode()
-        headers = [("authorization", token)] if token else []
+        headers = [("authorization", token), *metadata] if token else metadata
         if protocol == "json":
             self._id = client.begin("POST", method.paths[0], *headers)
         else:
@@ -440,6 +440,32 @@ def test_streams_end_with_their_member(cause, tmp_path, monkeypatch):
                 if cause in ("cut off", "lagging"):
                     monkeypatch.setattr(readiness, "BEHIND_S", 0.3)
                 await assert_ended(calls, ENDINGS[cause])
+
+    run(scenario())
+
+
+def test_calls_that_require_a_leader(tmp_path):
+    async def scenario():
+        async with cluster_with_users(tmp_path) as cluster:
+            member = await cluster.serving()
+            async with connected(member.address) as streams:
+                client = Client2(*streams)
+
+                def send(case, protocol, value="true"):
+                    header = "hasleader" if protocol == "grpc" else "grpc-metadata-hasleader"
+                    return Call(client, protocol, case, cluster.tokens["root"], (header, value))
+
+                await cluster.leader.node.members.promote(2)
+                status = Case("Status", "", "", {})
+                assert await send(status, "grpc").outcome() == 0
+                await cluster.leader.node.stop()
+                await eventually("no leader", lambda: member.node.status().leader is None)
+                await asyncio.sleep(readiness.STATUS_AGE_S)
+                assert await send(status, "grpc", "false").outcome() == 0
+                for case, protocol in product(CASES, PROTOCOLS):
+                    if case.method not in ("Watch", "LeaseKeepAlive", "Observe"):
+                        answer = await send(case, protocol).message(0)
+                        assert (answer["code"], answer["message"]) == (UNAVAILABLE, "etcdserver: no leader")
 
     run(scenario())
 

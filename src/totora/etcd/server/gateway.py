@@ -11,7 +11,6 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from ...aio.api.futures import new_future, settle
 from ...errors import NodeStopped
 from ...http.exchange import Exchange
 from ...monitoring.exposition import TEXT, to_text
@@ -121,14 +120,10 @@ def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -
             _end,
         )
     else:
-        respond = partial(_respond, exchange, method.response)
-        pending = services.call(
-            method.name, encode(requests[0]), exchange, respond, partial(_refuse, exchange)
-        )
-        cancel_on_close(exchange, pending)
+        services.call(method.name, encode(requests[0]), exchange, partial(_respond, method.response), _refuse)
 
 
-def _respond(exchange: Exchange, kind: type[Message], header: bytes, rest: bytes) -> None:
+def _respond(kind: type[Message], exchange: Exchange, header: bytes, rest: bytes) -> None:
     parts = json_parts(kind, rest, header)
     if len(rest) <= WHOLE_BYTES_MAX:
         exchange.reply(200, _HEADERS, b"".join(parts))
@@ -140,16 +135,8 @@ def _respond(exchange: Exchange, kind: type[Message], header: bytes, rest: bytes
 
 
 async def _renewals(services: Services, requests: list[Message], exchange: Exchange) -> AsyncGenerator[bytes]:
-    def renew(request: Message) -> asyncio.Future[bytes]:
-        response: asyncio.Future[bytes] = new_future()
-        done = partial(settle, response)
-        services.call(
-            "LeaseKeepAlive", encode(request), exchange, lambda header, rest: done(header + rest), done
-        )
-        return response
-
     for request in requests:
-        yield await renew(request)
+        yield await services.renew(encode(request), exchange)
 
 
 def _refuse(exchange: Exchange, error: EtcdError) -> None:

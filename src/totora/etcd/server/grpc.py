@@ -8,7 +8,6 @@ from typing import Final
 from urllib.parse import quote
 
 from ...http.exchange import Exchange
-from ..store import Answer
 from ..wire.kv import WatchRequest
 from ..wire.message import InvalidMessage
 from ..wire.protobuf import decode
@@ -17,7 +16,7 @@ from .methods import BY_GRPC_PATH, Method
 from .refusals import refusal_of
 from .sender import User
 from .services import Services
-from .streaming import cancel_on_close, send_all
+from .streaming import send_all
 
 __all__ = ["CONTENT_TYPE", "handle_grpc"]
 
@@ -32,7 +31,7 @@ COPIED_BYTES_MAX: Final = 64 << 10
 RENEWALS_MAX: Final = 256
 """Maximum number of renewals of one stream that are executed at the same time. Further ones wait."""
 
-RENEWAL_BYTES: Final = 3_000
+RENEWAL_BYTES: Final = 4_000
 """The memory for a renewal until its response."""
 
 _HEADERS: Final = (("content-type", CONTENT_TYPE),)
@@ -78,7 +77,7 @@ class _Messages:
 
 def _framed(first: bytes, rest: bytes = b"") -> bytes:
     """A message that consists of two parts."""
-    return b"".join((b"\0", (len(first) + len(rest)).to_bytes(4, "big"), first, rest))
+    return (len(first) + len(rest)).to_bytes(5, "big") + first + rest
 
 
 def _write(exchange: Exchange, first: bytes, rest: bytes) -> None:
@@ -88,6 +87,16 @@ def _write(exchange: Exchange, first: bytes, rest: bytes) -> None:
     else:
         exchange.write(b"\0" + (len(first) + len(rest)).to_bytes(4, "big") + first)
         exchange.write(rest)
+
+
+def _respond(exchange: Exchange, first: bytes, rest: bytes) -> None:
+    """Answer with one message."""
+    if len(rest) <= COPIED_BYTES_MAX:
+        exchange.reply(200, _HEADERS, _framed(first, rest), _OK)
+    else:
+        exchange.begin(200, _HEADERS)
+        _write(exchange, first, rest)
+        _end(exchange, None)
 
 
 def _refuse(exchange: Exchange, error: EtcdError) -> None:
@@ -127,7 +136,7 @@ class _Unary:
             while (message := self._messages.next()) is not None:
                 self._request = message
         except EtcdError as error:
-            self._refuse(error)
+            _refuse(self._exchange, error)
 
     def _call(self) -> None:
         services, exchange, method, request = self._services, self._exchange, self._method, self._request
@@ -141,19 +150,7 @@ class _Unary:
                 exchange, len(request), _HEADERS, services.observe(request, exchange), _framed, _refuse, _end
             )
         else:
-            pending = services.call(method.name, request, exchange, self._respond, self._refuse)
-            cancel_on_close(exchange, pending)
-
-    def _respond(self, header: bytes, rest: bytes) -> None:
-        if len(rest) <= COPIED_BYTES_MAX:
-            self._exchange.reply(200, _HEADERS, _framed(header, rest), _OK)
-        else:
-            self._exchange.begin(200, _HEADERS)
-            _write(self._exchange, header, rest)
-            _end(self._exchange, None)
-
-    def _refuse(self, error: EtcdError) -> None:
-        _refuse(self._exchange, error)
+            services.call(method.name, request, exchange, _respond, _refuse)
 
 
 class _Renewing:
@@ -162,7 +159,7 @@ class _Renewing:
     def __init__(self, services: Services, exchange: Exchange) -> None:
         self._services, self._exchange = services, exchange
         self._messages = _Messages()
-        self._pending: set[asyncio.Future[Answer]] = set()
+        self._pending: set[asyncio.Task[bytes]] = set()
         self._user: User | None = None
         """Kept when the token expires, because a client cannot replace the token of an open stream."""
         self._is_received = self._is_over = False
@@ -197,20 +194,21 @@ class _Renewing:
     def _renew(self, message: bytes) -> None:
         services, exchange = self._services, self._exchange
         self._user = self._user or services.logged_in(exchange.request)
-        pending = services.call("LeaseKeepAlive", message, exchange, self._respond, self._end, self._user)
-        if pending is not None:
-            self._pending.add(pending)
-            self._exchange.charge(size_bytes := RENEWAL_BYTES + len(message))
-            pending.add_done_callback(partial(self._renewed, size_bytes))
+        pending = asyncio.create_task(services.renew(message, exchange, self._user))
+        self._pending.add(pending)
+        exchange.charge(size_bytes := RENEWAL_BYTES + len(message))
+        pending.add_done_callback(partial(self._renewed, size_bytes))
 
-    def _respond(self, header: bytes, rest: bytes) -> None:
-        if not self._is_over:
-            _write(self._exchange, header, rest)
-
-    def _renewed(self, size_bytes: int, pending: asyncio.Future[Answer]) -> None:
+    def _renewed(self, size_bytes: int, pending: asyncio.Task[bytes]) -> None:
         self._pending.remove(pending)
         self._exchange.charge(-size_bytes)
-        self._read()
+        if pending.cancelled():
+            return
+        if error := pending.exception():
+            self._end(refusal_of(error))
+        elif not self._is_over:
+            self._exchange.write(_framed(pending.result()))
+            self._read()
 
     def _close(self) -> None:
         self._is_over = True

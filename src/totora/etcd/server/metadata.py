@@ -1,19 +1,25 @@
-"""Reads the metadata of a call, for gRPC and JSON alike."""
+"""Reads the metadata of a call, for gRPC and JSON alike.
+
+Some clients send a value twice, which HTTP joins with a comma. The first one counts.
+"""
 
 from __future__ import annotations
 
 from ...http.exchange import Request
 
-__all__ = ["metadata", "token_of"]
+__all__ = ["requires_leader", "token_of"]
 
 
-def metadata(origin: Request, name: str) -> str:
-    """The first value with this name; empty: there is none. Some clients send a value twice, which HTTP joins with a comma."""
-    headers = origin.headers
-    value = headers.get(name) or headers.get("grpc-metadata-" + name)
-    return value.partition(",")[0] if value else ""
+def requires_leader(origin: Request) -> bool:
+    """Whether the client prefers an error to a member without a leader."""
+    value = origin.headers.get("hasleader") or origin.headers.get("grpc-metadata-hasleader")
+    return value is not None and value.partition(",")[0] == "true"
 
 
 def token_of(origin: Request) -> str:
     """The token of a call; empty: there is none."""
-    return (metadata(origin, "token") or metadata(origin, "authorization")).removeprefix("Bearer ")
+    headers = origin.headers
+    for name in ("token", "grpc-metadata-token", "authorization", "grpc-metadata-authorization"):
+        if name in headers and (value := headers[name].partition(",")[0]):
+            return value.removeprefix("Bearer ")
+    return ""

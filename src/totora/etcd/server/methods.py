@@ -10,7 +10,7 @@ from ..wire import auth, cluster, elections, health, kv
 from ..wire.message import Message
 from ..wire.protobuf import decode
 
-__all__ = ["BY_GRPC_PATH", "BY_JSON_PATH", "BY_NAME", "METHODS", "Method", "Right", "right_of"]
+__all__ = ["BY_GRPC_PATH", "BY_JSON_PATH", "BY_NAME", "METHODS", "Method", "Right", "right_of_alarm"]
 
 
 class Right(Enum):
@@ -281,8 +281,7 @@ BY_JSON_PATH: Final = {path: method for method in METHODS for path in method.pat
 BY_NAME: Final = {method.name: method for method in METHODS if method.right is not Right.PROBE}
 
 
-def right_of(method: Method, request: bytes) -> Right:
-    """The right that an encoded request requires: that of its method, but every user may list alarms. Raises InvalidMessage."""
-    if method.name == "Alarm" and decode(cluster.AlarmRequest, request).action == cluster.AlarmAction.GET:
-        return Right.USER
-    return method.right
+def right_of_alarm(request: bytes) -> Right:
+    """The one exception to the table: every user may list alarms. Raises InvalidMessage."""
+    is_listing = decode(cluster.AlarmRequest, request).action == cluster.AlarmAction.GET
+    return Right.USER if is_listing else BY_NAME["Alarm"].right

@@ -12,7 +12,7 @@ from ...http.exchange import Request
 from ...types import NodeStatus
 from ..store import Store
 from ..wire.status import Code, EtcdError
-from .metadata import metadata
+from .metadata import requires_leader
 
 __all__ = ["End", "Readiness"]
 
@@ -63,12 +63,18 @@ class Readiness:
     @property
     def is_serving(self) -> bool:
         """Whether this node has caught up since it became a member, and its state is still valid."""
-        return self._refusal() is None and self._is_loaded
+        self._recent_status()
+        return self._is_loaded and not self._is_stopped and not self._node.has_diverged
 
     @property
     def has_leader(self) -> bool:
         """Whether this member knows a leader."""
         return self._recent_status().leader is not None
+
+    def require_leader(self) -> None:
+        """Raises EtcdError unless this member knows a leader."""
+        if not self.has_leader and self._recent_status(0).leader is None:
+            raise EtcdError(Code.UNAVAILABLE, _NO_LEADER)
 
     def _refusal(self) -> str | None:
         """Why catching up would not help; None: it would."""
@@ -83,9 +89,10 @@ class Readiness:
         return self._clock.now_ns() / 1e9
 
     def _recent_status(self, age_s: float = STATUS_AGE_S) -> NodeStatus:
-        if self._now_s() - self._status_at_s >= age_s:
+        now_s = self._clock.now_ns() / 1e9
+        if now_s - self._status_at_s >= age_s:
             try:
-                self._status, self._status_at_s = self._node.status(), self._now_s()
+                self._status, self._status_at_s = self._node.status(), now_s
             except NodeStopped:
                 self._is_stopped = True
             if self._status.member is None:
@@ -105,7 +112,7 @@ class Readiness:
 
     def add_stream(self, end: End, origin: Request) -> None:
         """Call `end` once if the client of a stream should use another member."""
-        self._streams[end] = metadata(origin, "hasleader") == "true"
+        self._streams[end] = requires_leader(origin)
 
     def remove_stream(self, end: End) -> None:
         """The stream has ended. May be called twice."""

@@ -11,13 +11,14 @@ from ...errors import (
     RaftError,
     VersionTooNew,
 )
+from ..store import Answer
 from ..wire.message import InvalidMessage
 from ..wire.status import Code, EtcdError
 
 __all__ = ["refusal_of"]
 
 
-def refusal_of(error: BaseException) -> EtcdError:
+def refusal_of(error: BaseException | Answer) -> EtcdError:
     """The error that a client of etcd's API gets.
 
     Clients try again after UNAVAILABLE. After 'request timed out' they do not repeat a write, because it may take effect.
@@ -25,6 +26,8 @@ def refusal_of(error: BaseException) -> EtcdError:
     match error:
         case EtcdError():
             return error
+        case Answer():
+            return EtcdError(error.code, error.body.decode())
         case InvalidMessage():
             return EtcdError(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
         case EntryTooLarge():

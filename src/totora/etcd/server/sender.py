@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Generator
 from contextvars import ContextVar
 from functools import partial
-from typing import Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from ...aio.api.futures import new_future, settle
-from ...errors import Overloaded
+from ...errors import NodeStopped, Overloaded
 from ...http.buffers import LARGE_BYTES, Account
 from ...machines.replicated import Call
 from ...session.requests import Leased, Stale
@@ -24,7 +24,9 @@ from ..store.limits import RESERVE_MORE, with_limits
 from ..wire.status import Code, EtcdError
 from .admission import Admission
 
-__all__ = ["ANYBODY", "CLIENT", "REQUEST_BYTES_MAX", "Outcome", "Sender", "User", "future_of"]
+__all__ = ["ANYBODY", "CLIENT", "REQUEST_BYTES_MAX", "Outcome", "Pending", "Sender", "User", "when_done"]
+
+T = TypeVar("T")
 
 Outcome: TypeAlias = Answer | Awaitable[Answer]
 
@@ -45,10 +47,12 @@ ATTEMPTS_MAX: Final = 8
 """A request fails with 'too many requests' if it waits longer for memory, or is sent more often without effect."""
 
 CLIENT: Final[ContextVar[Account | None]] = ContextVar("client", default=None)
-"""The connection that gets the results of the current call; None: this process."""
+"""The connection that gets the results of the current task; None: this process."""
 
-_Send: TypeAlias = Callable[[int], Awaitable[Answer]]
-"""Sends a request. Takes the number of bytes that are reserved for its result."""
+Deliver: TypeAlias = Callable[[Answer | Exception], None]
+
+_Send: TypeAlias = Callable[[bytes], Awaitable[Answer]]
+"""Passes an encoded request to a method of the store."""
 
 
 class User(NamedTuple):
@@ -66,11 +70,6 @@ ANYBODY: Final = User()
 """A request without a user. The state machine refuses it if requests need a user."""
 
 
-def future_of(answer: Awaitable[Answer]) -> asyncio.Future[Answer]:
-    """A faster `asyncio.ensure_future`."""
-    return answer if isinstance(answer, asyncio.Future) else asyncio.ensure_future(answer)
-
-
 class Sender:
     """Sends requests to the state machine. Methods are called as in `Store`.
 
@@ -80,13 +79,13 @@ class Sender:
     def __init__(self, store: Store, quota_bytes: int) -> None:
         self._store = store
         self.quota_bytes = quota_bytes
-        self._small = Admission(2 * IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
+        self.small: Final = Admission(2 * IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
         # Serializable reads must not wait behind requests that need a majority.
-        self._serializable = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
-        self._uploads = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
-        self._results = _Results(
-            Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES), Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES + 1)
-        )
+        self.serializable: Final = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
+        self.uploads: Final = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
+        # For requests that are sent again. Results up to LARGE_BYTES never wait behind larger ones.
+        self.medium: Final = Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES)
+        self.large: Final = Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES + 1)
         self._plain: Final[dict[str, Call[[bytes], Answer]]] = {
             method.__name__: method
             for method in (
@@ -111,57 +110,29 @@ class Sender:
         user: User,
         read: Stale | Leased | None = None,
         timeout_s: float | None = None,
-    ) -> Awaitable[Answer]:
+    ) -> Pending:
         """Read the state. read: how old it may be; None: it is the latest."""
-        send = partial(self._query, method, request, user, read, timeout_s)
-        return self._begin(send, len(request), self._serializable if isinstance(read, Stale) else self._small)
+        send: _Send
+        if user is ANYBODY and method in self._plain:
+            send = self._plain[method].using(read=read, timeout_s=timeout_s)
+        else:
+            send = partial(self._store.read_as_user.using(read=read, timeout_s=timeout_s), *user, method)
+        return Pending(self, send, request, self.serializable if isinstance(read, Stale) else self.small)
 
-    def command(
-        self, method: str, request: bytes, user: User, timeout_s: float | None = None
-    ) -> Awaitable[Answer]:
+    def command(self, method: str, request: bytes, user: User, timeout_s: float | None = None) -> Pending:
         """Change the state. Raises EtcdError if the request is too large."""
+        send: _Send
         if len(request) > REQUEST_BYTES_MAX:
             raise EtcdError(Code.INVALID_ARGUMENT, "etcdserver: request is too large")
-        return self._begin(
-            partial(self._command, method, request, user, timeout_s), len(request), self._small
-        )
-
-    # -- memory
-
-    def _begin(self, send: _Send, request_bytes: int, if_small: Admission) -> Awaitable[Answer]:
-        request = _Request(send, request_bytes, self._results)
-        request.attempt(if_small if request_bytes <= SMALL_BYTES else self._uploads, SMALL_BYTES)
-        return request.answer
-
-    # -- calls of the store
-
-    def _query(
-        self,
-        method: str,
-        request: bytes,
-        user: User,
-        read: Stale | Leased | None,
-        timeout_s: float | None,
-        reserved_bytes: int,
-    ) -> Awaitable[Answer]:
-        request = with_limits(request, reserved_bytes, self.quota_bytes)
-        plain = self._plain.get(method)
-        if user is ANYBODY and plain is not None:
-            return plain.using(read=read, timeout_s=timeout_s)(request)
-        return self._store.read_as_user.using(read=read, timeout_s=timeout_s)(*user, method, request)
-
-    def _command(
-        self, method: str, request: bytes, user: User, timeout_s: float | None, reserved_bytes: int
-    ) -> Awaitable[Answer]:
-        request = with_limits(request, reserved_bytes, self.quota_bytes)
         if len(request) > PART_BYTES:
-            return self._in_parts(method, request, user, timeout_s)
-        plain = self._plain.get(method)
-        if user is ANYBODY and plain is not None:
-            return plain.using(timeout_s=timeout_s)(request)
-        return self._store.as_user.using(timeout_s=timeout_s)(*user, method, request)
+            send = partial(self._in_parts, method, user, timeout_s)
+        elif user is ANYBODY and timeout_s is None and method in self._plain:
+            send = self._plain[method]
+        else:
+            send = partial(self._store.as_user.using(timeout_s=timeout_s), *user, method)
+        return Pending(self, send, request, self.small)
 
-    async def _in_parts(self, method: str, request: bytes, user: User, timeout_s: float | None) -> Answer:
+    async def _in_parts(self, method: str, user: User, timeout_s: float | None, request: bytes) -> Answer:
         """Send a request in several entries, and again if the uploads of other senders have displaced a part."""
         *parts, rest = (request[at : at + PART_BYTES] for at in range(0, len(request), PART_BYTES))
         displaced = requests_too_many()
@@ -175,84 +146,112 @@ class Sender:
         raise displaced
 
 
-class _Results(NamedTuple):
-    """Where requests wait that are sent again. Results up to LARGE_BYTES never wait behind larger ones."""
+class Pending:
+    """A request until its answer. It is sent by `await`, or by `start`, which is faster.
 
-    medium: Admission
-    large: Admission
+    Once it is sent, its memory stays reserved even if the caller has gone.
+    """
 
-
-class _Request:
-    """A request until its answer. Once it is sent, its memory stays reserved even if the caller has gone."""
-
-    _admission: Admission
-    _reserved_bytes: int
+    _client: Account | None
     _size_bytes: int
 
-    def __init__(self, send: _Send, request_bytes: int, results: _Results) -> None:
-        self.answer: Final[asyncio.Future[Answer]] = new_future()
-        self._send, self._request_bytes, self._results = send, request_bytes, results
-        self._client = CLIENT.get()
-        self._attempts = 0
+    def __init__(self, sender: Sender, send: _Send, request: bytes, if_small: Admission) -> None:
+        self._sender, self._send, self._request = sender, send, request
+        self._admission = if_small if len(request) <= SMALL_BYTES else sender.uploads
+        self._reserved_bytes, self._attempts = SMALL_BYTES, 0
+        self._deliver: Deliver | None = None
+        self._timer: asyncio.TimerHandle | None = None
 
-    def attempt(self, admission: Admission, reserved_bytes: int) -> None:
-        """Send the request as soon as there is memory for it, and for a result of this size."""
-        self._attempts += 1
-        self._admission, self._reserved_bytes = admission, reserved_bytes
-        # A request is in memory twice: as it arrived, and as an entry.
-        self._size_bytes = 2 * self._request_bytes + reserved_bytes
-        if admission.try_acquire(self._client, self._size_bytes):
-            self._start()
-        else:
-            self._wait()
-
-    def _wait(self) -> None:
-        def start() -> None:
-            timer.cancel()
-            self._start()
-
-        def forget(_: object) -> None:
-            timer.cancel()
-            self._admission.cancel(self._client, start)
-
-        timer = self.answer.get_loop().call_later(WAIT_S, settle, self.answer, requests_too_many())
-        self.answer.add_done_callback(forget)
+    def __await__(self) -> Generator[Any, None, Answer]:
+        answer: asyncio.Future[Answer] = new_future()
+        self.start(CLIENT.get(), partial(settle, answer))
         try:
-            self._admission.wait(self._client, self._size_bytes, start)
+            return (yield from answer)
+        finally:
+            self.cancel()
+
+    def start(self, client: Account | None, deliver: Deliver) -> None:
+        """Send the request as soon as there is memory for it and its result. `deliver` is called once."""
+        self._client, self._deliver = client, deliver
+        self._attempts += 1
+        # A request is in memory twice: as it arrived, and as an entry.
+        self._size_bytes = 2 * len(self._request) + self._reserved_bytes
+        if self._admission.try_acquire(client, self._size_bytes):
+            self._submit()
+            return
+        try:
+            self._admission.wait(client, self._size_bytes, self._admitted)
         except Overloaded as error:
-            settle(self.answer, error)
-
-    def _start(self) -> None:
-        if not self.answer.done():  # A request that was refused must not take effect.
-            try:
-                future_of(self._send(self._reserved_bytes)).add_done_callback(self._done)
-                return
-            except Exception as error:
-                settle(self.answer, error)
-        self.answer.get_loop().call_soon(self._admission.release, self._size_bytes)
-
-    def _done(self, sent: asyncio.Future[Answer]) -> None:
-        release, size_bytes, is_small = self._admission.release, self._size_bytes, self._attempts == 1
-        if sent.cancelled():
-            self.answer.cancel()
-        elif isinstance(error := sent.exception(), Exception):
-            settle(self.answer, error)
-        elif (answer := sent.result()).code != RESERVE_MORE:
-            settle(self.answer, answer)
+            deliver(error)
         else:
-            self._repeat(int(answer.body))
-        if is_small:
-            release(size_bytes)
+            self._timer = asyncio.get_running_loop().call_later(WAIT_S, self._expire, deliver)
+
+    def cancel(self) -> None:
+        """The caller has gone. A request that still waits for memory takes no effect."""
+        self._deliver = None
+        self._stop_waiting()
+
+    def _stop_waiting(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+            self._admission.cancel(self._client, self._admitted)
+
+    def _expire(self, deliver: Deliver) -> None:
+        self.cancel()
+        deliver(requests_too_many())
+
+    def _admitted(self) -> None:
+        self._stop_waiting()
+        self._submit()
+
+    def _submit(self) -> None:
+        try:
+            sent = self._send(with_limits(self._request, self._reserved_bytes, self._sender.quota_bytes))
+        except Exception as error:
+            asyncio.get_running_loop().call_soon(self._finish, error)
+        else:
+            when_done(sent, self._finish)
+
+    def _finish(self, outcome: Answer | Exception) -> None:
+        if self._attempts == 1:
+            self._admission.release(self._size_bytes)
         else:
             # The response must count in the buffers first. Through a task, that takes two iterations of the loop.
-            call_soon = sent.get_loop().call_soon
-            call_soon(lambda: call_soon(release, size_bytes))
-
-    def _repeat(self, result_bytes: int) -> None:
-        if self._attempts >= ATTEMPTS_MAX:
-            settle(self.answer, requests_too_many())
+            _call_after(3, partial(self._admission.release, self._size_bytes))
+        if (deliver := self._deliver) is None:
             return
-        admission = self._results.medium if result_bytes <= LARGE_BYTES else self._results.large
-        self.attempt(
-            admission, result_bytes + result_bytes // 4 + SMALL_BYTES
-        )  # The result can grow meanwhile.
+        if not isinstance(outcome, Answer) or outcome.code != RESERVE_MORE:
+            deliver(outcome)
+        elif self._attempts >= ATTEMPTS_MAX:
+            deliver(requests_too_many())
+        else:
+            size_bytes = int(outcome.body)
+            self._admission = self._sender.medium if size_bytes <= LARGE_BYTES else self._sender.large
+            self._reserved_bytes = (
+                size_bytes + size_bytes // 4 + SMALL_BYTES
+            )  # The result can grow meanwhile.
+            self.start(self._client, deliver)
+
+
+def _call_after(iterations: int, function: Callable[[], None]) -> None:
+    if iterations:
+        asyncio.get_running_loop().call_soon(_call_after, iterations - 1, function)
+    else:
+        function()
+
+
+def when_done(work: Awaitable[T], deliver: Callable[[T | Exception], None]) -> asyncio.Future[T]:
+    """Pass the result or the error of a future or coroutine to `deliver`."""
+    future = work if isinstance(work, asyncio.Future) else asyncio.ensure_future(work)
+    future.add_done_callback(partial(_pass_outcome, deliver))
+    return future
+
+
+def _pass_outcome(deliver: Callable[[T | Exception], None], future: asyncio.Future[T]) -> None:
+    if future.cancelled():
+        deliver(NodeStopped(None))
+    elif (error := future.exception()) is None:
+        deliver(future.result())
+    elif isinstance(error, Exception):
+        deliver(error)

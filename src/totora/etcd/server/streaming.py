@@ -66,9 +66,7 @@ def send_all(
     cancel_on_close(exchange, sending)
 
 
-def cancel_on_close(exchange: Exchange, pending: asyncio.Future[Any] | None) -> None:
-    """Cancel the work for a request when its client goes. None: the request is complete."""
-    if isinstance(pending, asyncio.Task):
-        exchange.charge(TASK_BYTES)
-    if pending is not None:
-        exchange.on_closed = pending.cancel
+def cancel_on_close(exchange: Exchange, task: asyncio.Future[Any]) -> None:
+    """Cancel the task for a request when its client goes."""
+    exchange.charge(TASK_BYTES)
+    exchange.on_closed = task.cancel
