@@ -12,6 +12,7 @@ from tests.player.runs import HOSTILE, hostile_trace, trace_with_a_violation
 from totora.cli.commands.replay import failures_of
 from totora.player import Note, make_page
 from totora.trace.check import check_trace
+from totora.trace.records import BatchRef, Header, Started, dump_record
 
 pytestmark = pytest.mark.ci
 
@@ -135,6 +136,46 @@ def test_text_of_users_appears_as_text(page: Page, tmp_path: Path) -> None:
     page.press("End")
     assert page.text("title") == HOSTILE
     assert HOSTILE in page.text("lanes")
-    assert page.run("document.querySelector('.log span').textContent") == HOSTILE
+    assert page.run("document.querySelector('#logs td small').textContent") == HOSTILE
     assert page.run("document.title") == HOSTILE
     assert page.run("document.querySelectorAll('img').length") == 0
+
+
+def show_logs(page, folder, logs, cut=()):
+    """Open a page with these logs, given as (first index, last index, term), and return its grid."""
+    records = [Header(list(logs))]
+    for id, spans in logs.items():
+        log = [BatchRef(*span, 0, 0) for span in spans]
+        records.append(Started(0, id, 9, None, 0, log, base=(spans[0][0] - 1, 1), cut=list(cut)))
+    file = folder / "logs.html"
+    file.write_text(make_page(map(dump_record, records), title="logs"), "utf-8")
+    page.size(390, 780)
+    page.open(file.as_uri())
+    page.press("End")
+    return page.run("[...at('logs').rows].map(row => [...row.cells].slice(1).map(cell => cell.textContent))")
+
+
+def test_logs_are_a_grid_of_indexes_and_terms(page, tmp_path):
+    grid = show_logs(page, tmp_path, {1: [(1, 2, 1), (3, 3, 4)], 2: [(1, 1, 1)], 3: [(2, 3, 5)]})
+    assert grid == [["1", "2", "3"], ["1", "1", "4"], ["1", "", ""], ["S", "5", "5"]]
+
+
+def test_grid_shows_the_end_of_each_long_log(page, tmp_path):
+    indexes, *_ = show_logs(page, tmp_path, {1: [(1, 10**12, 1)], 2: [(1, 50, 1)]})
+    assert {"50", str(10**12)} < set(indexes)
+    assert sum(index.startswith("…") for index in indexes) == 2
+    assert page.run("at('state').scrollWidth <= at('state').clientWidth")
+
+
+@pytest.mark.parametrize(
+    ("cut", "text"),
+    [
+        ([], ""),
+        ([(1, 3), (3, 1), (2, 3), (3, 2)], "Partition: 1 2 | 3"),
+        ([(1, 3), (3, 1), (2, 1)], "Cut: 1↔3, 2→1"),
+        ([(1, 3), (3, 1), (2, 1), (2, 3), (3, 2)], "All cut but 1→2"),
+    ],
+)
+def test_network_is_described(page, tmp_path, cut, text):
+    show_logs(page, tmp_path, {id: [(1, 1, 1)] for id in (1, 2, 3)}, cut)
+    assert page.text("network") == text

@@ -14,8 +14,8 @@ from tests.cli.in_process import invoke
 from tests.player.runs import HOSTILE, data_of, hostile_trace, trace_with_a_violation
 from totora.config import Settings
 from totora.player import Failure, Note, make_page
+from totora.player.captions import CAPTIONS
 from totora.player.messages import LATE, LOST, TWICE
-from totora.player.rules import RULES
 from totora.sim import Cluster
 from totora.sim.recording import Recording
 from totora.trace.records import Record, dump_record
@@ -26,10 +26,10 @@ def texts_of(data: dict[str, list[int]], *, column: str = "short") -> list[str]:
     return [str(texts[number]) for number in data[column]]
 
 
-@pytest.mark.parametrize("name", RULES)
+@pytest.mark.parametrize("name", CAPTIONS)
 def test_the_code_of_each_rule_exists(name: str) -> None:
     """The page names a module and a function for each rule. They are in the source."""
-    if not (path := RULES[name].code):
+    if not (path := CAPTIONS[name].code):
         return
     package, module, *inner = path.split(".")
     found = import_module(f"totora.{package}.{module}")
@@ -39,7 +39,7 @@ def test_the_code_of_each_rule_exists(name: str) -> None:
 
 
 def test_each_explanation_is_one_sentence() -> None:
-    sentences = {name: rule.why for name, rule in RULES.items()}
+    sentences = {name: rule.why for name, rule in CAPTIONS.items()}
     assert [name for name, why in sentences.items() if ". " in why or not why.endswith(".")] == []
 
 
@@ -110,8 +110,7 @@ def test_a_recorded_partition_is_shown_from_its_beginning_to_its_end() -> None:
     before, begins, ends, after = (texts.index(note) for note in ("before", "begins", "ends", "after"))
     ways = {(way[0], way[1]) for way in data["cuts"]}
     assert ways == {way for other in cluster.others(away) for way in ((away, other), (other, away))}
-    ((isolated, first, last),) = data["isolated"]
-    assert isolated == away
+    ((first, last),) = {tuple(cut[2:]) for cut in data["cuts"]}
     assert before < first < begins < ends <= last < after
 
 
@@ -128,7 +127,6 @@ def test_a_partition_is_found_in_the_lost_messages() -> None:
     data = data_of(make_page(map(json.dumps, lines), title="A partition"))
     apart = {frozenset(cut[:2]) for cut in data["cuts"]}
     assert apart == {frozenset((leader, other)) for other in cluster.others(leader)}
-    assert {id for id, _, _ in data["isolated"]} == {leader}
 
 
 def test_text_of_users_cannot_end_the_script() -> None:
@@ -140,9 +138,9 @@ def test_text_of_users_cannot_end_the_script() -> None:
     assert data["labels"] == {"1.1": HOSTILE}
 
 
-def test_times_are_shown_from_the_first_record_on() -> None:
+@pytest.mark.parametrize("now_ns", [0, 1_790_000_000_000_000_000])
+def test_times_are_shown_from_the_first_record_on(now_ns) -> None:
     """A trace of real nodes may have the times of a system clock, which JavaScript cannot represent exactly."""
-    now_ns = 1_790_000_000_000_000_000
     records = [json.loads(line) for line in hostile_trace()]
     lines = [json.dumps(record | {"t_ns": now_ns + record.get("t_ns", 0)}) for record in records]
     assert data_of(make_page(lines, title="real times"))["times"] == [0, 1, 0, 0]

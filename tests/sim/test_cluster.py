@@ -445,7 +445,7 @@ def test_an_expectation_that_fails_shows_the_cluster() -> None:
         assert lines[1].startswith("seed 1, at ")
         assert lines[2].split() == ["node", "role", "term", "leader", "committed", "log"]
         assert lines[2 + leader].split() == [str(leader), "leader", "1", str(leader), "2", "'x'"]
-        assert any("became" in line or "leader of term 1" in line for line in lines)
+        assert any("->  leader, term 1" in line for line in lines)
         assert cluster.now == pytest.approx(began + 1.5)
         assert cluster.expect(lambda: cluster.now, "it goes on") == cluster.now
 

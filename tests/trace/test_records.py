@@ -9,14 +9,19 @@ import random
 import re
 from typing import Any
 
+import msgspec
 import pytest
 
 from tests.levels import by_level
+from totora.sim import Cluster
+from totora.sim.recorder import EVENT_NAMES
+from totora.sim.recording import Recording
 from totora.sim.simulation import Plan, Simulation
 from totora.trace.check import check_trace
-from totora.trace.records import Record, dump_record, load_trace
+from totora.trace.records import EVENTS, Record, dump_record, load_trace
 from totora.trace.spec import log_rules, message_rules, servers, specification
 from totora.trace.spec.specification import RULES
+from totora.trace.text import format_records
 
 PLAN = Plan(seed=3, seconds=8, size=3)
 
@@ -198,3 +203,22 @@ def tamper(told: Any, chance: random.Random) -> None:
     if places:
         where, name = chance.choice(places)
         where[name] = chance.choice([None, -1, 0, 1, 7, 2**63, 1.5, "x", [], {}, [1, 1, 1, 1, 1], True])
+
+
+def test_format_has_every_event_of_the_core():
+    assert set(EVENT_NAMES.values()) == EVENTS
+
+
+def test_records_of_a_report_have_the_same_text(lines):
+    records = list(load_trace(lines))
+    assert list(format_records(msgspec.to_builtins(records))) == list(format_records(records))
+
+
+def test_optional_fields_of_messages_may_be_missing():
+    recording = Recording()
+    with Cluster(3, record=recording) as cluster:
+        cluster.start().propose("a")
+        cluster.transfer()
+    lines = [re.sub(rb',"(round|leader_id|lease_ns)":\d+', b"", line) for line in recording.lines]
+    assert lines != recording.lines
+    assert check_trace(lines).refused is None

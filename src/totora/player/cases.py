@@ -1,15 +1,20 @@
-"""Chooses the explanation of each record: the row of the table in `rules.py`, and the values for its templates."""
+"""Chooses the explanation of each record: the row of the table in `captions.py`, and the values for its templates."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, TypeAlias
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, TypeAlias
 
-from .server import Change, Server, State, spell_entries
+from ..trace.records import Crashed, ServerState, Started, Step
+from ..trace.text import shorten
+from .server import LogChange, Server, Span
 
 __all__ = ["Case", "Labels", "case_of"]
 
-Record: TypeAlias = Mapping[str, Any]
+LABELS_MAX: Final = 3
+"""The maximum number of entries that are described with their content."""
+
+Message: TypeAlias = Mapping[str, Any]
 Labels: TypeAlias = Mapping[tuple[int, int], str]
 """The content of entries as text, by index and term."""
 
@@ -17,59 +22,78 @@ Case: TypeAlias = tuple[str, dict[str, Any]]
 """The name of the row, and the values that it needs in addition to the state of the node."""
 
 
-def case_of(record: Record, before: State, server: Server, change: Change | None, labels: Labels) -> Case:
+def case_of(
+    record: Started | Step | Crashed,
+    before: ServerState,
+    server: Server,
+    change: LogChange | None,
+    labels: Labels,
+) -> Case:
     """Choose the explanation of a record.
 
     before: the state of the server before the record. server: the state after it. change: what changed in its log.
     """
-    if record["type"] == "started":
-        if record.get("wiped"):
+    if isinstance(record, Started):
+        if record.wiped:
             return "starts_wiped", {}
-        return "starts" if record["term"] or record["log"] else "starts_empty", {}
-    if record["type"] == "crashed":
-        return record["how"], {}
-    entries = spell_entries(change.runs, labels) if change is not None else ""
-    found = _role_changed(record, before, server.state)
-    if found is None and record["event"] == "received":
-        found = _received(record, before, server, change, entries, labels)
-    return found or _own(record, before, server, change, entries)
+        return "starts" if record.term or record.log else "starts_empty", {}
+    if isinstance(record, Crashed):
+        return record.how, {}
+    entries = _format_entries(change.spans, labels) if change is not None else ""
+    return (
+        _role_changed(record, before, server.state)
+        or _received(record, before, server, change, entries, labels)
+        or _local_event(record, before, server, change, entries)
+    )
 
 
-def _role_changed(record: Record, before: State, after: State) -> Case | None:
+def _format_entries(spans: Sequence[Span], labels: Labels) -> str:
+    """Describe appended entries: their indexes, and the content of a few."""
+    if not spans:
+        return "no entry"
+    first, last = spans[0].first_index, spans[-1].last_index
+    text = f"entry {first}" if first == last else f"entries {first} to {last}"
+    keys = ((index, term) for begin, end, term in spans for index in range(begin, end + 1)[: LABELS_MAX + 1])
+    known = [shorten(labels[key]) for key in keys if key in labels]
+    return f"{text} ({', '.join(known[:LABELS_MAX])})" if known else text
+
+
+def _role_changed(record: Step, before: ServerState, after: ServerState) -> Case | None:
     """Explain a step after which the node has another role, or is a candidate of another term."""
-    message = record.get("message") or {}
+    message = record.message or {}
     match after.role:
         case "leader" if before.role != "leader":
             return "leads_noop" if after.last_index > before.last_index else "leads", {}
         case "candidate" if (before.role, before.term) != (after.role, after.term):
             return "candidate_by_order" if message.get("type") == "TimeoutNow" else "candidate", {}
-        case "pre-candidate" if before.role != "pre-candidate" or _asks(record):
+        case "pre-candidate" if before.role != "pre-candidate" or _requests_pre_vote(record):
             again = (before.role, before.term) == (after.role, after.term)
             return "asks_again" if again else "asks_first", {"next_term": after.term + 1}
         case "follower" if before.role == "leader":
             if after.term > before.term:
                 return "steps_down_term", {}
-            return "steps_down" if record["event"] == "tick" else "retires", {}
+            return "steps_down" if record.event == "tick" else "retires", {}
         case _:
             return None
 
 
-def _asks(record: Record) -> bool:
-    return any(message["type"] == "RequestPreVote" for _, message in record.get("sent", ()))
+def _requests_pre_vote(record: Step) -> bool:
+    return any(message["type"] == "RequestPreVote" for _, message in record.sent)
 
 
 def _received(
-    record: Record, before: State, server: Server, change: Change | None, entries: str, labels: Labels
+    record: Step, before: ServerState, server: Server, change: LogChange | None, entries: str, labels: Labels
 ) -> Case | None:
-    message = record["message"]
-    after = server.state
+    message, after = record.message, server.state
+    if message is None or record.sender is None:
+        return None
     match message["type"]:
         case "RequestVote":
             return _asked_for_vote(record, message, after)
         case "RequestPreVote":
             if _answers(record, "PreVoteAccepted"):
                 return "would_vote", {"asked": message["term"]}
-            return "would_not_vote", {"reason": _objection(message, after)}
+            return "would_not_vote", {"reason": _refusal_reason(message, after)}
         case "VoteAccepted":
             return "gets_vote" if after.role == "candidate" else "gets_late_vote", {}
         case "PreVoteAccepted":
@@ -81,9 +105,9 @@ def _received(
         case "AppendEntries":
             return _appended(record, message, before, after, change, entries)
         case "AppendAccepted" if after.role == "leader":
-            if record.get("reads") or change is not None:
+            if record.reads or change is not None:
                 return None
-            return _acknowledged(record["sender"], message["match_index"], before, server, labels)
+            return _acknowledged(record.sender, message["match_index"], before, server, labels)
         case "AppendRejected" if after.role == "leader":
             return "goes_back", {}
         case "InstallSnapshot":
@@ -92,24 +116,24 @@ def _received(
             return None
 
 
-def _answers(record: Record, kind: str) -> bool:
-    return any(to == record["sender"] and sent["type"] == kind for to, sent in record.get("sent", ()))
+def _answers(record: Step, kind: str) -> bool:
+    return any(to == record.sender and sent["type"] == kind for to, sent in record.sent)
 
 
-def _asked_for_vote(record: Record, message: Record, after: State) -> Case:
+def _asked_for_vote(record: Step, message: Message, after: ServerState) -> Case:
     if _answers(record, "VoteAccepted"):
         return "votes", {}
     if message["term"] < after.term:
         return "refuses_stale", {"asked": message["term"]}
-    if after.voted_for not in (None, record["sender"]):
-        return "refuses_second", {"voted": after.voted_for}
+    if after.voted_for not in (None, record.sender):
+        return "refuses_second", {}
     theirs = message["last_log_term"], message["last_log_index"]
     if theirs < (after.last_term, after.last_index):
         return "refuses_log", {"their_last": theirs[1], "their_last_term": theirs[0]}
     return "refuses_led", {}
 
 
-def _objection(message: Record, after: State) -> str:
+def _refusal_reason(message: Message, after: ServerState) -> str:
     """Why a server would not vote for a candidate."""
     if message["term"] <= after.term:
         return f"is already in term {after.term}"
@@ -119,7 +143,12 @@ def _objection(message: Record, after: State) -> str:
 
 
 def _appended(
-    record: Record, message: Record, before: State, after: State, change: Change | None, entries: str
+    record: Step,
+    message: Message,
+    before: ServerState,
+    after: ServerState,
+    change: LogChange | None,
+    entries: str,
 ) -> Case:
     if message["term"] < after.term:
         return "stale_leader", {"asked": message["term"]}
@@ -137,7 +166,7 @@ def _appended(
     return "hears", {}
 
 
-def _acknowledged(sender: int, match: int, before: State, leader: Server, labels: Labels) -> Case:
+def _acknowledged(sender: int, match: int, before: ServerState, leader: Server, labels: Labels) -> Case:
     if leader.state.commit_index > before.commit_index:
         return "commits", {}
     known = leader.matches.get(sender, 0)
@@ -146,38 +175,40 @@ def _acknowledged(sender: int, match: int, before: State, leader: Server, labels
         return "answered", {}
     term = leader.term_at(match)
     if term is not None and term < leader.state.term and leader.is_on_majority(match):
-        entry = spell_entries([(match, match, term)], labels)
+        entry = _format_entries([Span(match, match, term)], labels)
         return "acknowledged_old", {"entry": entry, "match_term": term}
     return "acknowledged", {"match": match}
 
 
-def _own(record: Record, before: State, server: Server, change: Change | None, entries: str) -> Case:
+def _local_event(
+    record: Step, before: ServerState, server: Server, change: LogChange | None, entries: str
+) -> Case:
     """Explain a step that no message explains."""
     after = server.state
-    if record["event"] in ("snapshotted", "snapshot_fetched"):
-        name = "snapshot" if record["event"] == "snapshotted" else "installed"
-        return name, {"snapshot": record["snapshot"][0]}
-    if after.role == "leader" and record.get("voters") and entries:
+    if record.event in ("snapshotted", "snapshot_fetched") and record.snapshot is not None:
+        name = "snapshot" if record.event == "snapshotted" else "installed"
+        return name, {"snapshot": record.snapshot[0]}
+    if after.role == "leader" and record.voters and entries:
         return "members", {"entries": entries}
-    if change is not None and change.runs:
-        return "proposed" if record["event"] == "proposed" else "appends_own", {"entries": entries}
+    if change is not None and change.spans:
+        return "proposed" if record.event == "proposed" else "appends_own", {"entries": entries}
     if after.commit_index > before.commit_index:
         return "commits" if after.role == "leader" else "learns_commit", {}
     if after.term > before.term:
         return "later_term", {}
     if before.role not in ("follower", after.role):
         return "gives_up", {}
-    if record.get("reads"):
-        return "reads_leased" if record.get("leased") else "reads", {"read": record["reads"][0][1]}
-    match record["event"]:
+    if record.reads:
+        return "reads_leased" if record.leased else "reads", {"read": record.reads[0][1]}
+    match record.event:
         case "persisted":
             return "written", {}
-        case "read_requested" if after.role == "leader" and record.get("sent"):
+        case "read_requested" if after.role == "leader" and record.sent:
             return "read_asked", {}
         case "transfer_requested" if after.role == "leader":
             return "transfer", {}
-        case "tick" | "entries_read" if after.role == "leader" and record.get("sent"):
+        case "tick" | "entries_read" if after.role == "leader" and record.sent:
             return "heartbeat", {}
         case event:
-            what = f"receives {record['message']['type']}" if event == "received" else event.replace("_", " ")
+            what = f"receives {record.message['type']}" if record.message else event.replace("_", " ")
             return "other", {"event": what}

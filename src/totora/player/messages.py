@@ -1,4 +1,4 @@
-"""Follows the messages of a trace from their senders to their receivers: which are lost, late or received twice."""
+"""Follows the messages of a trace to their receivers: which are lost, late or received twice, and which links are cut."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-__all__ = ["LATE", "LOST", "OPEN", "TWICE", "Arrow", "Arrows", "Cut"]
+from ..trace.records import Step
+from ..trace.text import format_message
+
+__all__ = ["LATE", "LOST", "OPEN", "TWICE", "Arrow", "Arrows", "Cut", "Network"]
 
 LATE_NS: Final = 10_000_000
 LATE_TIMES: Final = 10
@@ -62,13 +65,16 @@ class Arrows:
     _open: dict[_Key, list[Arrow]] = field(default_factory=dict)
     _done: dict[_Key, Arrow] = field(default_factory=dict)
 
-    def send(self, event: int, t_ns: int, sender: int, receiver: int, message: Mapping[str, Any]) -> None:
-        """Add a message that an event sent."""
-        arrow = Arrow(event, t_ns, sender, receiver, spell_message(message))
-        self.arrows.append(arrow)
-        self._open.setdefault((sender, receiver, _SORTED.encode(message)), []).append(arrow)
+    def add(self, event: int, step: Step) -> None:
+        """Add the messages that an event received and sent."""
+        if step.sender is not None and step.message is not None:
+            self._receive(event, step.t_ns, step.sender, step.node, step.message)
+        for receiver, message in step.sent:
+            arrow = Arrow(event, step.t_ns, step.node, receiver, format_message(message))
+            self.arrows.append(arrow)
+            self._open.setdefault((step.node, receiver, _SORTED.encode(message)), []).append(arrow)
 
-    def receive(self, event: int, t_ns: int, sender: int, receiver: int, message: Mapping[str, Any]) -> None:
+    def _receive(self, event: int, t_ns: int, sender: int, receiver: int, message: Mapping[str, Any]) -> None:
         """Find the message that an event received.
 
         Equal messages cannot be told apart. The newest one is the most likely, because the older ones may have been lost.
@@ -83,7 +89,7 @@ class Arrows:
                 Arrow(first.sent, first.sent_ns, sender, receiver, first.text, event, t_ns, TWICE)
             )
 
-    def judge(self, end_ns: int) -> None:
+    def classify(self, end_ns: int) -> None:
         """Decide which messages are lost or late. end_ns: the time of the last event."""
         delays = [arrow.received_ns - arrow.sent_ns for arrow in self.arrows if arrow.received is not None]
         usual_ns = median(delays) if delays else 0
@@ -139,23 +145,24 @@ class Arrows:
                 yield Cut(nodes, first.sent, last.sent)
 
 
-_DULL: Final = frozenset(
-    ("type", "batches", "round", "candidate_id", "leader_id", "current_leader", "lease_ns")
-)
-"""Fields that the page leaves out, because the sender makes them obvious or they say little."""
+class Network:
+    """The cuts of a trace whose records have the field `cut`."""
 
+    def __init__(self) -> None:
+        self.is_recorded = False
+        self._cuts: list[Cut] = []
+        self._open: dict[tuple[int, int], int] = {}
 
-def spell_message(message: Mapping[str, Any]) -> str:
-    """Describe a message: its type and its most important fields."""
-    fields = [f"{name} {_short(value)}" for name, value in message.items() if name not in _DULL]
-    if batches := message.get("batches"):
-        first, last = batches[0][0], batches[-1][1]
-        fields.append(f"entry {first}" if first == last else f"entries {first} to {last}")
-    elif message["type"] == "AppendEntries":
-        fields.append("no entries")
-    return f"{message['type']}: {', '.join(fields)}"
+    def changed(self, event: int, ways: Sequence[tuple[int, int]]) -> None:
+        """From this event on, exactly these pairs (sender, receiver) are cut."""
+        self.is_recorded = True
+        now = set(ways)
+        for way in self._open.keys() - now:
+            self._cuts.append(Cut(way, self._open.pop(way), event - 1))
+        for way in now:
+            self._open.setdefault(way, event)
 
-
-def _short(value: object) -> str:
-    text = str(value)
-    return text if len(text) <= 60 else text[:60] + "..."
+    def cuts(self, last: int) -> list[Cut]:
+        """All cuts, in the order in which they began. last: the last event."""
+        cuts = [*self._cuts, *(Cut(way, begin, last) for way, begin in self._open.items())]
+        return sorted(cuts, key=lambda cut: (cut.begin, cut.nodes))

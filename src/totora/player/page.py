@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from .cases import Labels
-from .story import Failure, Note, tell_story
+from .data import Failure, Note, page_data
 
 __all__ = ["Failure", "Note", "make_page"]
 
@@ -35,7 +35,7 @@ def make_page(
     labels: the content of entries as text, by index and term.
     routine: whether the page first shows heartbeats and other events that change nothing.
     """
-    data = tell_story(lines, failures, notes, labels or {}) | {"title": title, "routine": routine}
+    data = page_data(lines, failures, notes, labels or {}) | {"title": title, "routine": routine}
     page = files("totora.player") / "page"
     script = "".join(["'use strict';\n", *((page / name).read_text("utf-8") for name in SCRIPTS)])
     digest = b64encode(hashlib.sha256(script.encode()).digest()).decode()

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from .records import Header, Record, Started, Step, numbered_trace
-from .spec.specification import ServerState, Specification, Violation
+from .records import Header, Record, ServerState, Started, Step, numbered_trace
+from .spec.specification import Specification, Violation
 
 __all__ = ["Refused", "Verdict", "check_trace"]
 

@@ -15,7 +15,7 @@ describes the format for other implementations that write traces.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Any, Final, Literal, TypeAlias
+from typing import Annotated, Any, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -25,11 +25,13 @@ __all__ = [
     "Header",
     "Place",
     "Record",
+    "ServerState",
     "Started",
     "Step",
     "Wrote",
     "dump_record",
     "key_of",
+    "load_record",
     "load_trace",
     "numbered_trace",
 ]
@@ -63,6 +65,17 @@ Cuts: TypeAlias = list[tuple[int, int]] | msgspec.UnsetType
 """All pairs (sender, receiver) between which no message passes from this record on. Unset: the same as before."""
 
 
+class ServerState(NamedTuple):
+    """The state of one server at one time. role: one of `ROLES`, or "down"."""
+
+    role: str
+    term: int
+    voted_for: int | None
+    last_index: int
+    last_term: int
+    commit_index: int
+
+
 class Header(msgspec.Struct, tag="header"):
     """The first line of a trace.
 
@@ -83,6 +96,7 @@ class Started(msgspec.Struct, tag="started"):
     wiped: whether the node lost its earlier data.
     base: the index and term of the entry before `log`. A snapshot contains the entries up to there.
     machine_version: the latest version of the state machine that the node's program supports.
+    entries: the text of entries by index, for the player.
     """
 
     t_ns: int
@@ -95,6 +109,12 @@ class Started(msgspec.Struct, tag="started"):
     base: Place = (0, 0)
     machine_version: int = 0
     cut: Cuts = msgspec.UNSET
+    entries: object = msgspec.UNSET
+
+    @property
+    def state(self) -> ServerState:
+        last = (self.log[-1].last_index, self.log[-1].term) if self.log else self.base
+        return ServerState("follower", self.term, self.voted_for, *last, self.commit_index)
 
 
 class Crashed(msgspec.Struct, tag="crashed"):
@@ -131,6 +151,7 @@ class Step(msgspec.Struct, tag="step", omit_defaults=True):
     snapshot: only for `snapshotted` and `snapshot_fetched`: the last entry in the snapshot.
     reads: the key and the read index of each read that was answered.
     voters: the voters, and the old voters, that the node uses, if the step may have changed them.
+    entries: the text of entries by index, for the player.
     """
 
     t_ns: int
@@ -153,6 +174,12 @@ class Step(msgspec.Struct, tag="step", omit_defaults=True):
     voters: tuple[tuple[int, ...], tuple[int, ...]] | None = None
     leased: bool = False
     cut: Cuts = msgspec.UNSET
+    entries: object = msgspec.UNSET
+
+    @property
+    def state(self) -> ServerState:
+        last = self.last_index, self.last_term
+        return ServerState(self.role, self.term, self.voted_for, *last, self.commit_index)
 
 
 Record: TypeAlias = Header | Started | Step | Crashed
@@ -162,7 +189,7 @@ Record: TypeAlias = Header | Started | Step | Crashed
 
 
 _ENCODER: Final = msgspec.json.Encoder()
-_DECODER: Final = msgspec.json.Decoder(Record)
+_DECODER: Final[msgspec.json.Decoder[Record]] = msgspec.json.Decoder(Record)
 
 EVENTS: Final = frozenset(
     (
@@ -185,6 +212,7 @@ EVENTS: Final = frozenset(
         "chunk_asked",
         "link_up",
         "link_lost",
+        "priority_changed",
     )
 )
 ROLES: Final = frozenset(("follower", "pre-candidate", "candidate", "leader"))
@@ -200,6 +228,11 @@ def dump_record(record: Record) -> bytes:
     return _ENCODER.encode(record)
 
 
+def load_record(line: bytes | str) -> Record:
+    """Decode one line, and check only its types. Raises msgspec.DecodeError."""
+    return _DECODER.decode(line)
+
+
 def load_trace(lines: Iterable[bytes | str]) -> Iterator[Record]:
     """Decode a trace. Raises ValueError, which names the line."""
     for _, record in numbered_trace(lines):
@@ -213,7 +246,7 @@ def numbered_trace(lines: Iterable[bytes | str]) -> Iterator[tuple[int, Record]]
         if not line.strip():
             continue
         try:
-            record = _DECODER.decode(line)
+            record = load_record(line)
             if header is None:
                 header = _checked_header(record)
             else:

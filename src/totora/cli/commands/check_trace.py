@@ -12,10 +12,10 @@ import msgspec
 
 from ...trace.check import Refused, Verdict
 from ...trace.check import check_trace as checked
+from ...trace.text import format_record, format_state
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json
-from ..support.trace_text import spell, spell_state
 
 __all__ = ["check_trace"]
 
@@ -61,8 +61,8 @@ def _told(verdict: Verdict) -> list[str]:
         ]
     return [
         f"refused, after {count(verdict.steps, 'step')}: line {refused.line}, {refused.violation.rule}",
-        f"  was      {spell_state(refused.before)}",
-        f"  did      {spell(refused.record).strip()}",
+        f"  was      {format_state(refused.before)}",
+        f"  did      {format_record(refused.record).strip()}",
         f"  but      node {refused.violation.node} {refused.violation.why}",
         f"  allowed  {refused.violation.allowed}",
     ]

@@ -18,8 +18,8 @@ from ...sim.faults import FAULTS
 from ...sim.ledger import Failed, Played
 from ...sim.shrink import Case
 from ...sim.simulation import Plan, Report
+from ...trace.text import format_records
 from ..support.text import count, escape, to_json
-from ..support.trace_text import spell_all
 
 __all__ = ["Progress", "View", "listed_faults", "replay_words", "replayed"]
 
@@ -72,7 +72,7 @@ def _broken(report: Report) -> list[str]:
     lines = [f"broken: {escape(report.broken or '')}{at}", f"  {escape(report.violation or '')}"]
     if report.last:
         lines.append("  last steps:")
-        lines += [f"  {escape(line)}" for line in spell_all(report.last[-EVENTS_SHOWN:])]
+        lines += [f"  {escape(line)}" for line in format_records(report.last[-EVENTS_SHOWN:])]
     return lines
 
 

@@ -28,13 +28,13 @@ function play() {
   if (timer !== null) return pause();
   if (run.next(current, 1, isShown) < 0) choose(run.rows[0]);
   at('play').textContent = '❚❚ Pause';
-  goOn();
+  scheduleStep();
 }
 
 // A note stays for longer than an event, because there is more to read.
-function goOn() {
+function scheduleStep() {
   const wait = Number(at('speed').value) * (run.kinds[current] === NOTE ? 5 : 1);
-  timer = setTimeout(() => step(1) ? goOn() : pause(), wait);
+  timer = setTimeout(() => step(1) ? scheduleStep() : pause(), wait);
 }
 
 const is = kind => event => run.kinds[event] === kind;
@@ -64,8 +64,8 @@ function search(direction) {
       pause();
       choose(next);
     }
-    const place = found.indexOf(current);
-    at('found').textContent = found.length ? `${place < 0 ? '' : `${place + 1} of `}${found.length}` : 'nothing';
+    const index = found.indexOf(current);
+    at('found').textContent = found.length ? `${index < 0 ? '' : `${index + 1} of `}${found.length}` : 'nothing';
   }
   timeline.request();
 }
@@ -107,6 +107,7 @@ at('failure').onclick = () => jump(is(FAILURE), 1);
 at('search').oninput = () => search(0);
 at('search').onkeydown = pressed => { if (pressed.key === 'Enter') search(pressed.shiftKey ? -1 : 1); };
 at('routine').onchange = showRoutine;
+onresize = () => choose(current);
 
 at('title').textContent = document.title;
 at('routine').checked = run.routine;

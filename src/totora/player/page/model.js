@@ -1,8 +1,28 @@
 // The data of a run, and questions about it. Events are numbers from 0; rows are the events that are shown.
 const ROUTINE = 0, IMPORTANT = 2, NOTE = 4, FAILURE = 5;
 const LOST = 1, LATE = 2, TWICE = 3, OPEN = 4;
-const ROLE = 0, TERM = 1, VOTED = 2, COMMIT = 3, LAST = 4;
+const ROLE = 0, TERM = 1, COMMIT = 5;
 const CHUNK = 64;
+
+// The log of one node: spans [first index, last index, term], and the last index of its snapshot.
+class Log {
+  base = 0;
+  spans = [];
+
+  get last() { return Math.max(this.base, this.spans.at(-1)?.[1] ?? 0); }
+
+  change(keep, base, spans) {
+    while (this.spans.at(-1)?.[0] > keep) this.spans.pop();
+    if (this.spans.at(-1)?.[1] > keep) this.spans.at(-1)[1] = keep;
+    for (const span of spans) this.spans.push([...span]);
+    this.base = Math.max(base ?? 0, Math.min(this.base, keep));
+  }
+
+  termAt(index) {
+    const span = this.spans.findLast(([first]) => first <= index);
+    return span && index <= span[1] ? span[2] : undefined;
+  }
+}
 
 class Run {
   constructor(data) {
@@ -17,7 +37,7 @@ class Run {
     for (let event = 0; event < this.size; event++) this.eventsOf.get(this.at[event])?.push(event);
     this.sentBy = this.group(this.messages.sent);
     this.receivedBy = this.group(this.messages.received);
-    this.log = new Map(this.ids.map(id => [id, { base: 0, terms: [] }]));
+    this.log = new Map(this.ids.map(id => [id, new Log()]));
     this.logAt = 0;
   }
 
@@ -32,7 +52,7 @@ class Run {
     return groups;
   }
 
-  // Choose which events have rows: one, or as many as `lines` says. `rowOf` also gives the place of hidden events: between two rows.
+  // Choose which events have rows: one, or as many as `lines` says. `rowOf` also gives the position of hidden events: between two rows.
   show(routine, lines) {
     this.rows = [];
     this.rowOf = new Float32Array(this.size);
@@ -43,7 +63,7 @@ class Run {
       if (shown) for (let line = lines(event); line > 0; line--) this.rows.push(event);
     }
     this.chunks = [];
-    const { sent, received, fate } = this.messages;
+    const { sent, received } = this.messages;
     for (let message = 0; message < sent.length; message++) {
       const isHidden = event => event < 0 || this.kinds[event] === ROUTINE;
       if (!routine && isHidden(sent[message]) && isHidden(received[message])) continue;
@@ -78,34 +98,33 @@ class Run {
     return latest < 0 ? null : this.states[this.state[latest]];
   }
 
-  // The log of each node after `event`: the index before its first entry, and the terms of the entries.
+  // The log of each node after `event`.
   logsAt(event) {
     if (this.logAt && this.logs[this.logAt - 1][0] > event) {
       this.logAt = 0;
-      for (const log of this.log.values()) { log.base = 0; log.terms = []; }
+      for (const log of this.log.values()) log.change(0, 0, []);
     }
     for (; this.logAt < this.logs.length && this.logs[this.logAt][0] <= event; this.logAt++) {
-      const [, id, keep, base, runs] = this.logs[this.logAt];
-      const log = this.log.get(id);
-      if (keep < 0) {
-        log.terms.splice(0, base - log.base);
-        log.base = Math.max(log.base, base);
-        continue;
-      }
-      if (base >= 0) { log.base = base; log.terms = []; }
-      log.terms.length = Math.max(0, Math.min(log.terms.length, keep - log.base));
-      for (const [first, last, term] of runs)
-        for (let index = first; index <= last; index++) log.terms.push(term);
+      const [, id, ...change] = this.logs[this.logAt];
+      this.log.get(id).change(...change);
     }
     return this.log;
   }
 
-  // The other nodes that a node cannot reach at this event.
-  apart(id, event) {
-    const others = this.cuts
-      .filter(([one, other, begin, end]) => (one === id || other === id) && begin <= event && event <= end)
-      .map(([one, other]) => one === id ? other : one);
-    return [...new Set(others)].sort((one, other) => one - other);
+  // Describes the network at this event: its groups, or else the links that are cut or that work. '': nothing is cut.
+  network(event) {
+    const cuts = this.cuts.filter(([, , begin, end]) => begin <= event && event <= end);
+    if (!cuts.length) return '';
+    const links = new Set(cuts.map(([from, to]) => `${from} ${to}`)), isCut = (from, to) => links.has(`${from} ${to}`);
+    const name = id => this.names.get(id) ?? id;
+    const reached = this.ids.map(from => this.ids.filter(to => !isCut(from, to)));
+    const groups = [...new Map(reached.map(group => [group.join(), group])).values()];
+    if (groups.flat().length === this.ids.length) return 'Partition: ' + groups.map(group => group.map(name).join(' ')).join(' | ');
+    const list = cut => this.ids.flatMap(from => this.ids
+      .filter(to => isCut(from, to) === cut && (from < to || isCut(to, from) !== cut))
+      .map(to => name(from) + (isCut(to, from) === cut ? '↔' : '→') + name(to)));
+    const cut = list(true), working = list(false);
+    return cut.length <= working.length ? 'Cut: ' + cut.join(', ') : 'All cut but ' + working.join(', ');
   }
 
   // The first event after `event` (direction 1) or before it (-1) for which `matches` is true, or -1.

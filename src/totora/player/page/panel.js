@@ -1,5 +1,6 @@
 // Describes the chosen event, and shows the state and the log of every node after it. All text is set as text, never as HTML.
-const ENTRIES_SHOWN = 14, MANY = 9;
+const MANY_NODES = 9;
+const NODE_WIDTH = 104, ENTRY_WIDTH = 36;  // pixels; entries may be wider
 
 function element(name, text, kind) {
   const made = document.createElement(name);
@@ -28,16 +29,13 @@ class Panel {
       }
     }
     this.showMessages(event);
-    const logs = run.logsAt(event);
-    // In a large cluster, the node of the event comes first. Otherwise it might be out of sight.
-    const first = run.ids.length > MANY && run.lane.has(run.at[event]) ? [run.at[event]] : [];
-    const ids = [...first, ...run.ids.filter(id => id !== first[0])];
-    document.getElementById('state').replaceChildren(...ids.map(id => this.node(id, event, logs.get(id))));
+    document.getElementById('network').textContent = run.network(event);
+    this.showLogs(event);
   }
 
   showMessages(event) {
     const { run } = this, { from, to, text, texts, fate } = run.messages;
-    const told = { [LOST]: ', is lost', [LATE]: ', late', [TWICE]: ', again', [OPEN]: ', has not arrived yet' };
+    const remarks = { [LOST]: ', is lost', [LATE]: ', late', [TWICE]: ', again', [OPEN]: ', has not arrived yet' };
     const grouped = new Map();
     for (const message of run.sentBy.get(event) ?? []) {
       if (fate[message] === TWICE) continue;
@@ -46,45 +44,58 @@ class Panel {
       grouped.set(what, [...grouped.get(what) ?? [], receiver]);
     }
     const lines = (run.receivedBy.get(event) ?? []).map(message =>
-      `received from ${run.names.get(from[message])}${told[fate[message]] ?? ''}: ${texts[text[message]]}`);
+      `received from ${run.names.get(from[message])}${remarks[fate[message]] ?? ''}: ${texts[text[message]]}`);
     for (const [what, receivers] of grouped) lines.push(`sent to ${receivers.join(', ')}: ${what}`);
     document.getElementById('messages').replaceChildren(...lines.map(line => element('li', line)));
   }
 
-  node(id, event, log) {
-    const { run } = this, state = run.stateOf(id, event);
-    const node = element('div', undefined, 'node' + (run.at[event] === id ? ' changed' : '')), about = element('div');
-    about.append(element('b', run.names.get(id)), ' ');
-    node.append(about);
-    if (!state) {
-      about.append(element('span', 'not started', 'role'));
-      return node;
-    }
-    const [role, term, voted, commit] = state;
-    about.append(element('span', role, 'role ' + role));
-    if (role !== 'down') about.append(element('span', `, term ${term}`, 'role'));
-    if (role !== 'down' && voted !== null) about.append(element('span', `, voted for ${run.names.get(voted) ?? voted}`, 'role vote'));
-    const apart = role === 'down' ? [] : run.apart(id, event);
-    node.append(this.log(log, commit));
-    if (apart.length) node.append(element('span', `cut off from ${apart.map(other => run.names.get(other)).join(', ')}`, 'apart'));
-    return node;
+  // The grid of the paper's figures: a column for each index, a row for each node, and the term in each entry.
+  showLogs(event) {
+    const { run } = this, logs = run.logsAt(event), table = document.getElementById('logs'), active = run.at[event];
+    const columns = Math.max(2, Math.floor((table.parentElement.clientWidth - NODE_WIDTH) / ENTRY_WIDTH));
+    const indexes = shownIndexes([...logs.values()].map(log => log.last), columns, logs.get(active)?.last);
+    const head = element('tr');
+    const titles = indexes.map((index, column) => (index === (indexes[column - 1] ?? 0) + 1 ? '' : '…') + index);
+    head.append(...['log index', ...titles].map(title => element('th', title)));
+    head.firstChild.style.width = NODE_WIDTH + 'px';
+    // In a large cluster, the node of the event comes first. Otherwise it might be out of sight.
+    const ids = run.ids.length > MANY_NODES && logs.has(active) ? [...new Set([active, ...run.ids])] : run.ids;
+    const rows = ids.map(id => {
+      const state = run.stateOf(id, event), row = element('tr', undefined, id === active ? 'changed' : '');
+      row.append(this.node(id, state), ...indexes.map(index => this.entry(logs.get(id), index, state?.[COMMIT])));
+      return row;
+    });
+    table.style.maxWidth = NODE_WIDTH + 3.5 * ENTRY_WIDTH * indexes.length + 'px';
+    table.replaceChildren(head, ...rows);
   }
 
-  log({ base, terms }, commit) {
-    const { run } = this, row = element('div', undefined, 'log'), last = base + terms.length;
-    if (base) row.append(element('i', `snapshot up to ${base}`));
-    else if (!terms.length) row.append(element('i', 'empty log'));
-    const first = Math.max(base + 1, last - ENTRIES_SHOWN + 1);
-    if (first > base + 1) row.append(element('i', '…'));
-    for (let index = first; index <= last; index++) {
-      const term = terms[index - base - 1], key = `${index}.${term}`;
-      const label = run.labels[key] ?? run.own[key], isOwn = label !== undefined && !(key in run.labels);
-      const entry = element('span', label ?? index, (index <= commit ? '' : 'open') + (isOwn ? ' own' : ''));
-      entry.title = `entry ${index} of term ${term}${label === undefined ? '' : ': ' + label}, ${index <= commit ? 'committed' : 'not known to be committed'}`;
-      entry.style.background = entry.style.borderColor = colourOf(term);
-      entry.style.color = isDark.matches ? '#111' : '#fff';
-      row.append(entry);
-    }
-    return row;
+  node(id, state) {
+    const { names } = this.run, [role, term, voted] = state ?? ['not started'], cell = element('th', undefined, role);
+    cell.scope = 'row';
+    cell.append(element('b', names.get(id)), ' ' + role);
+    if (state) cell.append(element('small', `term ${term}` + (voted === null ? '' : `, vote ${names.get(voted) ?? voted}`)));
+    cell.title = [...cell.childNodes].map(part => part.textContent.trim()).join(', ');
+    return cell;
   }
+
+  entry(log, index, commit) {
+    if (index <= log.base) return Object.assign(element('td', 'S', 'snapshot'), { title: `snapshot up to entry ${log.base}` });
+    const term = log.termAt(index), key = `${index}.${term}`;
+    if (term === undefined) return element('td');
+    const label = this.run.labels[key] ?? this.run.internal[key];
+    const cell = element('td', undefined, index <= commit ? 'entry committed' : 'entry');
+    cell.append(element('b', term), element('small', label));
+    cell.title = `entry ${index} of term ${term}${label === undefined ? '' : ': ' + label}, ${index <= commit ? 'committed' : 'not known to be committed'}`;
+    cell.style.setProperty('--term', colourOf(term));
+    return cell;
+  }
+}
+
+// At most `count` indexes, as near as possible to the ends of the logs, where they differ. `preferred`: the end that must be shown.
+function shownIndexes(ends, count, preferred = 0) {
+  const chosen = new Set();
+  ends = [preferred, ...ends.sort((one, other) => other - one)];
+  for (let back = 0; back < count; back++)
+    for (const end of ends) if (end > back && chosen.size < count) chosen.add(end - back);
+  return [...chosen].sort((one, other) => one - other);
 }

@@ -19,13 +19,13 @@ class Timeline {
   constructor(run, choose) {
     this.run = run;
     this.routine = run.routine;
-    this.place = document.getElementById('timeline');
+    this.view = document.getElementById('timeline');
     this.canvas = document.getElementById('canvas');
-    this.pen = this.canvas.getContext('2d');
+    this.ctx = this.canvas.getContext('2d');
     this.selected = 0;
     this.found = null;
-    this.place.addEventListener('scroll', () => this.request());
-    new ResizeObserver(() => this.layout()).observe(this.place);
+    this.view.addEventListener('scroll', () => this.request());
+    new ResizeObserver(() => this.layout()).observe(this.view);
     isDark.addEventListener('change', () => this.request());
     this.canvas.addEventListener('click', click => {
       const row = Math.floor((click.offsetY + this.top()) / ROW);
@@ -34,7 +34,7 @@ class Timeline {
   }
 
   layout() {
-    const width = this.place.clientWidth, height = Math.max(1, this.place.clientHeight - TOP);
+    const width = this.view.clientWidth, height = Math.max(1, this.view.clientHeight - TOP);
     const ratio = devicePixelRatio || 1, count = this.run.ids.length;
     this.width = width;
     this.height = height;
@@ -42,7 +42,7 @@ class Timeline {
     this.canvas.height = Math.round(height * ratio);
     this.canvas.style.width = width + 'px';
     this.canvas.style.height = height + 'px';
-    this.pen.setTransform(ratio, 0, 0, ratio, 0, 0);
+    this.ctx.setTransform(ratio, 0, 0, ratio, 0, 0);
     this.left = width < 600 ? 6 : 68;
     this.gap = Math.max(5, Math.min(width < 600 ? 38 : 64, (width * 0.5 - this.left) / count));
     this.unit = Math.min(1, this.gap / 24);  // Lines and dots are thinner if there are many lanes.
@@ -72,22 +72,22 @@ class Timeline {
   // The lines of an event's text. Each of them takes one row.
   linesOf(event) {
     const kind = this.run.kinds[event], text = this.run.short[event];
-    const look = isWide(kind) ? 2 : kind === IMPORTANT ? 1 : 0, key = text * 3 + look;
+    const style = isWide(kind) ? 2 : kind === IMPORTANT ? 1 : 0, key = text * 3 + style;
     let lines = this.wrapped.get(key);
     if (!lines) {
-      this.pen.font = this.font(look ? 600 : 400, 13);
-      lines = this.wrap(this.run.texts[text], look === 2 ? this.width - this.left - 12 : this.width - this.textAt - 6);
+      this.ctx.font = this.font(style ? 600 : 400, 13);
+      lines = this.wrap(this.run.texts[text], style === 2 ? this.width - this.left - 12 : this.width - this.textAt - 6);
       this.wrapped.set(key, lines);
     }
     return lines;
   }
 
   wrap(text, width) {
-    if (this.pen.measureText(text).width <= width) return [text];
+    if (this.ctx.measureText(text).width <= width) return [text];
     const lines = [''];
     for (const word of text.split(' ')) {
       const longer = lines.at(-1) ? lines.at(-1) + ' ' + word : word;
-      if (this.pen.measureText(longer).width <= width) lines[lines.length - 1] = longer;
+      if (this.ctx.measureText(longer).width <= width) lines[lines.length - 1] = longer;
       else lines.push(word);
     }
     if (lines.length > LINES_MAX) {  // The panel shows the whole text.
@@ -98,13 +98,13 @@ class Timeline {
   }
 
   x(lane) { return this.left + this.gap * (lane + 0.5); }
-  top() { return this.place.scrollTop * this.scale; }
+  top() { return this.view.scrollTop * this.scale; }
 
   select(event) {
     this.selected = event;
     const y = this.run.rowOf[event] * ROW, top = this.top();
     if (y < top + ROW || y > top + this.height - 3 * ROW)
-      this.place.scrollTop = Math.max(0, (y - this.height / 3) / this.scale);
+      this.view.scrollTop = Math.max(0, (y - this.height / 3) / this.scale);
     this.request();
   }
 
@@ -113,24 +113,25 @@ class Timeline {
   }
 
   draw() {
-    const { pen, run, width, height } = this, top = this.top();
+    const { ctx, run, width, height } = this, top = this.top();
     const style = getComputedStyle(document.body);
     this.colour = name => style.getPropertyValue('--' + name);
     const first = Math.max(0, Math.floor(top / ROW)), last = Math.min(run.rows.length - 1, Math.ceil((top + height) / ROW));
-    pen.clearRect(0, 0, width, height);
-    pen.save();
-    pen.translate(0, -top);
+    ctx.clearRect(0, 0, width, height);
+    ctx.save();
+    ctx.translate(0, -top);
     const row = run.rowOf[this.selected];
-    pen.fillStyle = this.colour('chosen');
-    pen.fillRect(0, Math.ceil(row) * ROW, width, ROW * (run.size ? this.linesOf(this.selected).length : 1));
+    ctx.fillStyle = this.colour('chosen');
+    ctx.fillRect(0, Math.ceil(row) * ROW, width, ROW * (run.size ? this.linesOf(this.selected).length : 1));
     this.drawLanes(first, last);
     for (const message of run.crossing(first, last)) this.drawMessage(message);
     for (let at = first; at <= last; at++) this.drawRow(at);
-    pen.restore();
+    this.drawNetworkChanges(first, last);
+    ctx.restore();
   }
 
   drawLanes(first, last) {
-    const { pen, run } = this;
+    const { ctx, run } = this;
     if (last < first) return;
     run.ids.forEach((id, lane) => {
       const x = this.x(lane);
@@ -138,10 +139,10 @@ class Timeline {
       const line = to => {
         if (!state) return;
         const [role, term] = state;
-        pen.setLineDash(role === 'down' ? [2, 5] : role === 'leader' || role === 'follower' ? [] : [6, 4]);
-        pen.lineWidth = this.unit * (role === 'leader' ? 7 : role === 'down' ? 1.5 : 3);
-        pen.strokeStyle = role === 'down' ? this.colour('muted') : colourOf(term);
-        pen.beginPath(); pen.moveTo(x, from); pen.lineTo(x, to); pen.stroke();
+        ctx.setLineDash(role === 'down' ? [2, 5] : role === 'leader' || role === 'follower' ? [] : [6, 4]);
+        ctx.lineWidth = this.unit * (role === 'leader' ? 7 : role === 'down' ? 1.5 : 3);
+        ctx.strokeStyle = role === 'down' ? this.colour('muted') : colourOf(term);
+        ctx.beginPath(); ctx.moveTo(x, from); ctx.lineTo(x, to); ctx.stroke();
       };
       for (let row = first; row <= last; row++) {
         const event = run.rows[row];
@@ -152,21 +153,29 @@ class Timeline {
         from = y;
       }
       line((last + 1) * ROW);
-      pen.setLineDash([2, 3]);
-      pen.lineWidth = 3 * this.unit;
-      pen.strokeStyle = this.colour('bad');
-      for (const [isolated, begin, end] of run.isolated) {
-        if (isolated !== id) continue;
-        const y = Math.max(first, run.rowOf[begin]), to = Math.min(last + 1, run.rowOf[end]);
-        if (to <= y) continue;
-        pen.beginPath(); pen.moveTo(x - 8 * this.unit, (y + 0.5) * ROW); pen.lineTo(x - 8 * this.unit, (to + 0.5) * ROW); pen.stroke();
-      }
-      pen.setLineDash([]);
+      ctx.setLineDash([]);
     });
   }
 
+  // A line above each row at which links are cut or healed.
+  drawNetworkChanges(first, last) {
+    const { ctx, run } = this;
+    ctx.font = this.font(600, 11);
+    let before = run.network(run.rows[first - 1]);
+    for (let row = first; row <= last; row++) {
+      const now = run.network(run.rows[row]), y = Math.max(6, row * ROW);
+      if (now === before) continue;
+      before = now;
+      const text = this.fit(now || 'Network healed', this.width - this.textAt - 6), end = this.textAt + ctx.measureText(text).width;
+      ctx.fillStyle = this.colour(now ? 'bad' : 'muted');
+      ctx.fillRect(0, y, this.textAt - 4, 1);
+      ctx.fillText(text, this.textAt, y);
+      ctx.fillRect(end + 4, y, this.width, 1);
+    }
+  }
+
   drawMessage(message) {
-    const { pen, run } = this, { sent, received, from, to, fate } = run.messages;
+    const { ctx, run } = this, { sent, received, from, to, fate } = run.messages;
     const x1 = this.x(run.lane.get(from[message])), lane = run.lane.get(to[message]);
     if (lane === undefined) return;
     let x2 = this.x(lane), y1 = (run.rowOf[sent[message]] + 0.5) * ROW, y2;
@@ -177,75 +186,75 @@ class Timeline {
       y2 = y1 + ROW * 0.7;
     } else y2 = (run.rowOf[received[message]] + 0.5) * ROW;
     const chosen = sent[message] === this.selected || received[message] === this.selected;
-    pen.globalAlpha = chosen ? 1 : 0.55;
-    pen.strokeStyle = pen.fillStyle = how === LOST ? this.colour('bad') : how === LATE || how === TWICE ? this.colour('late') : colourOf(state[TERM]);
-    pen.lineWidth = chosen ? 2.2 : 1.2;
-    pen.setLineDash(how === LOST || how === LATE ? [5, 4] : how === OPEN ? [2, 3] : []);
+    ctx.globalAlpha = chosen ? 1 : 0.55;
+    ctx.strokeStyle = ctx.fillStyle = how === LOST ? this.colour('bad') : how === LATE || how === TWICE ? this.colour('late') : colourOf(state[TERM]);
+    ctx.lineWidth = chosen ? 2.2 : 1.2;
+    ctx.setLineDash(how === LOST || how === LATE ? [5, 4] : how === OPEN ? [2, 3] : []);
     const side = Math.sign(x2 - x1), angle = Math.atan2(y2 - y1, x2 - x1);
-    const line = shift => { pen.beginPath(); pen.moveTo(x1, y1 + shift); pen.lineTo(x2, y2 + shift); pen.stroke(); };
+    const line = shift => { ctx.beginPath(); ctx.moveTo(x1, y1 + shift); ctx.lineTo(x2, y2 + shift); ctx.stroke(); };
     if (how === TWICE) { line(-2); line(2); } else line(0);
-    pen.setLineDash([]);
+    ctx.setLineDash([]);
     if (how === LOST) {
-      pen.lineWidth = 2;
-      pen.beginPath();
-      pen.moveTo(x2 - 4, y2 - 4); pen.lineTo(x2 + 4, y2 + 4); pen.moveTo(x2 - 4, y2 + 4); pen.lineTo(x2 + 4, y2 - 4);
-      pen.stroke();
+      ctx.lineWidth = 2;
+      ctx.beginPath();
+      ctx.moveTo(x2 - 4, y2 - 4); ctx.lineTo(x2 + 4, y2 + 4); ctx.moveTo(x2 - 4, y2 + 4); ctx.lineTo(x2 + 4, y2 - 4);
+      ctx.stroke();
     } else if (!isOpen) {
       const tip = [x2 - side * 5 * Math.abs(Math.cos(angle)), y2 - 5 * Math.sin(angle)];
-      pen.beginPath();
-      pen.moveTo(...tip);
-      for (const turn of [0.4, -0.4]) pen.lineTo(tip[0] - 8 * Math.cos(angle + turn), tip[1] - 8 * Math.sin(angle + turn));
-      pen.fill();
+      ctx.beginPath();
+      ctx.moveTo(...tip);
+      for (const turn of [0.4, -0.4]) ctx.lineTo(tip[0] - 8 * Math.cos(angle + turn), tip[1] - 8 * Math.sin(angle + turn));
+      ctx.fill();
     }
-    pen.globalAlpha = 1;
+    ctx.globalAlpha = 1;
   }
 
   drawRow(row) {
-    const { pen, run } = this, event = run.rows[row], kind = run.kinds[event], y = (row + 0.5) * ROW;
+    const { ctx, run } = this, event = run.rows[row], kind = run.kinds[event], y = (row + 0.5) * ROW;
     const lane = run.lane.get(run.at[event]), line = row - run.rowOf[event], text = this.linesOf(event)[line];
     if (lane !== undefined && !line) {
       const [role, term] = run.states[run.state[event]];
-      pen.beginPath();
-      pen.arc(this.x(lane), y, (kind === IMPORTANT ? 7 : kind === ROUTINE ? 4 : 5) * Math.max(0.6, this.unit), 0, 7);
-      pen.fillStyle = role === 'down' ? this.colour('bad') : colourOf(term);
-      pen.fill();
-      pen.lineWidth = 2 * this.unit;
-      pen.strokeStyle = this.colour('back');
-      pen.stroke();
+      ctx.beginPath();
+      ctx.arc(this.x(lane), y, (kind === IMPORTANT ? 7 : kind === ROUTINE ? 4 : 5) * Math.max(0.6, this.unit), 0, 7);
+      ctx.fillStyle = role === 'down' ? this.colour('bad') : colourOf(term);
+      ctx.fill();
+      ctx.lineWidth = 2 * this.unit;
+      ctx.strokeStyle = this.colour('back');
+      ctx.stroke();
     }
-    pen.textBaseline = 'middle';
+    ctx.textBaseline = 'middle';
     if (isWide(kind)) {
-      pen.fillStyle = this.colour(event === this.selected ? 'chosen' : 'soft');
-      pen.fillRect(0, y - ROW / 2, this.width, ROW);
-      pen.font = this.font(600, 13);
-      pen.fillStyle = this.colour(kind === FAILURE ? 'bad' : 'text');
-      pen.fillText(text, this.left, y);
+      ctx.fillStyle = this.colour(event === this.selected ? 'chosen' : 'soft');
+      ctx.fillRect(0, y - ROW / 2, this.width, ROW);
+      ctx.font = this.font(600, 13);
+      ctx.fillStyle = this.colour(kind === FAILURE ? 'bad' : 'text');
+      ctx.fillText(text, this.left, y);
       return;
     }
     if (this.left > 20 && !line) {
-      pen.font = this.font(400, 11);
-      pen.fillStyle = this.colour('muted');
-      pen.textAlign = 'right';
-      pen.fillText(run.seconds[event].toFixed(4) + ' s', this.left - 4, y);
-      pen.textAlign = 'left';
+      ctx.font = this.font(400, 11);
+      ctx.fillStyle = this.colour('muted');
+      ctx.textAlign = 'right';
+      ctx.fillText(run.seconds[event].toFixed(4) + ' s', this.left - 4, y);
+      ctx.textAlign = 'left';
     }
-    pen.font = this.font(kind === IMPORTANT ? 600 : 400, 13);
-    pen.fillStyle = this.colour(kind === ROUTINE ? 'muted' : 'text');
+    ctx.font = this.font(kind === IMPORTANT ? 600 : 400, 13);
+    ctx.fillStyle = this.colour(kind === ROUTINE ? 'muted' : 'text');
     const at = this.textAt;
-    pen.fillText(text, at, y);
+    ctx.fillText(text, at, y);
     if (this.found?.has(event)) {
-      pen.strokeStyle = this.colour('accent');
-      pen.lineWidth = 2;
-      pen.beginPath(); pen.moveTo(at, y + 10); pen.lineTo(at + pen.measureText(text).width, y + 10); pen.stroke();
+      ctx.strokeStyle = this.colour('accent');
+      ctx.lineWidth = 2;
+      ctx.beginPath(); ctx.moveTo(at, y + 10); ctx.lineTo(at + ctx.measureText(text).width, y + 10); ctx.stroke();
     }
   }
 
   fit(text, width) {
-    if (this.pen.measureText(text).width <= width) return text;
+    if (this.ctx.measureText(text).width <= width) return text;
     let low = 0, high = text.length;
     while (low < high) {
       const middle = (low + high + 1) >> 1;
-      if (this.pen.measureText(text.slice(0, middle) + '…').width <= width) low = middle; else high = middle - 1;
+      if (this.ctx.measureText(text.slice(0, middle) + '…').width <= width) low = middle; else high = middle - 1;
     }
     return text.slice(0, low) + '…';
   }

@@ -186,7 +186,7 @@ def commit(state: State, node: int, server: Server, record: Step, counted_by: Lo
         known = server.match_index.get(record.sender, 0)
         server.match_index[record.sender] = max(known, message["match_index"])
         known = server.rounds.get(record.sender, -1)
-        server.rounds[record.sender] = max(known, message["round"])
+        server.rounds[record.sender] = max(known, message.get("round", 0))
     if record.commit_index == server.commit_index:
         return
     if record.commit_index < server.commit_index:

@@ -51,12 +51,12 @@ def send(
             if not leads:
                 raise Violation("AppendEntries", node, f"sends entries as {server.state}")
             _append_entries(node, server, message)
-            server.round = max(server.round, message["round"])
+            server.round = max(server.round, message.get("round", 0))
         case "AppendAccepted":
             promise = Promise(term, None, _acknowledged(state, node, server, record, message["match_index"]))
         case "InstallSnapshot":
             place = message["last_included_index"], message["last_included_term"]
-            if not leads or message["leader_id"] != node or place[0] > server.commit_index:
+            if not leads or message.get("leader_id", node) != node or place[0] > server.commit_index:
                 raise Violation(kind, node, f"offers a snapshot as {server.state}: {message}")
             state.snapshot(node, place)
         case _:
@@ -94,7 +94,7 @@ def _acknowledged(state: State, node: int, server: Server, record: Step, match_i
 
 
 def _time_out_now(node: int, server: Server, to: int, message: Message, leads: bool) -> None:
-    if not leads or message["leader_id"] != node:
+    if not leads or message.get("leader_id", node) != node:
         raise Violation("TimeoutNow", node, f"transfers the leadership as {server.state}: {message}")
     handed_over = to, server.current_term
     if not any(to in voters for voters in server.log.voters):

@@ -18,7 +18,6 @@ __all__ = [
     "Message",
     "Promise",
     "Server",
-    "ServerState",
     "Stable",
     "State",
     "Voters",
@@ -239,17 +238,6 @@ class State:
                 f"has a snapshot up to {index} of term {term}, which no node committed",
             )
         return log
-
-
-class ServerState(NamedTuple):
-    """The state of one server at one time."""
-
-    role: str
-    term: int
-    voted_for: int | None
-    last_index: int
-    last_term: int
-    commit_index: int
 
 
 def is_quorum(servers: set[int], log: Log) -> bool:

@@ -46,10 +46,10 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, assert_never
 
-from ..records import Crashed, Header, Place, Record, Started, Step, key_of
+from ..records import Crashed, Header, Place, Record, ServerState, Started, Step, key_of
 from . import log_rules, message_rules
 from .rules import RULES, Violation
-from .servers import Asked, Message, Server, ServerState, Stable, State, is_quorum, keep_promises
+from .servers import Asked, Message, Server, Stable, State, is_quorum, keep_promises
 
 __all__ = ["RULES", "ServerState", "Specification", "Violation"]
 

@@ -1,4 +1,4 @@
-"""The table of explanations: what happened in a step, the rule of the Raft paper behind it, and its place in the code.
+"""The table of explanations: what happened in a step, the rule of the Raft paper behind it, and the function that implements it.
 
 The templates use the numbers of nodes, terms and indexes. `cases.py` chooses the row for a step.
 """
@@ -8,18 +8,18 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-__all__ = ["RULES", "Kind", "Rule"]
+__all__ = ["CAPTIONS", "Caption", "Kind"]
 
 Kind: TypeAlias = Literal["routine", "change", "important", "fault"]
 """How important a step is. The player first hides routine."""
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class Caption:
     """One row of the table.
 
     short: the text in the timeline. why: one sentence that explains the step. Both are templates for `str.format`.
-    paper: the place in the Raft paper, or in Ongaro's thesis.
+    paper: the section of the Raft paper, or of Ongaro's thesis.
     code: the module and the function of totora that implement the rule. Empty: the event comes from outside.
     """
 
@@ -30,9 +30,9 @@ class Rule:
     code: str = ""
 
 
-RULES: Final[dict[str, Rule]] = {
+CAPTIONS: Final[dict[str, Caption]] = {
     # -- nodes start and end
-    "starts": Rule(
+    "starts": Caption(
         "fault",
         "{node} starts",
         "Node {node} starts as a follower in term {term}, with the term, the vote and the log that are on"
@@ -40,14 +40,14 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, State",
         "core.raft.Raft.__init__",
     ),
-    "starts_empty": Rule(
+    "starts_empty": Caption(
         "change",
         "{node} starts, its log is empty",
         "Node {node} starts as a follower, and nothing is on its disk yet.",
         "Figure 2, State",
         "core.raft.Raft.__init__",
     ),
-    "starts_wiped": Rule(
+    "starts_wiped": Caption(
         "fault",
         "{node} starts without its old data",
         "Node {node} has lost its disk, so it no longer knows its votes and entries, and must not count as "
@@ -55,28 +55,28 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, State: persistent state on all servers",
         "core.raft.Raft.__init__",
     ),
-    "power": Rule(
+    "power": Caption(
         "fault",
         "{node} loses power",
         "Node {node} loses power: what it had not yet written to its disk is lost, and the others can go "
         "on while they are a majority.",
         "section 2",
     ),
-    "kill": Rule(
+    "kill": Caption(
         "fault",
         "{node} crashes",
         "The process of node {node} ends without a warning, and the others can go on while they are a "
         "majority.",
         "section 2",
     ),
-    "stop": Rule(
+    "stop": Caption(
         "fault",
         "{node} is stopped",
         "Node {node} is stopped normally, and the others can go on while they are a majority.",
         "section 2",
     ),
     # -- elections
-    "asks_first": Rule(
+    "asks_first": Caption(
         "important",
         "{node} has heard no leader, and asks whether it could win",
         "Node {node} has heard no leader for its election timeout, and asks the others whether they would "
@@ -85,14 +85,14 @@ RULES: Final[dict[str, Rule]] = {
         "section 5.2; thesis, section 9.6",
         "core.election.election_timeout",
     ),
-    "asks_again": Rule(
+    "asks_again": Caption(
         "routine",
         "{node} asks again whether it could win",
         "Node {node} still hears no leader, and asks the others again whether they would vote for it in term {next_term}.",
         "thesis, section 9.6",
         "core.election.election_timeout",
     ),
-    "candidate": Rule(
+    "candidate": Caption(
         "important",
         "{node} is a candidate in term {term}",
         "Node {node} starts an election: it enters term {term}, votes for itself, and asks all others for"
@@ -100,7 +100,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, Rules for Servers, Candidates",
         "core.election._campaign",
     ),
-    "candidate_by_order": Rule(
+    "candidate_by_order": Caption(
         "important",
         "{node} is a candidate in term {term}, as the leader asked",
         "The leader transfers its leadership: node {node} starts an election in term {term} at once, "
@@ -108,7 +108,7 @@ RULES: Final[dict[str, Rule]] = {
         "thesis, section 3.10",
         "core.election.on_timeout_now",
     ),
-    "leads": Rule(
+    "leads": Caption(
         "important",
         "{node} is the leader of term {term}",
         "Node {node} has the votes of a majority, so it becomes the leader of term {term}, and tells all "
@@ -116,7 +116,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, Rules for Servers, Candidates",
         "core.replication.lead",
     ),
-    "leads_noop": Rule(
+    "leads_noop": Caption(
         "important",
         "{node} is the leader of term {term}, and appends entry {last}",
         "Node {node} has the votes of a majority, so it becomes the leader of term {term}; it appends "
@@ -124,7 +124,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, Rules for Servers, Candidates; section 8",
         "core.replication.lead",
     ),
-    "votes": Rule(
+    "votes": Caption(
         "change",
         "{node} votes for {sender}",
         "Node {node} votes for node {sender} in term {term}: it has given no other vote in this term, and"
@@ -132,7 +132,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, RequestVote RPC, receiver 2",
         "core.election.on_request_vote",
     ),
-    "refuses_stale": Rule(
+    "refuses_stale": Caption(
         "change",
         "{node} gives no vote: {sender} is in an old term",
         "Node {node} gives node {sender} no vote, because the request is of term {asked}, and node {node}"
@@ -140,7 +140,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, RequestVote RPC, receiver 1",
         "core.election.on_request_vote",
     ),
-    "refuses_second": Rule(
+    "refuses_second": Caption(
         "change",
         "{node} gives {sender} no vote: it voted for {voted}",
         "Node {node} gives node {sender} no vote, because it has already voted for node {voted} in term "
@@ -148,7 +148,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, RequestVote RPC, receiver 2",
         "core.election.on_request_vote",
     ),
-    "refuses_log": Rule(
+    "refuses_log": Caption(
         "change",
         "{node} gives {sender} no vote: its own log is newer",
         "Node {node} gives node {sender} no vote, because its own log is more up to date: it ends with "
@@ -157,7 +157,7 @@ RULES: Final[dict[str, Rule]] = {
         "section 5.4.1",
         "core.election._is_up_to_date",
     ),
-    "refuses_led": Rule(
+    "refuses_led": Caption(
         "change",
         "{node} gives {sender} no vote: it hears a leader",
         "Node {node} gives node {sender} no vote, because it still hears from a leader, or has promised "
@@ -165,7 +165,7 @@ RULES: Final[dict[str, Rule]] = {
         "section 6; thesis, section 4.2.3",
         "core.election.hears_leader",
     ),
-    "would_vote": Rule(
+    "would_vote": Caption(
         "change",
         "{node} would vote for {sender}",
         "Node {node} would vote for node {sender} in term {asked}; this is not a vote yet, and changes "
@@ -173,7 +173,7 @@ RULES: Final[dict[str, Rule]] = {
         "thesis, section 9.6",
         "core.election.on_request_pre_vote",
     ),
-    "would_not_vote": Rule(
+    "would_not_vote": Caption(
         "change",
         "{node} would not vote for {sender}",
         "Node {node} would not vote for node {sender}, because it {reason}; so node {sender} starts no "
@@ -181,28 +181,28 @@ RULES: Final[dict[str, Rule]] = {
         "thesis, section 9.6",
         "core.election.on_request_pre_vote",
     ),
-    "gets_vote": Rule(
+    "gets_vote": Caption(
         "change",
         "{node} gets the vote of {sender}",
         "Node {node} counts the vote of node {sender}.",
         "section 5.2",
         "core.election.on_vote_accepted",
     ),
-    "gets_late_vote": Rule(
+    "gets_late_vote": Caption(
         "routine",
         "{node} gets the vote of {sender}, and needs no more",
         "The vote of node {sender} arrives at node {node}, where the election of that term is already over.",
         "section 5.2",
         "core.election.on_vote_accepted",
     ),
-    "gets_refusal": Rule(
+    "gets_refusal": Caption(
         "change",
         "{node} gets no vote from {sender}",
         "Node {node} learns that node {sender} does not vote for it.",
         "section 5.2",
         "core.election.on_vote_rejected",
     ),
-    "gets_pre_vote": Rule(
+    "gets_pre_vote": Caption(
         "routine",
         "{node} learns that {sender} would vote for it",
         "Node {node} learns that node {sender} would vote for it; with a majority of such answers it "
@@ -210,14 +210,14 @@ RULES: Final[dict[str, Rule]] = {
         "thesis, section 9.6",
         "core.election.on_pre_vote_accepted",
     ),
-    "gets_late_pre_vote": Rule(
+    "gets_late_pre_vote": Caption(
         "routine",
         "{node} learns that {sender} would have voted for it",
         "The answer of node {sender} to a pre-vote arrives at node {node} when it is no longer needed.",
         "thesis, section 9.6",
         "core.election.on_pre_vote_accepted",
     ),
-    "gets_pre_refusal": Rule(
+    "gets_pre_refusal": Caption(
         "routine",
         "{node} learns that {sender} would not vote for it",
         "Node {node} learns that node {sender} would not vote for it, so it starts no election yet, and "
@@ -225,28 +225,28 @@ RULES: Final[dict[str, Rule]] = {
         "thesis, section 9.6",
         "core.election.on_pre_vote_rejected",
     ),
-    "gets_late_refusal": Rule(
+    "gets_late_refusal": Caption(
         "routine",
         "{node} learns that {sender} did not support it",
         "The answer of node {sender} arrives at node {node} when it is no longer needed.",
         "section 5.2",
         "core.election.on_vote_rejected",
     ),
-    "gives_up": Rule(
+    "gives_up": Caption(
         "change",
         "{node} is a follower again",
         "Node {node} gives up its attempt to become the leader, and is a follower again.",
         "section 5.2",
         "core.election._back_to_follower",
     ),
-    "steps_down_term": Rule(
+    "steps_down_term": Caption(
         "important",
         "{node} no longer leads: there is a later term {term}",
         "Node {node} led until it received a message of the later term {term}, so now it is a follower.",
         "Figure 2, Rules for Servers, All Servers",
         "core.transitions.follow",
     ),
-    "steps_down": Rule(
+    "steps_down": Caption(
         "important",
         "{node} no longer leads: it reaches no majority",
         "Node {node} gives up its leadership, because it got no answers from a majority for an election "
@@ -254,21 +254,21 @@ RULES: Final[dict[str, Rule]] = {
         "thesis, section 6.2",
         "core.replication.check_quorum",
     ),
-    "retires": Rule(
+    "retires": Caption(
         "important",
         "{node} no longer leads: it is no longer a member",
         "Node {node} was removed from the members, so it gives up its leadership.",
         "section 6; thesis, section 4.2.2",
         "core.transfer.retire",
     ),
-    "later_term": Rule(
+    "later_term": Caption(
         "change",
         "{node} enters term {term}",
         "Node {node} received a message of the later term {term}, so it enters this term as a follower.",
         "Figure 2, Rules for Servers, All Servers",
         "core.transitions.follow",
     ),
-    "follows": Rule(
+    "follows": Caption(
         "change",
         "{node} follows {sender}, the leader of term {term}",
         "Node {node} hears from node {sender}, the leader of term {term}, and follows it.",
@@ -276,7 +276,7 @@ RULES: Final[dict[str, Rule]] = {
         "core.transitions.follow_leader",
     ),
     # -- the log
-    "proposed": Rule(
+    "proposed": Caption(
         "change",
         "{node} appends {entries}",
         "A client sent a command to the leader, node {node}, which appends it to its log as {entries} and"
@@ -284,14 +284,14 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, Rules for Servers, Leaders",
         "core.proposals.proposed",
     ),
-    "appends_own": Rule(
+    "appends_own": Caption(
         "change",
         "{node} appends {entries}",
         "The leader, node {node}, appends {entries} to its log, and sends this to the others.",
         "Figure 2, Rules for Servers, Leaders",
         "core.replication.append_own",
     ),
-    "appends": Rule(
+    "appends": Caption(
         "change",
         "{node} appends {entries}",
         "Node {node} has the entry before it in common with the leader, node {sender}, so it appends "
@@ -299,7 +299,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, AppendEntries RPC, receiver 4",
         "core.replication.on_append_entries",
     ),
-    "replaces": Rule(
+    "replaces": Caption(
         "change",
         "{node} deletes all entries after {kept}, and appends {entries}",
         "The log of node {node} differs from that of the leader, node {sender}: it deletes all entries "
@@ -307,7 +307,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, AppendEntries RPC, receiver 3",
         "core.replication._store",
     ),
-    "mismatch": Rule(
+    "mismatch": Caption(
         "change",
         "{node} cannot append yet: its log differs before entry {next}",
         "Node {node} rejects the message of the leader, node {sender}, because its log has no entry "
@@ -316,7 +316,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, AppendEntries RPC, receiver 2",
         "core.replication.on_append_entries",
     ),
-    "stale_leader": Rule(
+    "stale_leader": Caption(
         "change",
         "{node} rejects {sender}, the leader of an old term",
         "Node {node} rejects the message of node {sender}, because it is of the old term {asked}, and "
@@ -324,7 +324,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, AppendEntries RPC, receiver 1",
         "core.replication.on_append_entries",
     ),
-    "learns_commit": Rule(
+    "learns_commit": Caption(
         "change",
         "{node} learns that entries up to {commit} are committed",
         "The leader told node {node} that the entries up to {commit} are committed, so node {node} "
@@ -332,7 +332,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, AppendEntries RPC, receiver 5",
         "core.state.State.commit",
     ),
-    "commits": Rule(
+    "commits": Caption(
         "change",
         "{node} commits entries up to {commit}",
         "The leader, node {node}, commits the entries up to {commit}, because a majority has them on "
@@ -340,7 +340,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, Rules for Servers, Leaders; section 5.4.2",
         "core.replication.advance_commit",
     ),
-    "acknowledged": Rule(
+    "acknowledged": Caption(
         "change",
         "{node} learns that {sender} has entries up to {match}",
         "Node {sender} has the entries up to {match} on its disk; the leader, node {node}, commits an "
@@ -348,7 +348,7 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, Rules for Servers, Leaders",
         "core.replication.on_append_accepted",
     ),
-    "acknowledged_old": Rule(
+    "acknowledged_old": Caption(
         "important",
         "{node} must not commit {entry} yet",
         "A majority has {entry}, but it is of the old term {match_term}; the leader, node {node}, must not "
@@ -357,7 +357,7 @@ RULES: Final[dict[str, Rule]] = {
         "section 5.4.2 and Figure 8",
         "core.replication.advance_commit",
     ),
-    "goes_back": Rule(
+    "goes_back": Caption(
         "change",
         "{node} tries again with earlier entries for {sender}",
         "The log of node {sender} does not match yet, so the leader, node {node}, tries again from an "
@@ -365,28 +365,28 @@ RULES: Final[dict[str, Rule]] = {
         "Figure 2, Rules for Servers, Leaders",
         "core.replication.on_append_rejected",
     ),
-    "heartbeat": Rule(
+    "heartbeat": Caption(
         "routine",
         "{node} sends heartbeats",
         "The leader, node {node}, sends a message to each follower, so that none of them starts an election.",
         "Figure 2, Rules for Servers, Leaders",
         "core.replication.heartbeat",
     ),
-    "hears": Rule(
+    "hears": Caption(
         "routine",
         "{node} hears from the leader, {sender}",
         "Node {node} hears from the leader, node {sender}, and waits for another election timeout.",
         "section 5.2",
         "core.replication.on_append_entries",
     ),
-    "answered": Rule(
+    "answered": Caption(
         "routine",
         "{sender} answers {node}",
         "Node {sender} answered the leader, node {node}, which knows that it still reaches it.",
         "section 5.3",
         "core.replication.on_append_accepted",
     ),
-    "written": Rule(
+    "written": Caption(
         "routine",
         "{node} has written to its disk",
         "Data that node {node} wrote is on its disk now, and messages that depend on it may be sent.",
@@ -394,7 +394,7 @@ RULES: Final[dict[str, Rule]] = {
         "core.state.State.persisted",
     ),
     # -- reads
-    "reads": Rule(
+    "reads": Caption(
         "change",
         "{node} answers a read as of entry {read}",
         "Node {node} knows that it still leads, so it answers a read with everything up to entry {read}, "
@@ -402,7 +402,7 @@ RULES: Final[dict[str, Rule]] = {
         "section 8; thesis, section 6.4",
         "core.reads.advance_reads",
     ),
-    "reads_leased": Rule(
+    "reads_leased": Caption(
         "routine",
         "{node} answers a read as of entry {read}, by its lease",
         "Node {node} answers a read at once, because a majority has promised not to elect another leader "
@@ -410,7 +410,7 @@ RULES: Final[dict[str, Rule]] = {
         "thesis, section 6.4.1",
         "core.leases.holds_lease",
     ),
-    "read_asked": Rule(
+    "read_asked": Caption(
         "change",
         "{node} is asked to read",
         "A client wants to read; node {node} first makes sure that it still leads, by a round of heartbeats.",
@@ -418,7 +418,7 @@ RULES: Final[dict[str, Rule]] = {
         "core.reads.read_requested",
     ),
     # -- snapshots, members, transfer
-    "snapshot": Rule(
+    "snapshot": Caption(
         "change",
         "{node} has a snapshot up to entry {snapshot}",
         "Node {node} has written its state up to entry {snapshot} to a snapshot, and may remove these "
@@ -426,7 +426,7 @@ RULES: Final[dict[str, Rule]] = {
         "section 7",
         "core.snapshots.snapshotted",
     ),
-    "offered": Rule(
+    "offered": Caption(
         "change",
         "{node} is offered a snapshot by {sender}",
         "Node {node} needs entries that the leader, node {sender}, has already removed from its log, so "
@@ -434,7 +434,7 @@ RULES: Final[dict[str, Rule]] = {
         "section 7, Figure 13",
         "core.snapshots.on_install_snapshot",
     ),
-    "installed": Rule(
+    "installed": Caption(
         "change",
         "{node} installs a snapshot up to entry {snapshot}",
         "Node {node} replaces its state with the snapshot of the leader, which contains everything up to "
@@ -442,7 +442,7 @@ RULES: Final[dict[str, Rule]] = {
         "section 7, Figure 13",
         "core.snapshots.snapshot_fetched",
     ),
-    "members": Rule(
+    "members": Caption(
         "important",
         "{node} appends {entries}, and uses these members",
         "The leader, node {node}, appends {entries}, and uses these members from now on, even before the "
@@ -450,7 +450,7 @@ RULES: Final[dict[str, Rule]] = {
         "section 6",
         "core.membership.advance_change",
     ),
-    "transfer": Rule(
+    "transfer": Caption(
         "change",
         "{node} is asked to transfer its leadership",
         "Node {node} is asked to transfer its leadership; it first makes sure that the new leader has all"
@@ -459,7 +459,7 @@ RULES: Final[dict[str, Rule]] = {
         "core.transfer.transfer_requested",
     ),
     # -- everything else
-    "other": Rule(
+    "other": Caption(
         "routine",
         "{node}: {event}",
         "Node {node} handles the event {event}, which changes neither its term nor its log.",
