@@ -35,6 +35,7 @@ COMMANDS = {
     "Etcd.txn": ([], [PutRequest(b"a", b"b")]),
     "Held.release": (),
     "Lock.try_acquire": (),
+    "Marker.newer": (),
     "Queue.put": ("a",),
     "Queue.try_take": (),
     "Set.add": ("a",),
@@ -63,13 +64,16 @@ ITERATORS = {"Dict.items", "Etcd.items"}
 OTHERS = {
     *("Dict.watch", "Election.observe", "Etcd.listen", "Etcd.watch"),
     *("Held.check", "Held.end", "Held.lose", "Held.renewed"),
-    *("Locks.election", "Locks.lock", "Locks.semaphore"),
+    *("Locks.election", "Locks.lock", "Locks.semaphore", "Marker.mark"),
 }
 
 
 class Marker(Replicated):
     @command
     def mark(self) -> None: ...
+
+    @command(since=2)
+    def newer(self) -> None: ...
 
 
 def all_objects():
@@ -85,7 +89,7 @@ async def running(caller):
         Node(1, nodes, objects=local.values(), settings=QUICK),
         Client(nodes, objects=remote.values(), settings=QUICK),
     ):
-        await local["Marker"].mark()
+        await local["Marker"].newer()
         yield local if caller == "node" else remote
 
 
@@ -123,7 +127,7 @@ def record(monkeypatch, kind, *names):
 
 
 def test_tables_list_every_public_method():
-    kinds = [Etcd, *(getattr(totora.objects, name) for name in totora.objects.__all__)]
+    kinds = [Etcd, Marker, *(getattr(totora.objects, name) for name in totora.objects.__all__)]
     methods = {
         f"{kind.__name__}.{name}"
         for kind in kinds
@@ -133,7 +137,7 @@ def test_tables_list_every_public_method():
     assert methods - OTHERS == {*COMMANDS, *QUERIES, *WAITING, *ITERATORS}
 
 
-@pytest.mark.parametrize("caller", ["node"])
+@pytest.mark.parametrize("caller", ["node", "client"])
 def test_commands_keep_call_order(caller, monkeypatch):
     applied = record(monkeypatch, Objects, "apply")
 
@@ -151,7 +155,7 @@ def test_commands_keep_call_order(caller, monkeypatch):
     run(scenario())
 
 
-@pytest.mark.parametrize("caller", ["node"])
+@pytest.mark.parametrize("caller", ["node", "client"])
 def test_options_reach_every_request(caller, monkeypatch):
     sent = record(monkeypatch, MachineApi, "apply", "query")
 
@@ -178,6 +182,32 @@ def test_options_reach_every_request(caller, monkeypatch):
             for name in COMMANDS | WAITING:
                 with pytest.raises(ConfigurationError, match="read= is for queries"):
                     (await method_of(objects, name)).using(read=Stale(60))
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("first", ["Marker.newer", "Etcd.put"])
+def test_delayed_commands_keep_timeouts_and_limit(first, monkeypatch):
+    """The first command asks for the version or the quota, and no node answers."""
+    monkeypatch.setattr("totora.aio.api.delayed.DELAYED_BYTES_MAX", 10_000)
+
+    async def scenario():
+        objects = all_objects()
+        async with Client(free_addresses(1), objects=objects.values()):
+            method, put = await method_of(objects, first), objects["Dict"].put.using(timeout_s=600)
+            impatient = method.using(timeout_s=0.01)(*COMMANDS[first])
+            waiting = [asyncio.ensure_future(method.using(timeout_s=600)(*COMMANDS[first]))]
+            with pytest.raises(totora.Unavailable):
+                await impatient
+            with pytest.raises(totora.Unavailable, match="an earlier command"):
+                await put.using(timeout_s=0.01)("a", "b")
+            waiting.append(put("a", "b" * 10_000))
+            with pytest.raises(totora.Overloaded):
+                await put("a", "b")
+            assert not any(call.done() for call in waiting)
+        for call in waiting:
+            with pytest.raises((totora.Unavailable, totora.NodeStopped)):
+                await call
 
     run(scenario())
 

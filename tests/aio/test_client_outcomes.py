@@ -27,7 +27,7 @@ from totora import (
     Overloaded,
     Unavailable,
 )
-from totora.aio.remote import questions
+from totora.aio.remote import client_link
 from totora.core.messages import Propose
 from totora.wire import codec
 from totora.wire.frames import FRAME_BYTES_MAX, FrameReader
@@ -294,7 +294,7 @@ def test_reads_that_wait_are_bounded() -> None:
 
     async def scenario() -> None:
         async with client_of(nodes) as client:
-            count = questions.PENDING_QUESTIONS_MAX
+            count = client_link.PENDING_READS_MAX
             async with waiting_for([client.read_index(timeout_s=HANG_S) for _ in range(count)]):
                 with pytest.raises(Overloaded, match="1,024 reads") as raised:
                     await client.index_range(1, 1)

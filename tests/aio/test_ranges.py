@@ -17,7 +17,7 @@ from tests.nodes import QUICK
 from totora import Client, Entry, Node, OutOfRange, Overloaded, RangeTooLarge
 from totora.aio.api import log_api as face_module
 from totora.aio.api import ranges as ranges_module
-from totora.aio.remote.questions import Questions
+from totora.aio.remote.pending import Pending
 from totora.config import RANGE_BYTES_MAX
 from totora.core.batch import HEADER_BYTES
 from totora.wire.client import ReadRanges
@@ -76,14 +76,14 @@ def test_what_exceeds_an_answer_comes_in_several(kind: str) -> None:
 def test_reads_of_one_turn_are_one_question(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reads with their own timeout are sent separately."""
     asked: list[ReadRanges] = []
-    outgoing = Questions.outgoing
+    outgoing = Pending.outgoing
 
-    def watched(self: Questions, now: int) -> Any:
+    def watched(self: Pending, now: int) -> Any:
         for question in outgoing(self, now):
             asked.append(question)
             yield question
 
-    monkeypatch.setattr(Questions, "outgoing", watched)
+    monkeypatch.setattr(Pending, "outgoing", watched)
 
     async def scenario() -> None:
         async with face_of("client") as client:

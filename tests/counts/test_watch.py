@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from support.counts import Profiler
 from tests.sim.clients import client_elsewhere
-from totora.aio.remote.polls import POLL_NS
+from totora.aio.remote.client_link import POLL_NS
 from totora.sim.world import Host, World
 from totora.wire import codec
 from totora.wire.client import AwaitCommit, CommitReached

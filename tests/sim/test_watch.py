@@ -280,7 +280,7 @@ def test_who_gives_up_leaves_nothing_behind() -> None:
         await world.start_all()
         host = await world.elected()
         async with client_elsewhere(world, host.id) as client:
-            waiting = client._find_backend()._polls.watchers.waiting
+            waiting = client._find_backend()._watchers.waiting
             steps = [
                 asyncio.ensure_future(anext(face.watch()))
                 for face in (host.running, client)

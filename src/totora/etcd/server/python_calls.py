@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
-from ...aio.node import Node
+from ...aio.api.eager import eager
+from ...aio.api.futures import new_future, settle
+from ...aio.client import Client
 from ...errors import RaftError
 from ...machines.wrapper import Options
 from ..store import Answer, Store
@@ -27,33 +30,42 @@ class PythonCalls:
     def __init__(self, store: Store, user: str) -> None:
         self.caller: Final = store.caller
         self._store, self._user = store, User(user)
-        self._is_client = not isinstance(self.caller, Node)
         self._sender = Sender(store, store.quota_bytes)
-        self._reading: asyncio.Task[RaftError | None] | None = None
+        self._reading: asyncio.Task[None] | None = None
         self._read_again_ns = 0
 
     async def call(self, method: str, request: bytes, options: Options) -> Answer:
         """Call a method of `store.methods`. Raises EtcdError, RaftError."""
         if method in QUERIES:
             return await self._sender.query(method, request, self._user, **options)
-        if self._is_client and self.caller.clock.now_ns() >= self._read_again_ns:
-            await self._await_quota()
-        return await self._sender.command(method, request, self._user, options.get("timeout_s"))
+        started: asyncio.Future[asyncio.Task[Answer]] = new_future()
 
-    async def _await_quota(self) -> None:
-        """Concurrent requests wait for the same answer, so they keep their order."""
-        if self._reading is None or self._reading.done():
-            self._reading = asyncio.create_task(self._read_quota())
-        if error := await asyncio.shield(self._reading):
-            raise error
-        self._read_again_ns = self.caller.clock.now_ns() + QUOTA_AGE_NS
+        async def send(timeout_s: float | None) -> Answer:
+            return await self._sender.command(method, request, self._user, timeout_s)
 
-    async def _read_quota(self) -> RaftError | None:
-        """Ask a node for its quota. An error is returned, because all callers may have gone."""
+        def start(timeout_s: float | None) -> None:
+            if started.done():
+                return
+            if isinstance(self.caller, Client) and self.caller.clock.now_ns() >= self._read_again_ns:
+                if self._reading is None or self._reading.done():
+                    self._reading = asyncio.create_task(self._read_quota(started, timeout_s))
+                self.caller._delayed.add(
+                    start, partial(settle, started), len(request), timeout_s, self._reading
+                )
+            else:
+                # A task completes the command even if its caller awaits other things first.
+                started.set_result(asyncio.create_task(eager(send(timeout_s))))
+
+        start(options.get("timeout_s"))
+        return await (await started)
+
+    async def _read_quota(self, command: asyncio.Future[Any], timeout_s: float | None) -> None:
+        """Ask a node for its quota. An error ends only this command, because others have their own timeouts."""
         try:
-            answer = await self._store.read_as_user(ROOT, 0, "quota", b"")
+            answer = await self._store.read_as_user.using(timeout_s=timeout_s)(ROOT, 0, "quota", b"")
         except RaftError as error:
-            return error
-        if not answer.code:  # Release 23565f5 does not know this query.
+            settle(command, error)
+            return
+        if not answer.code:  # Release 0.2.0 does not know this query.
             self._sender.quota_bytes = decode(StatusResponse, answer.body).db_size_quota
-        return None
+        self._read_again_ns = self.caller.clock.now_ns() + QUOTA_AGE_NS

@@ -1,0 +1,118 @@
+"""Requests of a client other than proposals. Each is sent to one node after the other until it has an outcome."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from typing import Any, Final
+
+from msgspec import Struct
+
+from ...errors import NotYet, OutcomeUnknown, ProtocolError, RaftError, Unavailable
+from ...machines.containers.deadlines import Deadlines
+from ...types import FAR_NS
+from ...wire.client import ClientMessage
+from ..api.ranges import Ranges
+
+__all__ = ["Pending", "Request"]
+
+
+class Request(Struct):
+    """A request without an outcome.
+
+    message: makes the message from a request ID and the remaining time in nanoseconds.
+    respond: gets a number of parts, and their response or a RaftError.
+    ranges: its parts, which a node may answer a few at a time; None: it has one part.
+    changes: whether it changes something. Then it may have taken effect once it was sent.
+    refusal: the error of the last node that had no answer yet.
+    """
+
+    message: Callable[[int, int], ClientMessage]
+    respond: Callable[[int, Any], None]
+    ranges: Ranges | None = None
+    changes: bool = False
+    was_sent: bool = False
+    refusal: NotYet | None = None
+
+    @property
+    def count(self) -> int:
+        """The number of parts without an outcome."""
+        return 1 if self.ranges is None else self.ranges.count
+
+
+class Pending:
+    """Requests of one kind, by their IDs. They are sent in order."""
+
+    def __init__(self, next_request_id: Callable[[], int], in_flight_max: int) -> None:
+        self._next_request_id, self._in_flight_max = next_request_id, in_flight_max
+        self.requests: Final[dict[int, Request]] = {}
+        self._unsent: OrderedDict[int, Request] = OrderedDict()
+        self._deadlines_ns: Final[dict[int, int]] = {}
+        self._by_deadline: Final = Deadlines(self._deadlines_ns)
+
+    def add(self, request: Request, deadline_ns: int) -> None:
+        request_id = self._next_request_id()
+        self.requests[request_id] = self._unsent[request_id] = request
+        self._by_deadline.put(request_id, deadline_ns)
+
+    def outgoing(self, now: int) -> Iterator[ClientMessage]:
+        """The messages to send now."""
+        while self._unsent and len(self.requests) - len(self._unsent) < self._in_flight_max:
+            request_id, request = self._unsent.popitem(last=False)
+            request.was_sent = True
+            yield request.message(request_id, max(1, self._deadlines_ns[request_id] - now))
+
+    def send_again(self) -> None:
+        """There is another stream, so requests over the former one will not be answered."""
+        self._unsent = OrderedDict(self.requests)
+
+    def answered(self, node: str, request_id: int, outcome: object, count: int = 1) -> None:
+        """The next `count` parts of a request have this outcome, if it is in flight. The rest is sent again.
+
+        Raises ProtocolError if it has fewer parts.
+        """
+        request = self.requests.get(request_id)
+        if request is None or request_id in self._unsent:
+            return
+        if count == request.count:
+            del self.requests[request_id]
+            self._by_deadline.drop(request_id)
+        elif 1 <= count < request.count:
+            self._unsent[request_id] = request
+            self._unsent.move_to_end(request_id, last=False)
+        else:
+            raise ProtocolError(node, f"answers {count} of {request.count} ranges")
+        request.respond(count, outcome)
+
+    def failed(self, node: str, request_id: int, error: RaftError, count: int) -> bool:
+        """Like `answered`, but a request is sent again if the state machine has no answer yet.
+
+        False: it is not one of these requests, or another node may be able to answer.
+        """
+        request = self.requests.get(request_id)
+        if request is None or isinstance(error, Unavailable):
+            return False
+        if isinstance(error, OutcomeUnknown) and not request.changes:
+            return False
+        if isinstance(error, NotYet):
+            request.was_sent, request.refusal = False, error
+            self._unsent[request_id] = request
+        else:
+            self.answered(node, request_id, error, count)
+        return True
+
+    def deadline(self) -> int:
+        """When to call `expire` next."""
+        return FAR_NS if (earliest := self._by_deadline.earliest()) is None else earliest
+
+    def expire(self, now: int, why: Callable[[], str]) -> None:
+        """End requests whose deadline has passed. why: returns the reason why there is no answer."""
+        for request_id in list(self._by_deadline.take_due(now)):
+            request = self.requests.pop(request_id)
+            self._unsent.pop(request_id, None)
+            if request.ranges is not None:
+                request.ranges.room = 0
+            if request.changes and request.was_sent:
+                request.respond(1, OutcomeUnknown(f"it was sent, and may still take effect: {why()}"))
+            else:
+                request.respond(request.count, request.refusal or Unavailable(why()))
