@@ -2,6 +2,8 @@
 
 import importlib
 import sys
+from dataclasses import dataclass
+from zipfile import ZipFile
 
 import pytest
 
@@ -41,6 +43,15 @@ class Shop(Replicated):
 }
 
 
+def fingerprint_in(path, monkeypatch):
+    monkeypatch.syspath_prepend(path)
+    try:
+        return fingerprint_of(Objects([importlib.import_module("store_app.shop").Shop()]).signature.classes)
+    finally:
+        for name in [name for name in sys.modules if name.startswith("store_app")]:
+            del sys.modules[name]
+
+
 @pytest.mark.parametrize(
     ("value", "matters"),
     [("10", True), ("20", True), ("30", True), ("40", True), ("50", False), ("60", True), ("70", True)],
@@ -51,17 +62,31 @@ def test_fingerprint_follows_the_code_in_use(value, matters, tmp_path, monkeypat
         folder.mkdir(parents=True)
         for name, text in FILES.items():
             (folder / f"{name}.py").write_text(text.replace(value, new))
-        monkeypatch.syspath_prepend(folder.parent)
-        try:
-            return fingerprint_of(
-                Objects([importlib.import_module("store_app.shop").Shop()]).signature.classes
-            )
-        finally:
-            for name in [name for name in sys.modules if name.startswith("store_app")]:
-                del sys.modules[name]
+        return fingerprint_in(folder.parent, monkeypatch)
 
     assert (load(value) != load("7")) == matters
 
 
 def test_code_of_totora_does_not_count():
     assert fingerprint_of([KeyValue]) == LIBRARY_ONLY
+
+
+def test_zipped_program_keeps_its_fingerprint(tmp_path, monkeypatch):
+    with ZipFile(path := tmp_path / "app.pyz", "w") as archive:
+        for name, text in FILES.items():
+            archive.writestr(f"store_app/{name}.py", text)
+    assert fingerprint_in(path, monkeypatch) == fingerprint_in(path, monkeypatch)
+
+
+def test_bytecode_does_not_count():
+    @dataclass
+    class Row:
+        price: int
+
+        def total(self):
+            return 2 * self.price
+
+    before = fingerprint_of([Row])
+    for function in (Row.total, Row.__init__):  # Another Python compiles the same source differently.
+        function.__code__ = function.__code__.replace(co_consts=(*function.__code__.co_consts, 0))
+    assert fingerprint_of([Row]) == before

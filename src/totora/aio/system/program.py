@@ -1,7 +1,8 @@
 """The fingerprint of the user's program: of its state machine, and of the code and constants that it refers to.
 
 An unchanged program must have the same fingerprint in every process, because only a changed one may be refused. So a
-value that a module computes, such as its start time, does not count. The source of that module counts instead.
+value that a module computes, such as its start time, does not count. Nor does bytecode, which depends on
+the version of Python. The source of the module counts instead.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from functools import cache
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, Final
+from zipimport import zipimporter
 
 __all__ = ["LIBRARY_ONLY", "fingerprint_of"]
 
@@ -77,22 +79,27 @@ class _Walk:
                 # That of a named tuple has no source, so its defaults would count even if they are computed.
                 members.pop("__new__", None)
             self._waiting += (*kind.__bases__, *members.values())
-            public = {name: value for name, value in vars(kind).items() if not name.startswith("__")}
-            self._add_parameters(kind, public)
+            own = {name: value for name, value in members.items() if not _is_reserved(name)}
+            self._add_parameters(kind, own)
 
     def _visit_function(self, function: FunctionType) -> None:
         code, scope = function.__code__, function.__globals__
         module = str(scope.get("__name__"))
         self._waiting.append(vars(function).get("__wrapped__"))
-        if not self._add_module(module):
+        if code.co_name == "__annotate__" or not self._add_module(module):  # Python 3.14 adds these.
             return
         parameters: dict[str, Any] = {"": function.__defaults__, **(function.__kwdefaults__ or {})}
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
             with suppress(ValueError):  # The cell is empty.
                 parameters[name] = cell.cell_contents
         used = {name: scope[name] for name in _names_in(code) if name in scope}
-        self._facts.add(_describe(code))
-        self._add_parameters(function, parameters if self._source_of(module) else parameters | used)
+        is_generated = code.co_filename.startswith("<")
+        if self._source_of(module) and not is_generated:
+            self._facts.add(f"{code.co_name} {code.co_firstlineno}")
+            self._add_parameters(function, parameters)
+        elif not (self._source_of(module) and _is_reserved(code.co_name)):  # Skip what `dataclass` adds.
+            self._facts.add(_describe(code))
+            self._add_parameters(function, parameters if self._source_of(module) else parameters | used)
         self._waiting += (*parameters.values(), *used.values())
         for name, value in used.items():
             self._add_origins(module, name, value)
@@ -124,14 +131,20 @@ class _Walk:
         return True
 
 
+def _is_reserved(name: str) -> bool:
+    """Whether this is a name of Python, such as `__init__` or the `_use_args_` of an enum."""
+    return name.startswith("_") and name.endswith("_")
+
+
 def _attribute(module: str, name: str) -> Any:
     return getattr(sys.modules.get(module), "__dict__", {}).get(name)
 
 
 def _source_of(module: str) -> bytes:
-    """The source of a module. Empty: it has no file."""
+    """The source of a module, which may be in a zip file. Empty: it has none."""
+    file, loader = _attribute(module, "__file__") or "", _attribute(module, "__loader__")
     try:
-        return Path(_attribute(module, "__file__") or "").read_bytes()
+        return loader.get_data(file) if isinstance(loader, zipimporter) else Path(file).read_bytes()
     except OSError:
         return b""
 
