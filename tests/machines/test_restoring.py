@@ -212,3 +212,29 @@ def test_corrections_have_the_form_that_earlier_releases_skip():
     *_, last = Objects([holder(total=(float, 1))]).snapshot()
     name, stored, value = PART.decode(last)
     assert (name, stored[0], bytes(value)) == ("Shop", "#", msgspec.msgpack.encode(None))
+
+
+class Array:
+    def __eq__(self, other):
+        raise ValueError("the truth value of an array is ambiguous")
+
+    __hash__ = None
+
+
+def containing_itself():
+    (value := []).append(value)
+    return value
+
+
+@pytest.mark.parametrize("make", [Array, containing_itself, itertools.count(1 << 70).__next__])
+def test_incomparable_attribute_of_a_record_allows_snapshots(make):
+    @dataclass
+    class Row:
+        id: int
+
+        def __post_init__(self):
+            self.extra = make()
+
+    copy, (loss,) = restart(holder(rows=(list[Row], [Row(1)])))
+    assert copy.rows == [Row(1)]
+    assert "'extra'" in loss

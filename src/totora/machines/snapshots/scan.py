@@ -236,5 +236,5 @@ def _differs(name: str, *groups: Sequence[Any]) -> bool:
     one, other = ([getattr(record, name, msgspec.UNSET) for record in group] for group in groups)
     try:
         return one != other and _ENCODE(in_order(one)) != _ENCODE(in_order(other))
-    except TypeError:
+    except Exception:  # An attribute that is no field may be any object, with any `__eq__`.
         return True
