@@ -121,24 +121,70 @@ def test_local_failure_stops_the_node_and_can_be_skipped(error, tmp_path, caplog
     run(scenario())
 
 
-def test_failing_restore_names_the_remedy(tmp_path):
-    class Unreadable(type(adder())):
+def restoring(restore, factor=1):
+    """A state machine with this `restore`, whose snapshot fails for a negative total."""
+
+    class Saved(type(adder(factor))):
         def snapshot(self):
-            return iter([b"three"])
+            return iter([bytes([self.total])])
 
-        def restore(self, parts):
-            self.total = int(next(parts))
+    Saved.restore = restore
+    return Saved()
 
-    async def add(addresses, number):
-        async with Node(1, addresses, machine=Unreadable(), data_dir=tmp_path, settings=QUICK) as node:
-            return await node.apply(number)
 
-    run(add(addresses := free_addresses(1), 3))
+async def add_once(machine, addresses, path, number, *, compacts=False):
+    async with Node(1, addresses, machine=machine, data_dir=path, settings=QUICK) as node:
+        total = await node.apply(number)
+        if compacts:
+            await node.snapshot()
+        return total
+
+
+def fail_at_once(self, parts):
+    raise NotImplementedError
+
+
+def fail_halfway(self, parts):
+    (self.total,) = next(parts)
+    assert self.total < 3
+
+
+@pytest.mark.parametrize(
+    ("restore", "compacts"), [(fail_at_once, False), (fail_halfway, False), (fail_halfway, True)]
+)
+def test_failing_restore_executes_the_log(restore, compacts, tmp_path):
+    where = free_addresses(1), tmp_path
+    run(add_once(restoring(restore), *where, 1, compacts=compacts))
+    assert [run(add_once(restoring(restore), *where, 3)) for _ in range(3)] == [4, 7, 10]
+
+
+def test_failing_restore_does_not_replay_another_program(tmp_path):
+    where = free_addresses(1), tmp_path
+    run(add_once(restoring(fail_halfway), *where, 1))
+    run(add_once(restoring(fail_halfway, 2), *where, 1))
+    with pytest.raises(AssertionError, match="its own checkpoint"):
+        run(add_once(restoring(fail_halfway, 2), *where, 1))
+
+
+def test_restore_that_cannot_be_undone_names_the_remedy(tmp_path):
+    def restore(self, parts):
+        self.total += 1
+        raise ValueError
+
+    where = free_addresses(1), tmp_path
+    run(add_once(restoring(restore), *where, 3))
     with pytest.raises(ValueError, match=r"\*\.checkpoint elsewhere"):
-        run(add(addresses, 4))
+        run(add_once(restoring(restore), *where, 4))
     for file in tmp_path.glob("*.checkpoint"):
         file.unlink()
-    assert run(add(addresses, 4)) == 7
+    assert run(add_once(restoring(restore), *where, 4)) == 7
+
+
+def test_results_are_recorded_if_the_last_checkpoint_fails(tmp_path):
+    where = free_addresses(1), tmp_path
+    run(add_once(restoring(fail_at_once), *where, -1))
+    with pytest.raises(ReplayMismatch, match="entry 2"):
+        run(add_once(restoring(fail_at_once, 2), *where, 1))
 
 
 def test_which_errors_are_local():

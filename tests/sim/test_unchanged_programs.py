@@ -1,6 +1,7 @@
 """Tests that checkpoints and comparisons do not harm programs that work without them."""
 
 from collections import defaultdict
+from heapq import heappush
 from itertools import count
 from random import Random
 
@@ -135,3 +136,58 @@ def test_module_of_an_error_is_no_divergence():
         service.deploy(started_as("__main__"), 1, 2).deploy(started_as("shop"), 3).settle()
         service.call(buy, at=1)
         assert not service.advance(8).events("diverged")
+
+
+def timers(title):
+    class Timers(Replicated):
+        TITLE = title
+        due: set[int]
+        heap: list[int]
+
+        def prepare(self):
+            self._index()
+
+        def _index(self):
+            self.heap = sorted(self.due)
+
+        @command
+        def add(self, second: int) -> int:
+            self.due.add(second)
+            heappush(self.heap, second)
+            return self.heap[0]
+
+    return Timers
+
+
+@pytest.mark.parametrize("title", ["same", "edited"])
+def test_rebuilt_index_is_no_difference(title):
+    with Service() as service:
+        service.deploy(timers("same"))
+        for second in (3, 2, 1):
+            service.ask(3, "add", second)
+        assert service.stop(3).files(3, ".checkpoint")
+        assert service.deploy(timers(title), 3).ask(3, "add", 4) == 1
+        assert not service.advance(8).events("diverged")
+    assert set(Objects([timers(title)()]).checksums()) == {"Timers.due"}
+
+
+def test_restart_keeps_data_that_prepare_initializes():
+    class Initialized(PreparedStock):
+        def prepare(self):
+            self.counts = defaultdict(int)
+
+    with Service(1) as service:
+        service.deploy(Initialized).ask(1, "add", "pear")
+        assert service.stop(1).deploy(Initialized).ask(1, "left", "pear") == 1
+        assert "prepare() resets it" in service.events("not_restorable")[0]["cause"]
+
+
+def test_restart_with_a_failing_prepare():
+    class Faulty(Stock):
+        def prepare(self):
+            self.total = sum(self.counts)
+
+    with Service(1) as service:
+        service.deploy(Faulty).ask(1, "add", "pear")
+        assert service.stop(1).deploy(Faulty).ask(1, "left", "pear") == 1
+        assert "TypeError" in service.events("not_restorable")[0]["cause"]

@@ -13,7 +13,8 @@ import pytest
 from tests.storage.compacted import PARTS, Past, bytes_of, compacted_past
 from tests.storage.directory import ENTRIES, SEGMENT_BYTES, TYPES, WatchedDisk, disk_of, files_of
 from tests.storage.model import CONFIGURATION, batch
-from totora.aio.server.opening import Opened, Restore, open_store
+from totora.aio.server.opening import Opened, open_store
+from totora.aio.server.restoring import Restore
 from totora.config import Settings
 from totora.errors import StorageError
 from totora.ports import Disk
@@ -25,7 +26,7 @@ def opened(disk: Disk | None, restore=None) -> Opened:
     ports: Any = SimpleNamespace(disk=disk, random=random.Random(1))
     settings = replace(Settings(), segment_bytes=SEGMENT_BYTES)
     return open_store(
-        ports, 1, CONFIGURATION, ENTRIES, settings, restore=restore and Restore(restore, 0, True)
+        ports, 1, CONFIGURATION, ENTRIES, settings, restore=restore and Restore(restore, 0, None)
     )
 
 

@@ -56,12 +56,12 @@ class Checkpoints:
         self.files = opened.checkpoints
         self.is_enabled = context.applier.takes_snapshots and not opened.volatile
         self.may_save: Callable[[], bool] = lambda: True
-        label = opened.label or Label(context.program)
+        label = opened.origin.label or Label(context.program)
         self.quarantine = label.quarantine
         self.mismatch = label.mismatch if context.raft.neighbours else None
         self._saved_label = self._label
         self.newest = opened.checkpoint
-        self._former = opened.former_checkpoints
+        self._former = opened.origin.former_checkpoints
         self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
         self._pinned: dict[Snapshot, int] = {}
         self._requests = deque[tuple[LogIndex, Callable[[Snapshot | None], None]]]()

@@ -38,7 +38,7 @@ class Replica:
         self._opened = opened
         self.checkpoints = Checkpoints(context, opened)
         self.auditor = Auditor(
-            context, self.checkpoints, opened.label.program if opened.label else None, send
+            context, self.checkpoints, opened.origin.label.program if opened.origin.label else None, send
         )
         self.checkpoints.may_save = self.auditor.may_save
         self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
@@ -57,6 +57,8 @@ class Replica:
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
+        if self._opened.origin.failure is not None:
+            context.log("warning", "not_restorable", cause=self._opened.origin.failure)
         later = (batch for batch in recovered.tail if batch.first_index > self._applier.applied_index)
         notes = {batch.first_index: note for batch in later if (note := note_in(batch)) is not None}
         self.auditor.wrote_last_note = bool(notes) and notes[max(notes)].program == context.program
@@ -151,10 +153,9 @@ class Replica:
     # -- the stop
 
     async def record_results(self) -> None:
-        """Write the last digests to the log if this node leads, and its next start must replay their commands."""
+        """Write the last digests to the log if this node leads, because its last checkpoint may fail."""
         context, raft = self.context, self.context.raft
-        will_replay = not self._applier.takes_snapshots or context.taker.loss is not None
-        if will_replay and context.program != LIBRARY_ONLY and not self._opened.volatile:
+        if context.program != LIBRARY_ONLY and not self._opened.volatile:
             last_index = raft.log.last_index
             self._writer.request_results()
             context.guard(self._write_note)

@@ -21,6 +21,7 @@ from .checksums import add_checksums
 from .corrections import Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
+from .unsaved import overwritten_by_prepare
 
 __all__ = ["Capture"]
 
@@ -95,8 +96,11 @@ class Capture:
 
     def _capture(self) -> Iterator[None]:
         for name, replica in self.objects.items():
+            overwritten = () if is_ready_made(type(replica)) else overwritten_by_prepare(type(replica))
             for attribute in state_of(type(replica)).attributes.values():
                 path, value = (name, attribute.stored), getattr(replica, attribute.name)
+                if attribute.name in overwritten:
+                    self._scan.incomparable.add(path)
                 yield from self._capture_attribute(attribute, path, value)
 
     def _capture_attribute(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:

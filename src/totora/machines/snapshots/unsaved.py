@@ -15,10 +15,10 @@ import dis
 import enum
 import sys
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence, Set
-from functools import cached_property, partial
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from functools import cache, cached_property, partial
 from inspect import getattr_static, unwrap
-from itertools import chain, count, islice
+from itertools import chain, count, islice, pairwise
 from random import Random
 from types import CodeType, FunctionType
 from typing import Any, Final, TypeVar, cast
@@ -31,7 +31,7 @@ from ..encoding.state import state_of
 from ..replicated import Call, Method, Replicated, methods_of
 from ..running import running_here
 
-__all__ = ["Watched", "look", "require_saved"]
+__all__ = ["Watched", "look", "overwritten_by_prepare", "require_saved"]
 
 CALLS: Final = 16
 """The number of calls of each command that are checked."""
@@ -40,6 +40,12 @@ LOOK_MAX: Final = 1_000
 """The maximum number of values that are compared before and after a call."""
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"totora"}
+
+_NOT_SAVED: Final = (
+    "no snapshot contains it: keep its data in an annotated attribute, or assign it in prepare() if a "
+    "restart may reset it"
+)
+_RESET: Final = "prepare() resets it: remove that assignment, or the annotation if a restart may reset it"
 
 K = TypeVar("K")
 
@@ -52,6 +58,41 @@ def _known(kind: type[Replicated]) -> frozenset[str]:
     return frozenset({"__totora__", *state_of(kind).attributes, *made})
 
 
+@cache
+def _used_by_prepare(kind: type[Replicated]) -> dict[str, bool]:
+    """The annotated attributes that `prepare()` uses, and whether each is assigned before it is read."""
+    used: dict[str, bool] = {}
+
+    def visit(name: str, is_assigned: bool) -> None:
+        if name not in used:
+            used[name] = is_assigned
+            for code in filter(None, (_code_of(vars(base).get(name)) for base in kind.__mro__)):
+                for step in _accesses_to_self(code):
+                    visit(step.argval, step.opname == "STORE_ATTR")
+
+    visit("prepare", False)
+    return {name: used[name] for name in used.keys() & state_of(kind).attributes}
+
+
+def _accesses_to_self(code: CodeType) -> Iterator[dis.Instruction]:
+    steps = (step for step in dis.get_instructions(code) if step.opname not in ("COPY", "EXTENDED_ARG"))
+    for before, step in pairwise(steps):
+        if isinstance(step.argval, CodeType):
+            yield from _accesses_to_self(step.argval)
+        # Since Python 3.13, one instruction may load two variables.
+        elif _is_access(step) and before.argrepr.rpartition(" ")[2] == "self":
+            yield step
+
+
+def _is_access(step: dis.Instruction) -> bool:
+    return "ATTR" in step.opname or "METHOD" in step.opname
+
+
+def overwritten_by_prepare(kind: type[Replicated]) -> set[str]:
+    """The annotated attributes whose stored values a restart discards, such as an index that it builds again."""
+    return {name for name, is_assigned in _used_by_prepare(kind).items() if is_assigned}
+
+
 def _used_by_commands(kind: type[Replicated]) -> dict[str, bool]:
     """The names of attributes in the commands and in the methods that they call, and whether each is assigned."""
     used: dict[str, bool] = {}
@@ -61,7 +102,7 @@ def _used_by_commands(kind: type[Replicated]) -> dict[str, bool]:
         for step in dis.get_instructions(code) if code else ():
             if step.opcode not in dis.hasname:
                 waiting.append(step.argval)  # A constant may be the code of an inner function.
-            elif "ATTR" in step.opname or "METHOD" in step.opname:
+            elif _is_access(step):
                 if step.argval not in used:
                     waiting += (vars(base).get(step.argval) for base in kind.__mro__)
                 used[step.argval] = used.get(step.argval, False) or step.opname == "STORE_ATTR"
@@ -116,6 +157,9 @@ class Watched:
         self._known = _known(self._kind)
         self._package = self._kind.__module__.partition(".")[0]
         self._used = _used_by_commands(self._kind)
+        reads_state = not all(_used_by_prepare(self._kind).values())
+        self._reset = set[str]() if reads_state else overwritten_by_prepare(self._kind)
+        """The annotated attributes that `prepare()` assigns, although they do not follow from others."""
         self._first: dict[str, int | None] | None = None
         """The checksums before the first command."""
 
@@ -124,15 +168,15 @@ class Watched:
         if self._first is None:
             return []
         return [
-            f"{self._kind.__name__}.{name} has changed, and no snapshot contains it: keep its data in an "
-            "annotated attribute, or assign it in prepare() if a restart may reset it"
+            f"{self._kind.__name__}.{name} has changed, and {_RESET if name in self._reset else _NOT_SAVED}"
             for name, checksum in self._checksums().items()
             if checksum is not None and self._first.get(name) not in (None, checksum)
         ]
 
     def _checksums(self) -> dict[str, int | None]:
-        """The checksums of the attributes that commands can change, and that no snapshot contains."""
-        names = sorted(self._used.keys() - self._known - self._replica.__totora__.derived)
+        """The checksums of the attributes that commands can change, and that a restart does not restore."""
+        restored = (self._known | self._replica.__totora__.derived) - self._reset
+        names = sorted(self._used.keys() - restored)
         values = {
             name: getattr_static(self._replica, name, None) for name in names if not self._is_cached(name)
         }
