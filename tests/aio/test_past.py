@@ -65,7 +65,7 @@ def test_the_state_after_each_entry(tmp_path: Path) -> None:
         assert ledger.total.direct() == sum(amounts)
         assert sorted(ledger.ages) == amounts
     # The last entry may have been committed without a later write that says so.
-    assert state_at(tmp_path / "1", objects()) in (max(states) - 1, max(states))
+    assert state_at(tmp_path / "1", objects()) >= max(states)  # The note of the stop follows.
     with pytest.raises(OutOfRange):
         state_at(tmp_path / "1", objects(), max(states) + 100)
 
