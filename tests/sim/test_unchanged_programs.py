@@ -4,11 +4,13 @@ from collections import defaultdict
 from heapq import heappush
 from itertools import count
 from random import Random
+from typing import Any
 
 import pytest
 
 from tests.sim.bookings import Service
 from totora import Replicated, command, query
+from totora.core import versions
 from totora.machines.objects import Objects
 from totora.machines.snapshots.unsaved import CALLS
 
@@ -191,3 +193,22 @@ def test_restart_with_a_failing_prepare():
         service.deploy(Faulty).ask(1, "add", "pear")
         assert service.stop(1).deploy(Faulty).ask(1, "left", "pear") == 1
         assert "TypeError" in service.events("not_restorable")[0]["cause"]
+
+
+def test_log_of_a_cycle_is_compacted_after_the_upgrade(monkeypatch):
+    class Ring(Replicated):
+        items: list[Any]
+
+        @command
+        def add(self, text: str) -> None:
+            self.items += text, self.items
+
+    def compacts():
+        service.deploy(Ring, snapshot_bytes=2_000).ask(1, "add", "a" * 3_000)
+        return bool(service.advance(1).stop(1).events("snapshotted"))
+
+    with Service(1) as service:
+        with monkeypatch.context() as patch:
+            patch.setattr(versions, "RULES", 3)
+            assert not compacts()
+        assert compacts()

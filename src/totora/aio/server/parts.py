@@ -31,6 +31,7 @@ class CustomCapture:
     """The snapshot of a custom state machine, with the interface of `Capture`."""
 
     losses: Sequence[str] = ()
+    has_cycles = False
 
     def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
         parts = machine.snapshot()

@@ -22,6 +22,7 @@ from ...ports import Worker
 from ...session.engine import Engine
 from ...storage.snapshots import Incoming, SnapshotFiles
 from ...types import NodeId
+from .notes import CHECKED_RULES
 from .replica import Replica
 from .taking import Job, Taker, ignore
 
@@ -86,7 +87,9 @@ class Snapshots:
             self._give_up(at, "the state is being verified or repaired")
         else:
             job = Job(
-                lambda: self._files.begin(at.index, at.term, at.summary.encode()), partial(self._finished, at)
+                lambda: self._files.begin(at.index, at.term, at.summary.encode()),
+                partial(self._finished, at),
+                must_be_compatible=self._engine.raft.log.summary.rules < CHECKED_RULES,
             )
             self._taker.start(job)
 

@@ -40,6 +40,7 @@ class Job:
     create: opens the file; None: only the checksums are wanted.
     done: called once, at the end.
     must_be_exact: write no file if it would not restore every value.
+    must_be_compatible: fail if an earlier release could not read the file.
     results_after: see `KeptResults.parts`.
 
     snapshot: the finished file. failure: why there is none; None: it was not wanted, or the job was cancelled.
@@ -52,12 +53,14 @@ class Job:
         done: Callable[[Job], None],
         *,
         must_be_exact: bool = False,
+        must_be_compatible: bool = False,
         results_after: LogIndex = 0,
     ) -> None:
         self._create = create
         self._writer: SnapshotWriter | None = None
         self.done = done
         self.must_be_exact = must_be_exact
+        self.must_be_compatible = must_be_compatible
         self.results_after = results_after
         self.snapshot: Snapshot | None = None
         self.failure: str | None = None
@@ -159,6 +162,8 @@ class Taker:
         if job.state is None:
             job.state = self._applier.capture(job.results_after)
         if not job.state.capture.step():
+            if job.must_be_compatible and job.state.capture.has_cycles:
+                raise SnapshotFailed("the state has a cycle: upgrade totora on all members first")
             job.pieces = job.state.pieces()
             self._resume(job)
 

@@ -77,6 +77,11 @@ class Capture:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 
     @property
+    def has_cycles(self) -> bool:
+        """Whether an attribute contains itself, after the last step. Earlier releases refuse such a snapshot."""
+        return bool(self._trees)
+
+    @property
     def checksums(self) -> dict[str, int]:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
         comparable = (sums for path, sums in self._sums.items() if path not in self._scan.incomparable)
