@@ -2,27 +2,29 @@
 # The page of the first node is at http://127.0.0.1:8081.
 x-node: &node
   build: {context: .., dockerfile: deploy/Dockerfile}
-  image: totora
   restart: on-failure
   stop_grace_period: 30s
-  command: [serve, --discover, "nodes:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
+  entrypoint: [totora, serve, --discover, "nodes:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
 
 services:
   node-1:
     <<: *node
     hostname: node-1
+    command: [--id, "1"]
     ports: ["127.0.0.1:8081:8080"]
     volumes: ["data-1:/data"]
     networks: {default: {aliases: [nodes, node-1.nodes]}}
   node-2:
     <<: *node
     hostname: node-2
+    command: [--id, "2"]
     ports: ["127.0.0.1:8082:8080"]
     volumes: ["data-2:/data"]
     networks: {default: {aliases: [nodes, node-2.nodes]}}
   node-3:
     <<: *node
     hostname: node-3
+    command: [--id, "3"]
     ports: ["127.0.0.1:8083:8080"]
     volumes: ["data-3:/data"]
     networks: {default: {aliases: [nodes, node-3.nodes]}}

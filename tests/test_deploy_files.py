@@ -63,7 +63,9 @@ def test_the_manifest_fits_together() -> None:
 def test_the_compose_file_starts_a_cluster() -> None:
     [file] = documents("compose.yaml")
     for name, node in file["services"].items():
-        given = options(node["command"])
+        given = options(node["entrypoint"][1:] + node["command"])
+        assert name == f"node-{given['node_id']}"
+        assert "image" not in node, "parallel builds of one tag can fail"
         assert given["expect"] == len(file["services"])
         assert f"{name}.{given['discover'][0][0]}" in node["networks"]["default"]["aliases"]
 
