@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import sys
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
@@ -11,7 +12,17 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.cli.shell import totora
 from tests.nodes import QUICK
-from totora import Client, ConfigurationError, Node, NodeStopped, Replicated, StorageError, command, query
+from totora import (
+    Client,
+    ConfigurationError,
+    Node,
+    NodeStopped,
+    RaftError,
+    Replicated,
+    StorageError,
+    command,
+    query,
+)
 from totora.aio.server import directory_watch
 from totora.core import log
 from totora.objects import Dict
@@ -263,3 +274,9 @@ def test_repairs_are_no_deletion(tmp_path):
             assert not cluster.nodes[1].status().directory_lost
 
     run(scenario())
+
+
+def test_a_system_without_file_locks_gets_a_clear_error(tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "fcntl", None)
+    with pytest.raises(RaftError, match="file locks of Linux or macOS"):
+        run(Node(1, free_addresses(1), entry_type=str, data_dir=tmp_path / "data").start())

@@ -132,5 +132,7 @@ def test_a_file_that_is_not_there_is_named_and_exit_code_2(tmp_path: Path) -> No
     assert ended.err == f"totora check-history: {tmp_path / 'none'}: No such file or directory\n"
 
 
-def test_an_empty_history_is_linearizable() -> None:
-    assert check([]).stdout == "linearizable: 0 operations on 0 keys\n"
+def test_an_empty_history_is_an_error() -> None:
+    ended = check([])
+    assert (ended.exit_code, ended.stdout) == (2, "")
+    assert "standard input: there are no operations to check" in ended.stderr

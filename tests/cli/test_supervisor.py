@@ -148,3 +148,9 @@ def test_without_adoption_it_returns_as_soon_as_the_process_group_has_ended() ->
     supervisor.stop_all(adopts=False, first=command.pid, grace_s=1e6)
     reaper.join()
     assert command.returncode == -signal.SIGTERM
+
+
+@pytest.mark.parametrize("number", [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGTERM, signal.SIGHUP])
+def test_the_command_has_default_signal_actions(number):
+    with supervised("sh", "-c", f"ulimit -c 0; kill -{number.value} $$") as (process, _):
+        assert process.wait(HANG_S) == 128 + number

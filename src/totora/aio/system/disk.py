@@ -245,7 +245,10 @@ class RealDisk:
 
 def _open_locked(path: str, flags: int) -> int:
     """Open and lock a file or directory. Forked children do not keep the lock. Raises BlockingIOError if it is locked."""
-    import fcntl
+    try:
+        import fcntl
+    except ImportError:
+        raise OSError(errno.ENOSYS, "a data directory needs the file locks of Linux or macOS", path) from None
 
     descriptor = os.open(path, flags | getattr(os, "O_CLOEXEC", 0), 0o600)
     try:

@@ -37,7 +37,7 @@ def check_history(context: click.Context, file: str, as_json: bool) -> None:
     Each line is one operation as JSON: client, op (get, put, append, cas or delete), key, value (of a cas: [old, new]), status
     (ok, fail or unknown), call_ns and return_ns. If the history is not linearizable, the smallest part that shows it is printed.
 
-    Exit code: 0 linearizable; 1 not linearizable, or undecided; 2 the file cannot be read, or a line is invalid.
+    Exit code: 0 linearizable; 1 not linearizable, or undecided; 2 the file is unreadable or empty, or a line is invalid.
 
     --json: an object with linearizable (null: undecided), operations, keys, violations and undecided.
     """
@@ -67,7 +67,10 @@ def _load(lines: BinaryIO) -> list[Operation]:
                 yield line
                 read()
 
-        return list(load_history(counted()))
+        history = list(load_history(counted()))
+    if not history:
+        raise ValueError("there are no operations to check")
+    return history
 
 
 @contextmanager
@@ -161,7 +164,7 @@ def _part_lines(key: str, size: int, part: Part) -> list[str]:
     for operation in part.operations:
         since, until = ((ns - start_ns) / 1e6 for ns in (operation.call_ns, operation.return_ns))
         lines.append(
-            f"  {since:12,.3f} to {until:12,.3f} ms  client {operation.client:<{width}}  {_said(operation)}"
+            f"  {since:12,.3f} to {until:12,.3f} ms  client {operation.client:<{width}}  {_format_operation(operation)}"
         )
     if part.beside:
         writes = count(part.beside, "write")
@@ -169,25 +172,25 @@ def _part_lines(key: str, size: int, part: Part) -> list[str]:
     return lines
 
 
-def _said(operation: Operation) -> str:
+def _format_operation(operation: Operation) -> str:
     """Describe an operation and its result as text."""
     match operation.op:
         case "get":
-            return f"get gave {_spelled(operation.value)}"
+            return f"get gave {_format_value(operation.value)}"
         case "put":
-            return f"put {_spelled(operation.value)}"
+            return f"put {_format_value(operation.value)}"
         case "append":
-            return f"append {_spelled(operation.value)}"
+            return f"append {_format_value(operation.value)}"
         case "delete":
             return "delete"
         case "cas":
-            old, new = map(_spelled, operation.value)
+            old, new = map(_format_value, operation.value)
             if not operation.mismatch:
                 return f"cas from {old} to {new}"
-            told = "" if operation.actual is msgspec.UNSET else f", but {_spelled(operation.actual)}"
-            return f"cas from {old} to {new} failed: it was not {old}{told}"
+            actual = "" if operation.actual is msgspec.UNSET else f", but {_format_value(operation.actual)}"
+            return f"cas from {old} to {new} failed: it was not {old}{actual}"
 
 
-def _spelled(value: Value) -> str:
+def _format_value(value: Value) -> str:
     text = "absent" if value is None else to_json(value)
     return escape(text if len(text) <= VALUE_CHARS_MAX else f"{text[:VALUE_CHARS_MAX]}...")

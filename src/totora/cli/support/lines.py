@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import codecs
 import os
+import stat
 from collections.abc import AsyncIterator, Iterator
 from typing import Final
 
@@ -122,7 +123,8 @@ class Source:
     def __init__(self, descriptor: int, name: str) -> None:
         self._descriptor = descriptor
         self._name = name
-        self._may_block = True
+        # kqueue accepts a regular file, but never reports its end.
+        self._may_block = not stat.S_ISREG(os.fstat(descriptor).st_mode)
 
     async def chunks(self) -> AsyncIterator[bytes]:
         """Yield data as soon as it arrives. Raises OSError."""
@@ -144,8 +146,8 @@ class Source:
         ready: asyncio.Future[None] = loop.create_future()
         try:
             loop.add_reader(self._descriptor, _set, ready)
-        except PermissionError:
-            self._may_block = False  # A regular file: the loop cannot wait for it.
+        except OSError:
+            self._may_block = False  # A device such as /dev/null: the loop cannot wait for it.
             return
         try:
             await ready

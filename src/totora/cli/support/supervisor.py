@@ -21,6 +21,9 @@ import time
 LOOK_EVERY_S = 0.02
 PR_SET_CHILD_SUBREAPER = 36
 
+IGNORED_BY_PYTHON = (signal.SIGPIPE, signal.SIGXFSZ)
+"""The command gets the default action for these signals, as in a shell."""
+
 
 def adopt_orphans() -> bool:
     """Become the parent of all descendants whose own parent ends. Returns False if the system does not support this."""
@@ -56,7 +59,7 @@ def stop_all(adopts: bool, first: int, grace_s: float) -> None:
     only the first process is ended: it has no group of its own, because it could not read from the terminal then.
     """
     deadline = time.monotonic() + grace_s
-    told: set[int] = set()
+    signalled: set[int] = set()
     while True:
         left = descendants() if adopts else [first if os.isatty(0) else -first]
         if not left:
@@ -64,8 +67,8 @@ def stop_all(adopts: bool, first: int, grace_s: float) -> None:
         is_late = time.monotonic() >= deadline
         for pid in left:
             # Signal 0 only checks whether the process, or its group, still exists.
-            number = signal.SIGKILL if is_late else 0 if pid in told else signal.SIGTERM
-            told.add(pid)
+            number = signal.SIGKILL if is_late else 0 if pid in signalled else signal.SIGTERM
+            signalled.add(pid)
             try:
                 os.kill(pid, number)
             except ProcessLookupError:
@@ -76,6 +79,7 @@ def stop_all(adopts: bool, first: int, grace_s: float) -> None:
 
 def main() -> None:
     control = socket.socket(fileno=int(sys.argv[1]))
+    control.set_inheritable(False)
     grace, *command = sys.argv[2:]
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):
         # The terminal also sends these signals to the command. A handler is used because the command would inherit ignored
@@ -84,9 +88,9 @@ def main() -> None:
     adopts = adopt_orphans()
     try:
         if adopts or os.isatty(0):
-            first = os.posix_spawnp(command[0], command, os.environ)
+            first = os.posix_spawnp(command[0], command, os.environ, setsigdef=IGNORED_BY_PYTHON)
         else:
-            first = os.posix_spawnp(command[0], command, os.environ, setpgroup=0)
+            first = os.posix_spawnp(command[0], command, os.environ, setsigdef=IGNORED_BY_PYTHON, setpgroup=0)
     except OSError as error:
         control.sendall(str(error.strerror).encode())
         sys.exit(126)
@@ -104,9 +108,9 @@ def main() -> None:
 
     stopping = threading.Event()
     threading.Thread(target=wait, daemon=True).start()
-    said = control.recv(32)
+    requested = control.recv(32)
     stopping.set()
-    stop_all(adopts, first, float(said or grace))
+    stop_all(adopts, first, float(requested or grace))
     os._exit(128 + signal.SIGTERM)
 
 
