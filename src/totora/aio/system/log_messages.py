@@ -44,6 +44,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "slow_ended": "no longer has a slow {part}",
     "slow_call": "took {duration_s:.2f} s to execute {call}, and could do nothing else meanwhile",
     "handing_over": "transfers its leadership to node {peer}, because it is {why} itself",
+    "log_dropped": "dropped {count:,} lines of this log, because they were not read in time",
     "directory_lost": "serves only its status and backups: {cause}",
     "entry_passed_over": "skipped entry {index:,}: it is not a command of this state machine",
     "call_ignored": "ignored a call of {call} inside a command at entry {index:,}: use .direct(...) there",

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import logging
 import signal
-import sys
-import time
 from collections.abc import Callable, Generator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
 from pathlib import Path
@@ -23,8 +21,9 @@ from ...machines.objects import Handle, Since
 from ...objects import Batteries
 from ...types import Address, NodeId
 from ..support.discovery import discovered, listed
-from ..support.exits import Failed, Interrupted, discard
+from ..support.exits import Failed, Interrupted
 from ..support.listeners import Listener, listener_options
+from ..support.log_printer import LogPrinter
 from ..support.options import (
     INDEX,
     Seconds,
@@ -37,7 +36,6 @@ from ..support.options import (
     security_options,
 )
 from ..support.running import run
-from ..support.text import to_json
 
 __all__ = ["node", "serve"]
 
@@ -47,35 +45,6 @@ STORE_RULES: Final = 3
 
 _Server: TypeAlias = Callable[[Node[Any]], AbstractAsyncContextManager[object]]
 """Opens an additional port of a running node."""
-
-
-class _EventPrinter(logging.Handler):
-    """Prints each event of the node in one line: a sentence on stderr, or JSON on stdout."""
-
-    def __init__(self, id: NodeId, as_json: bool) -> None:
-        super().__init__()
-        self._id = id
-        self._as_json = as_json
-
-    def emit(self, record: logging.LogRecord) -> None:
-        fields: dict[str, Any] = {"node": self._id, **getattr(record, "fields", {})}
-        if record.exc_info is not None:
-            fields["cause"] = repr(record.exc_info[1])
-        if self._as_json:
-            moment = {
-                "at": round(record.created, 3),
-                "level": record.levelname.lower(),
-                "event": record.__dict__["event"],
-            }
-            line = to_json(moment | fields)
-        else:
-            clock = time.strftime("%H:%M:%S", time.localtime(record.created))
-            line = f"{clock}.{int(record.msecs):03d} {record.getMessage()}"
-        stream = sys.stdout if self._as_json else sys.stderr
-        try:
-            print(line, file=stream, flush=True)
-        except OSError:
-            discard(stream)  # The node must continue if the reader has gone or the disk is full.
 
 
 def _node_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -278,19 +247,18 @@ def _run_node(
             if cause is not None:
                 raise RuntimeError("a node stops for no other reason") from cause
 
-    with _reporting(_EventPrinter(id, as_json), f"{data} was not written by totora {context.command.name}"):
+    with _reporting(LogPrinter(id, as_json), f"{data} was not written by totora {context.command.name}"):
         run(running, "in order")
 
 
 @contextmanager
-def _reporting(printer: _EventPrinter, foreign: str) -> Generator[None]:
+def _reporting(printer: LogPrinter, foreign: str) -> Generator[None]:
     """Print the events of the node that runs in this block, and turn its end into that of the process.
 
     foreign: says that the data directory belongs to another program.
     """
-    logger = logging.getLogger("totora")
-    logger.addHandler(printer)
-    logger.setLevel(logging.INFO)
+    logging.root.addHandler(printer)
+    logging.getLogger("totora").setLevel(logging.INFO)
     try:
         yield
     except Interrupted as interrupted:
@@ -302,7 +270,8 @@ def _reporting(printer: _EventPrinter, foreign: str) -> Generator[None]:
         # The error describes how to change the types of a program.
         raise Failed(f"{foreign}: start the program that wrote it, or use another directory") from error
     finally:
-        logger.removeHandler(printer)
+        logging.root.removeHandler(printer)
+        printer.finish()
 
 
 _RUNS: Final = """Run one node until SIGTERM or Ctrl-C, and log its events on stderr.

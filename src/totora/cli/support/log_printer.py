@@ -1,0 +1,83 @@
+"""`LogPrinter`: prints the log of a node from a thread, so that a reader that stalls does not block the node."""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+import threading
+import time
+from contextlib import suppress
+from queue import SimpleQueue
+from typing import Any, Final, TextIO
+
+from ...aio.system.log_messages import message_of
+from ...types import NodeId
+from .exits import discard
+from .text import to_json
+
+__all__ = ["LogPrinter"]
+
+LINES_MAX: Final = 4_096
+"""While this many lines wait, further ones are dropped. The line before the next one gives their number."""
+
+CLOSE_S: Final = 5.0
+"""How long the end of the process waits for the reader."""
+
+
+class LogPrinter(logging.Handler):
+    """Prints each event in one line: a sentence on stderr, or JSON on stdout. Records of other libraries go to stderr."""
+
+    def __init__(self, id: NodeId, as_json: bool) -> None:
+        super().__init__()
+        self._id = id
+        self._as_json = as_json
+        self._lines: SimpleQueue[tuple[TextIO, str] | None] = SimpleQueue()
+        self._dropped = 0
+        self._thread = threading.Thread(target=self._print_lines, name="totora-log", daemon=True)
+        self._thread.start()
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if self._lines.qsize() >= LINES_MAX:
+            self._dropped += 1
+            return
+        self._report_dropped()
+        if not hasattr(record, "event"):
+            self._lines.put((sys.stderr, self.format(record)))
+            return
+        fields: dict[str, Any] = {"node": self._id, **getattr(record, "fields", {})}
+        if record.exc_info is not None:
+            fields["cause"] = repr(record.exc_info[1])
+        self._add(record.levelname.lower(), record.__dict__["event"], fields, record.getMessage())
+
+    def finish(self) -> None:
+        """Print the remaining lines. If the reader does not take them, discard all output, so that the process can end."""
+        self._report_dropped()
+        self._lines.put(None)
+        self._thread.join(CLOSE_S)
+        if self._thread.is_alive():
+            discard(sys.stdout)
+            discard(sys.stderr)
+
+    def _report_dropped(self) -> None:
+        if self._dropped:
+            fields, self._dropped = {"node": self._id, "count": self._dropped}, 0
+            self._add("warning", "log_dropped", fields, message_of("log_dropped", fields))
+
+    def _add(self, level: str, event: str, fields: dict[str, Any], sentence: str) -> None:
+        now_s = time.time()
+        if self._as_json:
+            self._lines.put(
+                (sys.stdout, to_json({"at": round(now_s, 3), "level": level, "event": event} | fields))
+            )
+        else:
+            clock = time.strftime("%H:%M:%S", time.localtime(now_s))
+            self._lines.put((sys.stderr, f"{clock}.{int(now_s % 1 * 1000):03d} {sentence}"))
+
+    def _print_lines(self) -> None:
+        for stream, line in iter(self._lines.get, None):
+            data = f"{line}\n".encode(stream.encoding, "backslashreplace")
+            with suppress(OSError):  # The reader has gone, or the disk is full.
+                while data:
+                    # A blocked `print` would hold the lock of the stream, which the interpreter needs to exit.
+                    data = data[os.write(stream.fileno(), data) :]

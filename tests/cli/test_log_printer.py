@@ -1,0 +1,48 @@
+"""A reader of the log that stalls blocks neither the node nor the end of its process."""
+
+import json
+import logging
+import os
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+from support.waiting import HANG_S
+from totora.cli.support import log_printer
+from totora.cli.support.log_printer import LogPrinter
+
+RECORD = logging.makeLogRecord({"levelname": "INFO", "event": "waiting", "fields": {"why": "x" * 50_000}})
+
+
+def blocked_printer(monkeypatch, stream, close_s):
+    """A printer that has got 100 lines, which is more than the pipe and its queue hold."""
+    monkeypatch.setattr(sys, "stdout", stream)
+    monkeypatch.setattr(sys, "stderr", stream)
+    monkeypatch.setattr(log_printer, "LINES_MAX", 30)
+    monkeypatch.setattr(log_printer, "CLOSE_S", close_s)
+    printer = LogPrinter(1, as_json=True)
+    for _ in range(100):
+        printer.handle(RECORD)
+    return printer
+
+
+def test_each_line_is_printed_or_counted(monkeypatch):
+    read_end, write_end = os.pipe()
+    with open(read_end) as reader, ThreadPoolExecutor() as pool, open(write_end, "w") as writer:
+        printer = blocked_printer(monkeypatch, writer, HANG_S)
+        lines = pool.submit(reader.readlines)
+        printer.finish()
+        monkeypatch.undo()
+    events = [json.loads(line) for line in lines.result()]
+    dropped = sum(each["count"] for each in events if each["event"] == "log_dropped")
+    assert 0 < dropped == 100 - sum(each["event"] == "waiting" for each in events)
+
+
+def test_the_last_error_message_does_not_block(monkeypatch):
+    read_end, write_end = os.pipe()
+    with open(write_end, "w") as writer:
+        printer = blocked_printer(monkeypatch, writer, 0.01)
+        printer.finish()
+        monkeypatch.undo()
+        assert os.path.samestat(os.fstat(write_end), os.stat(os.devnull))
+        os.close(read_end)
+        printer._thread.join(HANG_S)
