@@ -31,7 +31,7 @@ GROUP_LINES: Final = 256
 GROUP_CHARACTERS: Final = 8_192
 """At most 32 KiB of UTF-8, which every transport sends as one request."""
 
-UNDER_WAY_MAX: Final = 16
+IN_FLIGHT_MAX: Final = 16
 """Groups that were sent and are not acknowledged yet."""
 
 LAST_ANSWERS_S: Final = 1.0
@@ -104,7 +104,7 @@ class _Appending:
         self._last: Entry[str] | None = None
         self._began_s = time.monotonic()
         self._seconds = 0.0
-        self._under_way: set[Asking] = set()
+        self._in_flight: set[Asking] = set()
         self._answered = asyncio.Event()
         self._failure: asyncio.Future[tuple[_Group, RaftError]] | None = None
 
@@ -142,7 +142,7 @@ class _Appending:
         """Send all lines. Returns, or raises an error of the source, when every line has an outcome."""
         try:
             async for group in self._groups():
-                await self._at_most(0 if group.is_large else UNDER_WAY_MAX - 1)
+                await self._at_most(0 if group.is_large else IN_FLIGHT_MAX - 1)
                 if failure.done():
                     return
                 self._append(group, failure)
@@ -164,7 +164,7 @@ class _Appending:
 
     async def _at_most(self, groups: int) -> None:
         """Wait until at most this many groups have no outcome."""
-        while len(self._under_way) > groups:
+        while len(self._in_flight) > groups:
             self._answered.clear()
             await self._answered.wait()
 
@@ -172,7 +172,7 @@ class _Appending:
         self.unknown += len(group.lines)
         self._display.sending(len(group.lines))
         asking = self._client.append(group.lines)
-        self._under_way.add(asking)
+        self._in_flight.add(asking)
         asking.add_done_callback(partial(self._settle, group, failure))
 
     # -- outcomes
@@ -180,7 +180,7 @@ class _Appending:
     def _settle(
         self, group: _Group, failure: asyncio.Future[tuple[_Group, RaftError]], asking: Asking
     ) -> None:
-        self._under_way.discard(asking)
+        self._in_flight.discard(asking)
         self._answered.set()
         if asking.cancelled():
             return

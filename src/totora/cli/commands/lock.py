@@ -14,12 +14,12 @@ from typing import Any, Final, TypeVar
 import click
 
 from ...aio.client import Client
+from ...aio.remote.diagnosis import why_unavailable
 from ...errors import LeaseLost, NotYet, RaftError
 from ...objects.batteries import Batteries
 from ...objects.holding import Held
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.findings import trouble
 from ..support.options import Seconds
 from ..support.running import new_client, run, why_failed
 from ..support.text import escape
@@ -167,7 +167,7 @@ async def _acquired(client: Client[Any], waiting: str, acquiring: Coroutine[Any,
     try:
         await asyncio.wait((getting,), timeout=SILENT_S)
         if not getting.done():
-            problem = trouble(await client.statuses())
+            problem = why_unavailable(await client.statuses())
             _say(f"{waiting}: {problem or 'held by others'}")
         return await getting
     finally:

@@ -92,10 +92,10 @@ def log(
         if options.as_json:
             write(f"{to_json(entry)}\n")
         else:
-            write(f"{place.format(entry.index, entry.term)}{escape(entry.value)}\n")
+            write(f"{prefix.format(entry.index, entry.term)}{escape(entry.value)}\n")
 
     write = sys.stdout.write
-    place = "{:>8} {:>5}  "
+    prefix = "{:>8} {:>5}  "
     if is_colorful(sys.stdout):
-        place = f"\x1b[2m{place}\x1b[0m"
+        prefix = f"\x1b[2m{prefix}\x1b[0m"
     ask(options, printing, entry_type=str)

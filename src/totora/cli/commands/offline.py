@@ -37,9 +37,9 @@ def print_offline(data_dir: Path, first: LogIndex | None, last: LogIndex | None,
         elif first < kept:
             raise Failed(begins_later(Compacted(kept)))
         decode = _decoder(found.identity)
-        place = "{:>8} {:>5}  "
+        prefix = "{:>8} {:>5}  "
         if is_colorful(sys.stdout):
-            place = f"\x1b[2m{place}\x1b[0m"
+            prefix = f"\x1b[2m{prefix}\x1b[0m"
         for batch in found.batches(first, found.recovered.last_index if last is None else last):
             if batch.kind != Kind.ENTRIES:
                 continue
@@ -51,7 +51,7 @@ def print_offline(data_dir: Path, first: LogIndex | None, last: LogIndex | None,
                     print(to_json(Entry(index, batch.term, value)))
                 else:
                     shown = value if isinstance(value, str) else msgspec.json.encode(value).decode()
-                    print(f"{place.format(index, batch.term)}{escape(shown)}")
+                    print(f"{prefix.format(index, batch.term)}{escape(shown)}")
 
 
 def _decoder(identity: Identity) -> Callable[[memoryview], Any]:

@@ -8,11 +8,11 @@ import click
 import msgspec
 
 from ...aio.client import Client
+from ...aio.remote.diagnosis import format_nodes, why_unreachable
 from ...errors import RaftError
 from ...types import Address, NodeId, SnapshotStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.findings import nodes_called, silence
 from ..support.options import INDEX
 from ..support.running import ask
 from ..support.text import count, escape, to_json
@@ -48,14 +48,18 @@ def snapshot(options: ClusterOptions, node_id: NodeId | None) -> None:
 
     ask(options, taking)
     if failed:
-        raise Failed(f"{nodes_called(failed)} took no snapshot, for the reason above")
+        raise Failed(f"{format_nodes(failed)} took no snapshot, for the reason above")
 
 
 def _line(id: NodeId, address: Address, outcome: SnapshotStatus | RaftError, as_json: bool) -> str:
     if as_json:
-        said = {"error": silence(outcome)} if isinstance(outcome, RaftError) else msgspec.to_builtins(outcome)
+        said = (
+            {"error": why_unreachable(outcome)}
+            if isinstance(outcome, RaftError)
+            else msgspec.to_builtins(outcome)
+        )
         return to_json({"id": id, "address": format_address(address), **said})
     if isinstance(outcome, RaftError):
-        return f"node {id}: {escape(silence(outcome))}"
+        return f"node {id}: {escape(why_unreachable(outcome))}"
     size = count(outcome.size_bytes, "byte")
     return f"node {id}: snapshot of {size} up to entry {outcome.index:,}; the log starts at entry {outcome.first_index:,}"

@@ -11,11 +11,11 @@ from typing import Final
 import click
 import msgspec
 
+from ...aio.remote.diagnosis import Statuses, diagnose, leader_of, summarize, why_unreachable
 from ...errors import RaftError
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.findings import Found, remarks, silence, wellbeing
 from ..support.running import ask
 from ..support.text import escape, is_colorful, table, to_json
 
@@ -43,16 +43,16 @@ def status(options: ClusterOptions, explain: bool) -> None:
     Fails only if no node answers.
 
     --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
-    applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, member, first_index (the first entry
-    that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there is none). With --explain one object with
-    sentences.
+    applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, first_index (the first
+    entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there is none). With --explain one
+    object with sentences.
     """
     nodes, as_json = options.nodes, options.as_json
-    found: Found = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
+    found: Statuses = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
     if explain:
-        problems = remarks(found, nodes)
-        led = any(isinstance(status, NodeStatus) and status.role == "leader" for status in found.values())
-        lines = [wellbeing(found), *problems] if led else problems
+        problems = diagnose(found, nodes)
+        leader = leader_of(found)
+        lines = problems if leader is None else [summarize(leader), *problems]
         print(to_json({"sentences": lines}) if as_json else "\n".join(map(escape, lines)))
     elif as_json:
         for id, status in found.items():
@@ -67,11 +67,15 @@ def status(options: ClusterOptions, explain: bool) -> None:
 
 
 def _as_json(id: NodeId, address: Address, status: NodeStatus | RaftError) -> str:
-    said = {"error": silence(status)} if isinstance(status, RaftError) else msgspec.to_builtins(status)
+    said = (
+        {"error": why_unreachable(status)} if isinstance(status, RaftError) else msgspec.to_builtins(status)
+    )
     return to_json({"id": id, "address": format_address(address), **said})
 
 
-def report(found: Found, nodes: Mapping[NodeId, Address], *, width: int | None, colorful: bool) -> list[str]:
+def report(
+    found: Statuses, nodes: Mapping[NodeId, Address], *, width: int | None, colorful: bool
+) -> list[str]:
     """Return a table of the nodes, and the problems below it.
 
     width: the width of the terminal. None: the output is not a terminal.
@@ -85,7 +89,7 @@ def report(found: Found, nodes: Mapping[NodeId, Address], *, width: int | None, 
         right=COLUMNS[3:],
         colorful=colorful,
     )
-    problems = remarks(found, nodes)
+    problems = diagnose(found, nodes)
     if problems:
         lines.append("")
     for remark in map(escape, problems):

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ...aio.client import Client
+from ...aio.remote.diagnosis import ASK_S, why_unavailable
 from ...types import Entry
-from .findings import ASK_S, trouble
 from .text import count, escape
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ FRAME_S: Final = 0.1
 FRAMES_OF_RATE: Final = 20
 BAR_MAX: Final = 40
 BESIDE_BAR: Final = 34
-PATIENCE_S: Final = 1.0
+EXPLAIN_AFTER_S: Final = 1.0
 """If lines are unanswered for longer than this, the reason is shown."""
 
 
@@ -65,7 +65,11 @@ class _Live(Display, ABC):
             if appended == self.sent:
                 moved_s = now
             waited_s = now - moved_s
-            why = trouble(await client.statuses(timeout_s=ASK_S)) if waited_s > PATIENCE_S else None
+            why = (
+                why_unavailable(await client.statuses(timeout_s=ASK_S))
+                if waited_s > EXPLAIN_AFTER_S
+                else None
+            )
             self.frame(why, waited_s)
             await asyncio.sleep(FRAME_S)
 

@@ -216,7 +216,7 @@ class Security:
 
 def require_encryption(addresses: Iterable[Address], security: Security, *, udp: bool = False) -> None:
     """Raise UsageError if unencrypted traffic would leave this host and the user has not allowed that."""
-    exposed = next((format_address(place) for place in addresses if not is_loopback(place[0])), None)
+    exposed = next((format_address(each) for each in addresses if not is_loopback(each[0])), None)
     if exposed is None or security.insecure_plaintext:
         return
     if udp:

@@ -9,12 +9,12 @@ from types import FrameType
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from ...aio.client import Client
+from ...aio.remote.diagnosis import ASK_S, why_unavailable
 from ...aio.system.loops import new_event_loop
 from ...config import Settings
 from ...errors import NotLeader, OutcomeUnknown, RaftError, Unavailable
 from .cluster_options import ClusterOptions
 from .exits import Failed, Interrupted, leave
-from .findings import ASK_S, trouble
 
 __all__ = ["Manner", "ask", "new_client", "run", "why_failed"]
 
@@ -131,7 +131,7 @@ async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: b
         return "this cluster has no log of text: its nodes run totora serve, or a program of their own"
     if isinstance(error, Unavailable | NotLeader | OutcomeUnknown):
         async with new_client(options) as client:
-            problem = trouble(await client.statuses(timeout_s=ASK_S))
+            problem = why_unavailable(await client.statuses(timeout_s=ASK_S))
         if problem is not None:
             unknown = "; it may have taken effect" if of_objects and isinstance(error, OutcomeUnknown) else ""
             return f"no answer in time: {problem}{unknown}"

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from totora import NodeStatus, PeerStatus, RaftError, Unavailable
+from totora.aio.remote.diagnosis import diagnose, why_unavailable
 from totora.cli.commands.status import report
-from totora.cli.support.findings import remarks, trouble
 from totora.types import RoleName
 
 NODES = {1: ("127.0.0.1", 7001), 2: ("127.0.0.1", 7002), 3: ("node-three.example.org", 7003)}
@@ -54,17 +54,17 @@ def lines(found: dict[int, NodeStatus | RaftError], width: int | None = None) ->
 
 
 def test_nothing_is_said_where_nothing_is_amiss() -> None:
-    assert remarks(HEALTHY, NODES) == []
-    assert trouble(HEALTHY) is None
+    assert diagnose(HEALTHY, NODES) == []
+    assert why_unavailable(HEALTHY) is None
 
 
 def test_why_there_is_no_leader() -> None:
-    assert remarks(LEADERLESS, NODES) == [
+    assert diagnose(LEADERLESS, NODES) == [
         "there is no leader",
         "nodes 2, 3: connection refused",
         "node 1: no quorum: 1 of 3 voters reachable from node 1, nodes 2, 3 are not",
     ]
-    assert trouble(LEADERLESS) == (
+    assert why_unavailable(LEADERLESS) == (
         "there is no leader: no quorum: 1 of 3 voters reachable from node 1, nodes 2, 3 are not"
     )
 
@@ -73,8 +73,8 @@ def test_no_leader_is_said_once() -> None:
     waiting: dict[int, NodeStatus | RaftError] = {
         1: status(1, why="no leader is known in term 7: an election is due")
     }
-    assert trouble(waiting) == "no leader is known in term 7: an election is due"
-    assert trouble({1: status(1)}) == "there is no leader"
+    assert why_unavailable(waiting) == "no leader is known in term 7: an election is due"
+    assert why_unavailable({1: status(1)}) == "there is no leader"
 
 
 def test_no_node_answers() -> None:
@@ -84,25 +84,26 @@ def test_no_node_answers() -> None:
         3: REFUSED,
     }
     assert (
-        trouble(found) == "no node answers (nodes 1, 3: connection refused; node 2: did not answer in time)"
+        why_unavailable(found)
+        == "no node answers (nodes 1, 3: connection refused; node 2: did not answer in time)"
     )
-    assert remarks(found, NODES) == ["nodes 1, 3: connection refused", "node 2: did not answer in time"]
+    assert diagnose(found, NODES) == ["nodes 1, 3: connection refused", "node 2: did not answer in time"]
 
 
 def test_a_leader_that_cannot_commit_says_why() -> None:
     stuck = status(2, "leader", peers=FOLLOWERS, why="commit waits at 7: node 1 has not answered for 1.5 s")
-    assert trouble({1: status(1, why="slow"), 2: stuck}) == stuck.why, "the leader knows best"
-    assert "node 2: commit waits at 7: node 1 has not answered for 1.5 s" in remarks(
+    assert why_unavailable({1: status(1, why="slow"), 2: stuck}) == stuck.why, "the leader knows best"
+    assert "node 2: commit waits at 7: node 1 has not answered for 1.5 s" in diagnose(
         {1: REFUSED, 2: stuck}, NODES
     )
 
 
 def test_addresses_that_were_mixed_up() -> None:
-    assert remarks({1: status(2, "leader"), 2: status(1)}, NODES) == [
+    assert diagnose({1: status(2, "leader"), 2: status(1)}, NODES) == [
         "node 2, not node 1, answers at 127.0.0.1:7001: --nodes is wrong",
         "node 1, not node 2, answers at 127.0.0.1:7002: --nodes is wrong",
     ]
-    (mixed,) = remarks({1: status(1, "leader"), 2: status(2, cluster_id="c2")}, NODES)
+    (mixed,) = diagnose({1: status(1, "leader"), 2: status(2, cluster_id="c2")}, NODES)
     assert mixed.startswith(
         "these nodes belong to 2 clusters: --nodes is wrong, or they were first started with "
     )
@@ -111,9 +112,9 @@ def test_addresses_that_were_mixed_up() -> None:
 def test_a_leader_that_does_not_answer_is_named() -> None:
     """The followers know it. It may be missing in --nodes, or only this host cannot reach it."""
     alone: dict[int, NodeStatus | RaftError] = {1: status(1, leader=2)}
-    assert remarks(alone, {1: NODES[1]}) == ["node 2 leads, and is not in --nodes"]
-    assert trouble(alone) is None
-    assert remarks(alone | {2: REFUSED}, NODES) == [
+    assert diagnose(alone, {1: NODES[1]}) == ["node 2 leads, and is not in --nodes"]
+    assert why_unavailable(alone) is None
+    assert diagnose(alone | {2: REFUSED}, NODES) == [
         "node 2 leads, according to node 1",
         "node 2: connection refused",
     ]
@@ -122,7 +123,7 @@ def test_a_leader_that_does_not_answer_is_named() -> None:
 def test_a_list_of_nodes_that_is_out_of_date() -> None:
     """Node 1 was replaced by node 4, and was stopped."""
     peers = (FOLLOWERS[1], PeerStatus(id=4, address="10.0.0.4:7000", linked=True))
-    assert remarks({1: REFUSED, 2: status(2, "leader", peers=peers), 3: status(3)}, NODES) == [
+    assert diagnose({1: REFUSED, 2: status(2, "leader", peers=peers), 3: status(3)}, NODES) == [
         "node 1: connection refused",
         "--nodes lacks 4=10.0.0.4:7000",
         "node 1 is not a member: remove it from --nodes",
@@ -133,10 +134,10 @@ def test_a_sentence_about_a_node_is_printed_once() -> None:
     why = "node 3 shows a certificate for node-2, not for node-3: give every node its own"
     refused = msgspec.structs.replace(FOLLOWERS[1], linked=False, refused=why)
     leader = status(2, "leader", peers=(FOLLOWERS[0], refused))
-    assert remarks({1: status(1, peers=(refused,)), 2: leader, 3: Unavailable(why)}, NODES) == [why]
+    assert diagnose({1: status(1, peers=(refused,)), 2: leader, 3: Unavailable(why)}, NODES) == [why]
     refused = msgspec.structs.replace(refused, refused="node 3 ended the TLS handshake")
     leader = status(2, "leader", peers=(FOLLOWERS[0], refused))
-    assert remarks({2: leader, 3: Unavailable("ended the TLS handshake")}, NODES) == [
+    assert diagnose({2: leader, 3: Unavailable("ended the TLS handshake")}, NODES) == [
         "node 3: ended the TLS handshake"
     ]
 
@@ -145,16 +146,30 @@ def test_a_follower_that_is_far_behind() -> None:
     """The leader knows how far behind a follower is. A few entries are always in flight, and are not reported."""
     near = PeerStatus(id=1, address="a:1", linked=True, match_index=12_345_000)
     far = PeerStatus(id=3, address="a:3", linked=True, match_index=12_000_000)
-    assert remarks({2: status(2, "leader", peers=(near, far))}, NODES) == ["node 3 is 345,678 entries behind"]
+    assert diagnose({2: status(2, "leader", peers=(near, far))}, NODES) == [
+        "node 3 is 345,678 entries behind"
+    ]
     gone = msgspec.structs.replace(far, member="leaving")
-    assert remarks({2: status(2, "leader", peers=(near, gone))}, NODES) == []
+    assert diagnose({2: status(2, "leader", peers=(near, gone))}, NODES) == []
 
 
 def test_refused_peers_and_volatile_nodes() -> None:
     peer = PeerStatus(id=3, address="a:1", linked=False, refused="has another store")
-    assert remarks({1: status(1, "leader", peers=(peer,), volatile=True)}, NODES) == [
+    assert diagnose({1: status(1, "leader", peers=(peer,), volatile=True)}, NODES) == [
         "node 1, of node 3: has another store",
         "node 1 keeps its log in memory only",
+    ]
+
+
+@pytest.mark.parametrize("nodes", [NODES, None], ids=["command", "page"])
+def test_stopped_and_slow_nodes_are_named(nodes):
+    slow = "node 2 has a slow disk", "node 2 took 1.00 s to execute Sort"
+    peers = FOLLOWERS[0], msgspec.structs.replace(FOLLOWERS[1], linked=False)
+    leader = status(2, "leader", peers=peers, why=slow[0], slow=slow)
+    assert diagnose(HEALTHY | {2: leader, 3: REFUSED}, nodes) == [
+        "node 3: connection refused",
+        *slow,
+        "the cluster cannot lose another voter: start node 3 at 10.0.0.3:7000",
     ]
 
 
@@ -190,7 +205,7 @@ def test_it_fits_the_terminal_and_cuts_no_number(
 def test_a_remark_is_wrapped_between_words() -> None:
     wrapped = lines(LEADERLESS, 40)
     assert " ".join(line.strip() for line in wrapped[wrapped.index("") + 1 :]) == " ".join(
-        remarks(LEADERLESS, NODES)
+        diagnose(LEADERLESS, NODES)
     )
 
 

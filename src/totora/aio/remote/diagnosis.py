@@ -1,0 +1,165 @@
+"""Sentences about the state of a cluster, for the command line and the live page."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final, TypeAlias
+
+from ...errors import RaftError, Unavailable
+from ...session.explain import BEHIND
+from ...types import Address, NodeId, NodeStatus, format_address
+
+__all__ = [
+    "ASK_S",
+    "Statuses",
+    "diagnose",
+    "format_nodes",
+    "leader_of",
+    "summarize",
+    "why_unavailable",
+    "why_unreachable",
+]
+
+Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
+"""The status of each node that was asked, or the reason why there is none."""
+
+_PREFIX: Final = re.compile(r"^(node \d+):")
+
+ASK_S: Final = 1.0
+"""Timeout for the status of a node."""
+
+
+def format_nodes(ids: list[NodeId]) -> str:
+    """`node 1`, `nodes 1, 2`."""
+    return f"{'node' if len(ids) == 1 else 'nodes'} {', '.join(map(str, ids))}"
+
+
+def why_unreachable(error: RaftError) -> str:
+    """Why a node has no status."""
+    return error.why if isinstance(error, Unavailable) else str(error)
+
+
+def _unreachable(found: Statuses) -> list[str]:
+    """Why nodes did not answer. Nodes with the same reason share a sentence."""
+    reasons: dict[str, list[NodeId]] = {}
+    for id, status in found.items():
+        if isinstance(status, RaftError):
+            reasons.setdefault(why_unreachable(status), []).append(id)
+    return [_about(ids, words) for words, ids in reasons.items()]
+
+
+def _about(ids: list[NodeId], words: str) -> str:
+    """Put the nodes before a sentence that does not begin with them."""
+    named = format_nodes(ids)
+    return words if words.startswith(f"{named} ") else f"{named}: {words}"
+
+
+def _answered(found: Statuses) -> list[NodeStatus]:
+    return [status for status in found.values() if isinstance(status, NodeStatus)]
+
+
+def leader_of(found: Statuses) -> NodeStatus | None:
+    """The leader with the highest term. None: no leader has answered."""
+    leaders = (status for status in _answered(found) if status.role == "leader")
+    return max(leaders, key=lambda status: status.term, default=None)
+
+
+def why_unavailable(found: Statuses) -> str | None:
+    """Why the cluster cannot answer requests; None: no reason is known."""
+    answered = _answered(found)
+    if not answered:
+        return f"no node answers ({'; '.join(_unreachable(found))})"
+    leaders = [status for status in answered if status.role == "leader"]
+    why = next((status.why for status in [*leaders, *answered] if status.why is not None), None)
+    if not leaders:
+        if why is None and any(status.leader is not None for status in answered):
+            return None
+        return f"there is no leader: {why}" if why and "no leader" not in why else why or "there is no leader"
+    return why
+
+
+def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> list[str]:
+    """Sentences about problems, without repetitions.
+
+    nodes: the value of --nodes, which is checked too. None: a member has asked the other members.
+    """
+    answered, leader = _answered(found), leader_of(found)
+    lines = [_absent_leader(answered, nodes)] if answered and leader is None else []
+    lines += _unreachable(found)
+    for status in answered:
+        lines += _problems_of(status)
+    if leader is not None:
+        lines += _stopped_voters(found, leader)
+    if nodes is not None:
+        lines += _list_errors(found, nodes)
+    # `node 3: ended ...` and `node 3 ended ...` say the same: this host or another node got the answer.
+    return list({_PREFIX.sub(r"\1", line): line for line in reversed(lines)}.values())[::-1]
+
+
+def _problems_of(status: NodeStatus) -> Iterator[str]:
+    if status.why is not None:
+        yield _about([status.id], status.why)
+    yield from status.slow
+    for peer in status.peers:
+        if peer.refused:
+            is_named = peer.refused.startswith(f"node {peer.id} ")
+            yield peer.refused if is_named else f"node {status.id}, of node {peer.id}: {peer.refused}"
+        behind = 0 if peer.match_index is None else status.last_index - peer.match_index
+        if behind > BEHIND and peer.member != "leaving":  # A removed node needs no more entries.
+            yield f"node {peer.id} is {behind:,} entries behind"
+    if status.volatile:
+        yield f"node {status.id} keeps its log in memory only"
+
+
+def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:
+    """Name the voters that neither the leader nor this host can reach, and what their absence means."""
+    voters = [peer for peer in leader.peers if peer.member == "voter"]
+    spare = sum(peer.linked for peer in voters) - (1 + len(voters)) // 2
+    stopped = [
+        f"node {peer.id} at {peer.address}"
+        for peer in voters
+        if not peer.linked and not peer.refused and isinstance(found.get(peer.id), RaftError)
+    ]
+    if stopped and spare >= 0:  # Otherwise the leader reports that it has no quorum.
+        margin = f"can lose only {spare} more of its voters" if spare else "cannot lose another voter"
+        yield f"the cluster {margin}: start {' and '.join(stopped)}"
+
+
+def _absent_leader(answered: list[NodeStatus], nodes: Mapping[NodeId, Address] | None) -> str:
+    """Who leads if none of the nodes that answered does."""
+    newest = max(answered, key=lambda status: status.term)
+    if newest.leader is None:
+        return "there is no leader"
+    if nodes is not None and newest.leader not in nodes:
+        return f"node {newest.leader} leads, and is not in --nodes"
+    return f"node {newest.leader} leads, according to node {newest.id}"
+
+
+def _list_errors(found: Statuses, nodes: Mapping[NodeId, Address]) -> Iterator[str]:
+    """Compare --nodes with the nodes that answer, and with the members that the leader knows."""
+    for id, status in found.items():
+        if isinstance(status, NodeStatus) and status.id != id:
+            yield f"node {status.id}, not node {id}, answers at {format_address(nodes[id])}: --nodes is wrong"
+    clusters = {status.cluster_id for status in _answered(found) if status.cluster_id is not None}
+    if len(clusters) > 1:
+        yield (
+            f"these nodes belong to {len(clusters)} clusters: --nodes is wrong, or they were first started with "
+            "different lists of nodes; to move a node to another cluster, start it with --join and an empty directory, and add it"
+        )
+    elif (leader := leader_of(found)) is not None:
+        members = {peer.id: peer.address for peer in leader.peers if peer.member != "leaving"}
+        if missing := [f"{id}={address}" for id, address in sorted(members.items()) if id not in nodes]:
+            yield f"--nodes lacks {','.join(missing)}"
+        gone = [id for id, status in found.items() if isinstance(status, RaftError) and id not in members]
+        yield from (f"node {id} is not a member: remove it from --nodes" for id in gone)
+
+
+def summarize(leader: NodeStatus) -> str:
+    """A sentence about a cluster that has a leader."""
+    voters = [peer for peer in leader.peers if peer.member == "voter"]
+    linked = 1 + sum(peer.linked for peer in voters)
+    waiting = leader.last_index - leader.commit_index
+    entries = "entry waits" if waiting == 1 else "entries wait"
+    rest = f"{waiting:,} {entries} for a majority" if waiting else "all is committed"
+    return f"node {leader.id} leads in term {leader.term}, linked with {linked} of {1 + len(voters)} voters; {rest}"
