@@ -16,6 +16,7 @@ from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode, encode
 from totora.machines.containers import sorted_keys
 from totora.machines.running import running_here
+from totora.machines.steps import finish
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 READ = kv.RequestOp(request_range=kv.RangeRequest(**ALL))
@@ -245,7 +246,7 @@ def test_counting_few_keys_in_the_past_does_not_copy_the_history():
         put(store, b"a")
     tracemalloc.start()
     try:
-        assert store._history.count_at("a", "b", 2) == 1
+        assert finish(store._requests.keys.history.count_at("a", "b", 2)) == 1
         assert tracemalloc.get_traced_memory()[1] < 8_000
     finally:
         tracemalloc.stop()

@@ -11,7 +11,7 @@ from tests.etcd.recorded.requests import restored, state
 from tests.levels import by_level
 from totora.errors import NotYet
 from totora.etcd.store import Answer, Store
-from totora.etcd.store.methods import COMMANDS, QUERIES
+from totora.etcd.store.store import COMMANDS, QUERIES
 
 ENABLE = "auth_enable"
 """Not used, because all later requests would need a user."""

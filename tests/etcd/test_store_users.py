@@ -9,7 +9,7 @@ import pytest
 
 from tests.etcd.recorded.requests import ask, put, restored, state
 from totora.aio.api.execution import marked
-from totora.etcd.store import Answer, Store, lease_rights, users
+from totora.etcd.store import Answer, Store, guard, users
 from totora.etcd.store.rights import Access, TokenAddRequest
 from totora.etcd.store.users import TOKENS_MAX
 from totora.etcd.wire import auth, kv
@@ -263,7 +263,7 @@ def test_a_lease_protects_the_keys_of_others(store: Store) -> None:
 
 
 def test_cached_lease_rights_match_the_keys(store, monkeypatch):
-    monkeypatch.setattr(lease_rights, "KEYS_MIN", 1)
+    monkeypatch.setattr(guard, "KEYS_MIN", 1)
     random, seen = Random(1), set()
     for _ in range(1_500):
         key, lease = random.choice([b"b", b"c1", b"y", b"z"]), random.randint(1, 2)

@@ -13,6 +13,7 @@ from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode
 from totora.etcd.wire.status import EtcdError
 from totora.machines.objects import Objects
+from totora.machines.steps import finish
 
 
 def events(store: Store, after: int, *, prev_kv: bool = True) -> list[kv.Event]:
@@ -99,7 +100,7 @@ def test_a_python_watch_needs_little_more_memory_than_its_answer() -> None:
     changes = store.events(store.revision - 1)
     tracemalloc.start()
     try:
-        answer = next_changes(changes, kv.WatchCreateRequest(b"\0", b"\0"), store.event)
+        answer = finish(next_changes(changes, kv.WatchCreateRequest(b"\0", b"\0"), store.event))
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

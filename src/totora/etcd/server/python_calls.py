@@ -12,8 +12,8 @@ from ...aio.client import Client
 from ...errors import RaftError
 from ...machines.wrapper import Options
 from ..store import Answer, Store
-from ..store.methods import QUERIES
 from ..store.rights import ROOT
+from ..store.store import QUERIES
 from ..wire.cluster import StatusResponse
 from ..wire.protobuf import decode
 from .sender import Sender, User
@@ -35,7 +35,7 @@ class PythonCalls:
         self._read_again_ns = 0
 
     async def call(self, method: str, request: bytes, options: Options) -> Answer:
-        """Call a method of `store.methods`. Raises EtcdError, RaftError."""
+        """Call a method of the store. Raises EtcdError, RaftError."""
         if method in QUERIES:
             return await self._sender.query(method, request, self._user, **options)
         started: asyncio.Future[asyncio.Task[Answer]] = new_future()

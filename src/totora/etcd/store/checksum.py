@@ -8,7 +8,6 @@ from zlib import crc32
 
 from .history import History
 from .ranges import END
-from .versions import key_of
 
 __all__ = ["checksums"]
 
@@ -26,11 +25,12 @@ def checksums(history: History, revision: int) -> Iterator[int]:
     begin: str | None = ""
     while begin is not None:
         size_bytes, following = 0, None
-        for count, version in enumerate(history.range_at(begin, END, revision), 1):
-            checksum = crc32(version.data, checksum)
-            size_bytes += len(version.data)
+        for count, name in enumerate(history.all_names(begin, END), 1):
+            if (version := history.at(name, revision)) is not None:
+                checksum = crc32(version.data, checksum)
+                size_bytes += len(version.data)
             if count == STEP_KEYS or size_bytes >= STEP_BYTES:
-                following = key_of(version.data).decode("latin-1") + "\0"
+                following = name + "\0"
                 break
         yield checksum
         begin = following

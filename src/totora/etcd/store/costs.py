@@ -4,18 +4,29 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator
-from heapq import nlargest
+from itertools import islice
 from typing import Final, TypeAlias
 
-from ..wire.kv import CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, SortTarget, TxnRequest
+from ...machines.steps import Steps, collect, sort, total
+from ..wire.kv import (
+    CompareTarget,
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    SortOrder,
+    SortTarget,
+    TxnRequest,
+)
 from .history import History
+from .limits import are_in_force
 from .ranges import Ranges, bounds
-from .reading import read_limit, select, sizes_of, versions_in
+from .reading import read_limit, select, size_of, versions_in
 from .transactions import operations
 
-__all__ = ["Step", "examines_too_much", "result_bytes", "stored_bytes"]
+__all__ = ["Action", "examines_too_much", "result_bytes", "stored_bytes"]
 
-Step: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest
+Action: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest
+"""An operation that is no nested transaction."""
 
 EXAMINED_MAX: Final = 2_000_000
 PASSES_MAX: Final = 4
@@ -31,59 +42,81 @@ def stored_bytes(history: History, put: PutRequest) -> int:
     return len(put.key) + len(put.value) if former is None else len(former.data)
 
 
-def result_bytes(history: History, steps: Iterable[Step], now: int, max_bytes: int) -> int:
-    """The size of the versions that the steps return, or any size above `max_bytes` if it exceeds that.
+def result_bytes(history: History, actions: Iterable[Action], now: int, max_bytes: int) -> Steps[int]:
+    """The size of the versions that the actions return, or any size above `max_bytes` if it exceeds that.
 
-    It is an upper bound if a step returns keys that an earlier one changes. Otherwise it is exact.
+    It is an upper bound if an action returns keys that an earlier one changes. Otherwise it is exact.
     """
-    total = 0
+    size_bytes = 0
     changes = _Changes()
-    for step in steps:
-        if isinstance(step, RangeRequest):
-            total += _range_bytes(history, step, changes, now)
+    for action in actions:
+        if isinstance(action, RangeRequest):
+            size_bytes += yield from _range_bytes(history, action, changes, now)
         else:
-            if step.prev_kv:
-                end = b"" if isinstance(step, PutRequest) else step.range_end
-                total += _range_bytes(history, RangeRequest(key=step.key, range_end=end), changes, now)
-            changes.add(history, step)
-        if total > max_bytes:
+            if action.prev_kv:
+                former = RangeRequest(action.key, b"" if isinstance(action, PutRequest) else action.range_end)
+                size_bytes += yield from _range_bytes(history, former, changes, now)
+            changes.add(history, action)
+        if size_bytes > max_bytes:
             break
-    return total
+        yield 1
+    return size_bytes
 
 
 class _Changes:
-    """What earlier steps have changed. puts: the keys in order, and what each of them stores."""
+    """What earlier actions have changed.
+
+    puts: the keys in order, and what each of them stores. deleted: at least the number of deleted keys.
+    """
 
     def __init__(self) -> None:
         self.ranges = Ranges()
         self.puts: list[tuple[str, int]] = []
+        self.deleted = 0
 
-    def add(self, history: History, step: PutRequest | DeleteRangeRequest) -> None:
-        if isinstance(step, PutRequest):
-            self.ranges.add(*bounds(step.key, b""))
-            insort(self.puts, (step.key.decode("latin-1"), stored_bytes(history, step)))
+    def add(self, history: History, action: PutRequest | DeleteRangeRequest) -> None:
+        if isinstance(action, PutRequest):
+            begin, end = bounds(action.key, b"")
+            insort(self.puts, (begin, stored_bytes(history, action)))
         else:
-            self.ranges.add(*bounds(step.key, step.range_end))
+            begin, end = bounds(action.key, action.range_end)
+            self.deleted += history.names.count(begin, end) + len(_within(self.puts, begin, end))
+        self.ranges.add(begin, end)
 
 
-def _range_bytes(history: History, request: RangeRequest, changes: _Changes, now: int) -> int:
+def _range_bytes(history: History, request: RangeRequest, changes: _Changes, now: int) -> Steps[int]:
     if request.count_only:
         return 0
+    if request.revision > 0 or not changes.ranges.overlaps(*bounds(request.key, request.range_end)):
+        versions, _ = yield from select(history, request, now)
+        return (yield from total(size_of(each, request) for each in versions))
+    sizes: Iterable[int] = _candidate_sizes(history, request, changes)
+    if request.limit > 0:
+        sizes = yield from sort(sizes, reverse=True, limit=request.limit)
+    return (yield from total(sizes))
+
+
+def _candidate_sizes(history: History, request: RangeRequest, changes: _Changes) -> Iterator[int]:
+    """The sizes of the existing and the new versions that a range may return after the changes."""
     begin, end = bounds(request.key, request.range_end)
-    if request.revision > 0 or not changes.ranges.overlaps(begin, end):
-        return sum(sizes_of(select(history, request, now).versions, request))
-    sizes = sizes_of(versions_in(history, request.key, request.range_end), request)
-    puts = _within(changes.puts, begin, end)
-    sizes += (NUMBERS_BYTES + (len(name) if request.keys_only else size) for name, size in puts)
-    return sum(nlargest(request.limit, sizes) if request.limit > 0 else sizes)
+    count = len(history.live) + len(changes.puts)
+    if limit := read_limit(request):
+        count = min(count, limit + changes.deleted)
+    reverse = request.sort_order == SortOrder.DESCEND
+    for name in islice(history.names.within(begin, end, reverse=reverse), count):
+        yield size_of(history.live[name], request)
+    indexes = _within(changes.puts, begin, end)
+    for index in islice(reversed(indexes) if reverse else indexes, count):
+        name, size_bytes = changes.puts[index]
+        yield NUMBERS_BYTES + (len(name) if request.keys_only else size_bytes)
 
 
-def examines_too_much(history: History, request: TxnRequest, *, is_command: bool) -> bool:
+def examines_too_much(history: History, request: TxnRequest, *, is_command: bool) -> Steps[bool]:
     """Whether the conditions and ranges in all branches would keep a node busy for too long."""
-    scans = list(_scans(request, is_command))
-    if not scans:
+    scans = yield from collect(_scans(request, is_command))
+    if not scans or not are_in_force():
         return False
-    puts = sorted((put.key.decode("latin-1"), len(put.value)) for put in _puts(request))
+    puts = yield from sort((put.key.decode("latin-1"), len(put.value)) for put in _puts(request))
     room = EXAMINED_MAX + PASSES_MAX * (len(history.live) + len(puts) + (history.size_bytes >> 12))
     for key, range_end, is_past, needs_values in scans:
         begin, end = bounds(key, range_end)
@@ -92,16 +125,17 @@ def examines_too_much(history: History, request: TxnRequest, *, is_command: bool
         if is_past:
             room -= history.gone.count(begin, end)
         if needs_values:
-            room -= sum(len(each.data) for each in versions_in(history, key, range_end)) >> 12
-            room -= sum(size for _, size in added) >> 12
+            room -= (yield from total(len(each.data) for each in versions_in(history, key, range_end))) >> 12
+            room -= (yield from total(puts[index][1] for index in added)) >> 12
         if room < 0:
             return True
+        yield 1
     return False
 
 
-def _within(puts: list[tuple[str, int]], begin: str, end: str) -> list[tuple[str, int]]:
-    """The part of a sorted list of keys and sizes that is in a range."""
-    return puts[bisect_left(puts, (begin, 0)) : bisect_left(puts, (end, 0))]
+def _within(puts: list[tuple[str, int]], begin: str, end: str) -> range:
+    """The indexes of a sorted list of keys and sizes that are in a range."""
+    return range(bisect_left(puts, (begin, 0)), bisect_left(puts, (end, 0)))
 
 
 def _puts(request: TxnRequest) -> Iterator[PutRequest]:

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Self
 
 from .answers import revision_compacted, revision_future
 from .checksum import checksums
 from .history import Change, History
+from .state import Component
 
 __all__ = ["Feed", "Listeners"]
 
 
-class Feed:
+class Feed(Component):
     """What watches read. It is not part of the state.
 
     Commands change it. A snapshot replaces it by another one, in another thread. So a caller that needs values which fit together
     gets the feed of the store once.
 
-    revision: the current revision.
+    revision: the current revision. The history may also contain changes of an unfinished command.
     compacted: the first revision that can be read; -1: there was no compaction.
     """
 
@@ -26,10 +26,6 @@ class Feed:
         self._history = history
         self.revision = revision
         self.compacted = compacted
-
-    def __reduce__(self) -> tuple[type[Self], tuple[Any, ...]]:
-        """Copy and compare nothing, because all of it follows from the state."""
-        return type(self), (History({}, {}, 0), 1, -1)
 
     @property
     def size_bytes(self) -> int:
@@ -39,11 +35,11 @@ class Feed:
     def events(self, after: int, limit: int = 0) -> Sequence[Change]:
         """The changes after a revision, in order. Raises EtcdError if `after` + 1 is less than `compacted`.
 
-        limit: see `History.after`.
+        limit: see `History.between`.
         """
         if after + 1 < self.compacted:
             raise revision_compacted()
-        return self._history.after(after, limit)
+        return self._history.between(after, self.revision, limit)
 
     def checksums(self, revision: int) -> Iterator[int]:
         """The checksum of all keys at a revision, after each step of its computation. The last value is the result.
@@ -65,15 +61,11 @@ class Feed:
         return kind + change.version.data
 
 
-class Listeners:
+class Listeners(Component):
     """Functions of this process that are called after changes. They are not part of the state."""
 
     def __init__(self) -> None:
         self._functions: tuple[Callable[[], object], ...] = ()
-
-    def __reduce__(self) -> tuple[type[Self], tuple[Any, ...]]:
-        """Copy and compare nothing."""
-        return type(self), ()
 
     def add(self, function: Callable[[], object]) -> Callable[[], None]:
         """Returns a function that removes this one."""

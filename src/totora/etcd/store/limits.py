@@ -7,11 +7,12 @@ protobuf field with an unused number, which release 23565f5 ignores.
 from __future__ import annotations
 
 from struct import Struct
-from typing import Any, Final, Self
+from typing import Final
 
 from ...machines.running import running_here
 from ..wire.status import Code, EtcdError
 from .answers import error
+from .state import Component
 
 __all__ = [
     "OLD_RESULT_BYTES_MAX",
@@ -62,7 +63,7 @@ def are_in_force() -> bool:
     return running is None or running.rules >= LIMITS_RULES
 
 
-class Limits:
+class Limits(Component):
     """Checks the limits of the current request. It is not part of the state.
 
     refused: the size of the store and the quota when the latest write was refused; None: it was accepted.
@@ -71,10 +72,6 @@ class Limits:
     def __init__(self) -> None:
         self._reserved_bytes = self._quota_bytes = _UNLIMITED
         self.refused: tuple[int, int] | None = None
-
-    def __reduce__(self) -> tuple[type[Self], tuple[Any, ...]]:
-        """Copy and compare nothing."""
-        return type(self), ()
 
     def begin(self, request: bytes) -> bytes:
         """Use the limits of this request, and return the rest of it."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from typing import Final, Self
+from collections.abc import Iterator
+from typing import Final
 
 __all__ = ["END", "Ranges", "bounds"]
 
@@ -35,10 +36,8 @@ class Ranges:
             begin, end = min(begin, self._begins[first]), max(end, self._ends[last - 1])
         self._begins[first:last], self._ends[first:last] = [begin], [end]
 
-    def update(self, other: Self) -> None:
-        """Add all ranges of another set."""
-        for begin, end in zip(other._begins, other._ends, strict=True):
-            self.add(begin, end)
+    def __iter__(self) -> Iterator[tuple[str, str]]:
+        return zip(self._begins, self._ends, strict=True)
 
     def overlaps(self, begin: str, end: str) -> bool:
         """Whether the set contains a key of a range."""

@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Annotated, Final
 
 import msgspec
 
 from ..wire.auth import PermissionType
-from ..wire.kv import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest
+from ..wire.kv import (
+    Compare,
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+    WatchCreateRequest,
+)
 from ..wire.message import Message
 from .ranges import Ranges, bounds
 
@@ -86,7 +95,7 @@ class Access:
 
         request: a range, a put, a deletion, a transaction or a watch.
         """
-        return not self.rights.is_enabled or self.is_root(user) or self._allows(user, request)
+        return not self.rights.is_enabled or self.is_root(user) or all(self.checks(user, request))
 
     def reads(self, user: str, key: bytes, range_end: bytes = b"") -> bool:
         """Whether the roles of a user permit reading a range."""
@@ -96,35 +105,29 @@ class Access:
         """Whether the roles of a user permit changing a range."""
         return self._covers(user, PermissionType.WRITE, key, range_end)
 
-    def _allows(self, user: str, request: Message) -> bool:
+    def checks(self, user: str, request: Message) -> Iterator[bool]:
+        """For each range of a request, whether the roles of a user permit what the request does with it."""
         match request:
-            case RangeRequest():
-                return self.reads(user, request.key, request.range_end)
+            case RangeRequest() | Compare():
+                yield self.reads(user, request.key, request.range_end)
             case WatchCreateRequest():
-                return self.reads(user, request.key or b"\0", request.range_end)
+                yield self.reads(user, request.key or b"\0", request.range_end)
             case PutRequest():
-                return self.writes(user, request.key) and (
+                yield self.writes(user, request.key) and (
                     not request.prev_kv or self.reads(user, request.key)
                 )
             case DeleteRangeRequest():
-                key, range_end = request.key, request.range_end
-                return self.writes(user, key, range_end) and (
-                    not request.prev_kv or self.reads(user, key, range_end)
-                )
+                key, end = request.key, request.range_end
+                yield self.writes(user, key, end) and (not request.prev_kv or self.reads(user, key, end))
             case TxnRequest():
-                return all(self.reads(user, each.key, each.range_end) for each in request.compare) and all(
-                    self._allows(user, each) for each in (*request.success, *request.failure)
-                )
+                yield True  # An empty transaction also takes time.
+                for each in (*request.compare, *request.success, *request.failure):
+                    yield from self.checks(user, each)
             case RequestOp():
-                parts = (
-                    request.request_range,
-                    request.request_put,
-                    request.request_delete_range,
-                    request.request_txn,
-                )
-                return all(part is None or self._allows(user, part) for part in parts)
+                for part in filter(None, msgspec.structs.astuple(request)):
+                    yield from self.checks(user, part)
             case _:
-                return False
+                yield False
 
     def _covers(self, user: str, kind: PermissionType, key: bytes, range_end: bytes) -> bool:
         ranges = self._ranges.get(user)

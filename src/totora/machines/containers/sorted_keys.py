@@ -11,9 +11,6 @@ __all__ = ["CHUNK_MAX", "SortedKeys"]
 
 CHUNK_MAX: Final = 1_024
 
-INSERTED_MAX: Final = 32
-"""Up to this number of new keys, inserting each is faster than sorting their chunk."""
-
 
 class _Comparable(Protocol):
     def __lt__(self, other: Any, /) -> bool: ...
@@ -22,83 +19,65 @@ class _Comparable(Protocol):
 K = TypeVar("K", bound=_Comparable)
 
 
-class _Chunk(Generic[K]):
-    """Adjacent keys. keys: those that are sorted. added: the others, until the order is needed."""
-
-    __slots__ = ("added", "keys")
-
-    def __init__(self, keys: list[K]) -> None:
-        self.keys = keys
-        self.added: list[K] = []
-
-    def sorted(self) -> list[K]:
-        if len(self.added) > INSERTED_MAX:
-            self.keys += self.added
-            self.keys.sort()
-            self.added.clear()
-        while self.added:
-            insort(self.keys, self.added.pop())
-        return self.keys
-
-
 class SortedKeys(Generic[K]):
     """A set that can be read in order. It must not change during an iteration."""
 
     __slots__ = ("_bounds", "_chunks")
 
     def __init__(self, keys: Iterable[K] = ()) -> None:
-        # Only a sample of the keys is sorted at once, so that other threads can run in between.
+        # Only a sample or a chunk is sorted at once, so that other threads can run in between.
         keys = list(keys)
         self._bounds = sorted(keys[:: CHUNK_MAX // 2])[1:]
         """Where each chunk after the first begins. A chunk is empty only if there is no other."""
-        self._chunks: list[_Chunk[K]] = [_Chunk([]) for _ in range(len(self._bounds) + 1)]
+        self._chunks: list[list[K]] = [[] for _ in range(len(self._bounds) + 1)]
         for key in keys:
-            self._chunks[bisect_right(self._bounds, key)].added.append(key)
+            self._chunks[bisect_right(self._bounds, key)].append(key)
+        for chunk in self._chunks:
+            chunk.sort()
 
     def __reduce__(self) -> tuple[type[Self], tuple[list[K]]]:
         """Copy and compare only the keys. Their distribution over the lists may differ between replicas."""
         return type(self), (list(self),)
 
     def __iter__(self) -> Iterator[K]:
-        return chain.from_iterable(chunk.sorted() for chunk in self._chunks)
+        return chain.from_iterable(self._chunks)
 
     def add(self, key: K) -> None:
         """Add a key, which must not exist."""
         index = bisect_right(self._bounds, key)
-        chunk = self._chunks[index]
-        chunk.added.append(key)
-        if len(chunk.keys) + len(chunk.added) > CHUNK_MAX:
-            keys = chunk.sorted()
+        keys = self._chunks[index]
+        insort(keys, key)
+        if len(keys) > CHUNK_MAX:
             half = len(keys) // 2
             self._bounds.insert(index, keys[half])
-            self._chunks[index : index + 1] = _Chunk(keys[:half]), _Chunk(keys[half:])
+            self._chunks[index : index + 1] = keys[:half], keys[half:]
 
     def remove(self, key: K) -> None:
         """Remove a key, which must exist."""
         index = bisect_right(self._bounds, key)
-        keys = self._chunks[index].sorted()
+        keys = self._chunks[index]
         del keys[bisect_left(keys, key)]
         if not keys and self._bounds:
             del self._bounds[max(index - 1, 0)], self._chunks[index]
 
     def first(self) -> K | None:
         """The smallest key; None: there is none."""
-        keys = self._chunks[0].sorted()
+        keys = self._chunks[0]
         return keys[0] if keys else None
 
     def after(self, key: K, *, inclusive: bool = False) -> Iterator[K]:
         """The keys after `key`, in order. inclusive: whether to include `key` itself."""
         first = bisect_right(self._bounds, key)
-        keys = self._chunks[first].sorted()
+        keys = self._chunks[first]
         yield from keys[(bisect_left if inclusive else bisect_right)(keys, key) :]
         for index in range(first + 1, len(self._chunks)):
-            yield from self._chunks[index].sorted()
+            yield from self._chunks[index]
 
     def within(self, begin: K, end: K, *, reverse: bool = False) -> Iterator[K]:
         """The keys from `begin` on that are less than `end`, in order."""
         indexes = range(bisect_right(self._bounds, begin), bisect_right(self._bounds, end) + 1)
         for index in reversed(indexes) if reverse else indexes:
-            keys = self._chunks[index].sorted()
+            keys = self._chunks[index]
             found = keys[bisect_left(keys, begin) : bisect_left(keys, end)]
             yield from reversed(found) if reverse else found
 
@@ -107,5 +86,5 @@ class SortedKeys(Generic[K]):
         if not begin < end:
             return 0
         chunks = self._chunks[bisect_right(self._bounds, begin) : bisect_right(self._bounds, end) + 1]
-        count = sum([len(chunk.keys) + len(chunk.added) for chunk in chunks[:-1]])
-        return count - bisect_left(chunks[0].sorted(), begin) + bisect_left(chunks[-1].sorted(), end)
+        count = sum(map(len, chunks[:-1]))
+        return count - bisect_left(chunks[0], begin) + bisect_left(chunks[-1], end)

@@ -1,0 +1,53 @@
+"""The state of the store, as its components see it. Snapshots contain the attributes of `Store` alone."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+import msgspec
+
+from ...machines import Buckets
+from .rights import Access, Rights
+from .versions import Version
+
+__all__ = ["Component", "Lease", "StoreState"]
+
+
+class Lease(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    """A lease.
+
+    end_ns: the age of the log at which it ends unless it is renewed, or an election extends it.
+    extended_ns: the part of `end_ns` that elections have added since its last renewal.
+    """
+
+    ttl_s: int
+    end_ns: int
+    extended_ns: int = 0
+
+
+class StoreState(Protocol):
+    """See `Store`."""
+
+    latest: int
+    oldest: int
+    live: Buckets[Version]
+    past: Buckets[Version]
+    first: int
+    passed_ns: int
+    granted: Buckets[Lease]
+    expired: int
+    election_ns: int | None
+    rights: Rights
+    access: Access
+    quota_bytes: int
+
+    @property
+    def log_age_ns(self) -> int: ...
+
+
+class Component:
+    """An attribute of the store that follows from its state, or belongs to this process."""
+
+    def __reduce__(self) -> tuple[type[object], tuple[()]]:
+        """Simulations neither copy nor compare it."""
+        return object, ()
