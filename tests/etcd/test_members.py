@@ -7,7 +7,8 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.etcd.serving import ask, serving
-from totora import ConfigurationError, Node
+from totora import ConfigurationError, Node, OutcomeUnknown
+from totora.aio.api.execution import marked
 from totora.etcd import Etcd
 from totora.etcd.server import listener
 
@@ -43,6 +44,41 @@ def test_added_voter_is_promoted_after_a_restart(tmp_path):
             assert roles(member.node) == ["voter"] * 3
 
     run(scenario())
+
+
+@pytest.mark.parametrize("takes_effect", [True, False])
+def test_interrupted_addition_is_atomic(takes_effect, monkeypatch):
+    async def scenario():
+        nodes = free_addresses(3)
+        async with serving(nodes={1: nodes[1]}) as [member]:
+            members = member.node.members
+            real = members.change
+
+            async def interrupted(_, wanted, **options):
+                monkeypatch.undo()
+                if takes_effect:
+                    await real(wanted, **options)
+                raise OutcomeUnknown("the answer was lost")
+
+            monkeypatch.setattr(type(members), "change", interrupted)
+            assert "timed out" in await change(member, "add", nodes[2])
+            if takes_effect:
+                async with Node(2, nodes, objects=[Etcd()], join=True):
+                    await eventually("the promotion", lambda: roles(member.node) == ["voter"] * 2)
+            else:
+                await members.add(2, nodes[3], voter=False)
+                assert (await change(member, "list"))["members"][1]["isLearner"]
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(("rules", "kept"), [(3, "b:1"), (4, "a:1")])
+def test_first_reservation_of_an_id_wins(rules, kept):
+    store = Etcd().machine
+    with marked(rules):
+        for address in "a:1", "b:1":
+            store.announce.direct(-2, "voter", [address])
+    assert store.members[-2].client_urls == (kept,)
 
 
 def test_changes_keep_roles_and_never_reuse_ids():

@@ -21,11 +21,11 @@ def checked_listener(
 
     Raises ConfigurationError if a package is missing, or if unencrypted traffic would leave this machine without permission.
     """
-    place = checked_place(address)
-    require_safety([place], Settings(), encrypted=tls is not None, allowed=insecure_plaintext)
+    checked = checked_place(address)
+    require_safety([checked], Settings(), encrypted=tls is not None, allowed=insecure_plaintext)
     for package in ("h11", "hpack"):
         if find_spec(package) is None:
             raise ConfigurationError(
                 f"serving HTTP needs the package {package}: install totora with its extra `{extra}`"
             )
-    return place
+    return checked

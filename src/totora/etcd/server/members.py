@@ -7,7 +7,7 @@ The store records that it should vote, and it is promoted when it is there.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import urlsplit
@@ -18,6 +18,7 @@ from ...errors import ChangeFailed, InvalidRequest, RaftError
 from ...types import Address, Membership, MemberStatus, NodeId, format_address
 from ..store import Answer, Store
 from ..store.answers import error
+from ..store.store import Announced
 from ..wire import cluster
 from ..wire.message import M, Message
 from ..wire.protobuf import decode, encode
@@ -33,12 +34,14 @@ PROMOTE_EVERY_S: Final = 0.5
 
 _SHOULD_VOTE: Final = "voter"
 """The name in the record of an added member until it votes. The record is `Store.members[-id]`, and also reserves the ID.
+It is written before the member is added, and at first only applies to a member with the address in it.
 Earlier releases keep and ignore such records, so members can be replaced during an upgrade.
 """
 
 _not_found = error(Code.NOT_FOUND, "member not found")
 _urls_invalid = error(Code.INVALID_ARGUMENT, "given member URLs are invalid")
 _urls_exist = error(Code.FAILED_PRECONDITION, "Peer URLs already exists")
+_id_exists = error(Code.FAILED_PRECONDITION, "member ID already exist")
 _last_voter = error(Code.FAILED_PRECONDITION, "re-configuration failed due to not enough started members")
 _not_learner = error(Code.FAILED_PRECONDITION, "can only promote a learner member")
 _not_in_sync = error(
@@ -72,14 +75,15 @@ class Members:
         """Add a member with an unused ID. Its node is started with this ID and `join=True`, before or after this call."""
         known = await self._current()
         id = 1 + max([*(member.id for member in known.members), *map(abs, self._store.announced)])
-        wanted = Wanted(id, *_free_address(request.peer_urls, known, id), voter=False)
-
-        async def add() -> Membership:
-            membership = await _changed(self._node.members.change([wanted], version=known.version))
-            await self._store.announce(-id, "" if request.is_learner else _SHOULD_VOTE, [])
-            return membership
-
-        membership = await asyncio.shield(add())  # Both steps are made even if the client goes.
+        address = _free_address(request.peer_urls, known, id)
+        record = Announced("" if request.is_learner else _SHOULD_VOTE, (format_address(address),))
+        await self._store.announce(-id, record.name, list(record.client_urls))
+        if self._store.announced[-id] != record:
+            raise _id_exists()
+        wanted = Wanted(id, *address, voter=False)
+        membership = await _changed(self._node.members.change([wanted], version=known.version))
+        with suppress(RaftError):  # From now on, the record also applies if the member gets another address.
+            await self._store.announce(-id, record.name, [])
         return cluster.MemberAddResponse(
             member=self._described(_find(membership, id)), members=self._listed(membership)
         )
@@ -126,15 +130,17 @@ class Members:
             name="" if announced is None else announced.name,
             peer_urls=[f"{scheme}://{format_address((member.host, member.port))}"],
             client_urls=[] if announced is None else list(announced.client_urls),
-            is_learner=member.role == "learner" and member.id not in self._future_voters(),
+            is_learner=member.role == "learner" and not self._should_vote(member.id, [member]),
         )
 
     # -- learners that should vote
 
-    def _future_voters(self) -> list[NodeId]:
-        return [
-            -key for key, record in self._store.announced.items() if key < 0 and record.name == _SHOULD_VOTE
-        ]
+    def _should_vote(self, id: NodeId, members: Iterable[MemberStatus]) -> bool:
+        record = self._store.announced.get(-id)
+        if record is None or record.name != _SHOULD_VOTE:
+            return False
+        address = tuple(format_address((each.host, each.port)) for each in members if each.id == id)
+        return record.client_urls in ((), address)
 
     def _is_connected(self, id: NodeId) -> bool:
         status = self._node.status()
@@ -144,13 +150,14 @@ class Members:
         """Every member does this, because the leader may not serve etcd's API. Equal requests become one change."""
         while True:
             await asyncio.sleep(PROMOTE_EVERY_S)
-            for id in self._future_voters():
+            for id in [-key for key, record in self._store.announced.items() if key < 0 and record.name]:
                 with suppress(RaftError, EtcdError):  # The record remains, so the next round tries again.
-                    await self._try_to_promote(id)
+                    if self._should_vote(id, self._node.membership().members):
+                        await self._try_to_promote(id)
 
     async def _try_to_promote(self, id: NodeId) -> None:
         known = await self._current()
-        if id not in self._future_voters():
+        if not self._should_vote(id, known.members):
             return
         role = next((member.role for member in known.members if member.id == id), None)
         if role in (None, "voter"):

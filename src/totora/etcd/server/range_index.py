@@ -80,19 +80,19 @@ class RangeIndex(Generic[T]):
 
     def _divide(self, edge: bytes) -> None:
         """Begin a section at a key."""
-        place = bisect_right(self._begins, edge)
-        if self._begins[place - 1] != edge:
-            section = self._sections[place - 1].copy()
-            self._begins.insert(place, edge)
-            self._sections.insert(place, section)
+        index = bisect_right(self._begins, edge)
+        if self._begins[index - 1] != edge:
+            section = self._sections[index - 1].copy()
+            self._begins.insert(index, edge)
+            self._sections.insert(index, section)
             self._entries += len(section)
 
     def _unite(self, edge: bytes) -> None:
         """Join the sections before and after a key. They have the same items, because no range begins or ends there."""
-        place = bisect_left(self._begins, edge)
-        if place:
-            self._entries -= len(self._sections[place])
-            del self._begins[place], self._sections[place]
+        index = bisect_left(self._begins, edge)
+        if index:
+            self._entries -= len(self._sections[index])
+            del self._begins[index], self._sections[index]
 
 
 def _edges(begin: bytes, end: bytes) -> tuple[bytes, ...]:

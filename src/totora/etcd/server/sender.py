@@ -20,7 +20,7 @@ from ...machines.replicated import Call
 from ...session.requests import Leased, Stale
 from ..store import Answer, Store
 from ..store.answers import requests_too_many
-from ..store.limits import RESERVE_MORE, with_limits
+from ..store.limits import KEY_READS_MAX, RESERVE_MORE, SMALL_BYTES, with_limits
 from ..wire.status import Code, EtcdError
 from .admission import Admission
 
@@ -35,9 +35,6 @@ REQUEST_BYTES_MAX: Final = 3 << 19
 
 PART_BYTES: Final = 900_000
 """A larger request is sent in parts, because an entry of the log holds at most 1 MiB."""
-
-SMALL_BYTES: Final = 16 << 10
-"""The memory that a request first reserves for its result."""
 
 IN_FLIGHT_BYTES_MAX: Final = 8 << 20
 """Maximum size of the requests and results of each class. Small requests have twice as much."""
@@ -86,6 +83,7 @@ class Sender:
         # For requests that are sent again. Results up to LARGE_BYTES never wait behind larger ones.
         self.medium: Final = Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES)
         self.large: Final = Admission(IN_FLIGHT_BYTES_MAX, LARGE_BYTES + 1)
+        self._key_reads: list[_KeyRead] = []
         self._plain: Final[dict[str, Call[[bytes], Answer]]] = {
             method.__name__: method
             for method in (
@@ -144,6 +142,26 @@ class Sender:
             if answer.code != displaced.code or answer.body != displaced.text.encode():
                 return answer
         raise displaced
+
+    # -- reads of single keys
+
+    def read_key(self, request: bytes, user: User) -> Pending:
+        """A faster `query` for the range of one key. Only for a node: a client may reach an earlier release."""
+        read = _KeyRead(self, partial(self._store.read_as_user, *user, "range"), request, self.small)
+        read.arguments = user.name, user.login, request
+        return read
+
+    def add_to_batch(self, read: _KeyRead) -> None:
+        """The reads of one iteration of the event loop become one query. It begins after them, so each is linearizable."""
+        if not self._key_reads:
+            asyncio.get_running_loop().call_soon(self._send_batches)
+        self._key_reads.append(read)
+
+    def _send_batches(self) -> None:
+        reads, self._key_reads = self._key_reads, []
+        for at in range(0, len(reads), KEY_READS_MAX):
+            batch = reads[at : at + KEY_READS_MAX]
+            when_done(self._store.read_keys([each.arguments for each in batch]), partial(_finish_all, batch))
 
 
 class Pending:
@@ -209,11 +227,12 @@ class Pending:
         try:
             sent = self._send(with_limits(self._request, self._reserved_bytes, self._sender.quota_bytes))
         except Exception as error:
-            asyncio.get_running_loop().call_soon(self._finish, error)
+            asyncio.get_running_loop().call_soon(self.finish, error)
         else:
-            when_done(sent, self._finish)
+            when_done(sent, self.finish)
 
-    def _finish(self, outcome: Answer | Exception) -> None:
+    def finish(self, outcome: Answer | Exception) -> None:
+        """Deliver the outcome of an attempt, or begin another one."""
         if self._attempts == 1:
             self._admission.release(self._size_bytes)
         else:
@@ -232,6 +251,23 @@ class Pending:
                 size_bytes + size_bytes // 4 + SMALL_BYTES
             )  # The result can grow meanwhile.
             self.start(self._client, deliver)
+
+
+class _KeyRead(Pending):
+    """Its first attempt is part of a batch."""
+
+    arguments: tuple[str, int, bytes]
+
+    def _submit(self) -> None:
+        if self._attempts == 1:
+            self._sender.add_to_batch(self)
+        else:
+            super()._submit()
+
+
+def _finish_all(batch: list[_KeyRead], answers: list[Answer] | Exception) -> None:
+    for index, read in enumerate(batch):
+        read.finish(answers[index] if isinstance(answers, list) else answers)
 
 
 def _call_after(iterations: int, function: Callable[[], None]) -> None:

@@ -15,9 +15,11 @@ from .answers import error
 from .state import Component
 
 __all__ = [
+    "KEY_READS_MAX",
     "OLD_RESULT_BYTES_MAX",
     "RESERVE_MORE",
     "RESULT_BYTES_MAX",
+    "SMALL_BYTES",
     "Limits",
     "are_in_force",
     "keys_too_many",
@@ -34,6 +36,12 @@ RESULT_BYTES_MAX: Final = 8 << 20
 
 OLD_RESULT_BYTES_MAX: Final = 16 << 20
 """With earlier rules, a command with a larger result takes effect, but the result is not built."""
+
+SMALL_BYTES: Final = 16 << 10
+"""The memory that a request first reserves for its result."""
+
+KEY_READS_MAX: Final = 128
+"""Maximum number of requests in one call of `Store.read_keys`."""
 
 RESERVE_MORE: Final = -1
 """The code of an answer if the result is larger than its sender has reserved. Nothing has changed, and the text
