@@ -139,7 +139,7 @@ def test_tables_list_every_public_method():
 
 @pytest.mark.parametrize("caller", ["node", "client"])
 def test_commands_keep_call_order(caller, monkeypatch):
-    applied = record(monkeypatch, Objects, "apply")
+    applied = record(monkeypatch, Objects, "start_command")
 
     async def scenario():
         async with running(caller) as objects:

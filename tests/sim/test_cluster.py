@@ -353,7 +353,9 @@ def test_other_commands_than_those_of_others_are_named(monkeypatch: pytest.Monke
 
     apply, twice = Applier._apply, list[object]()
 
-    def planted(self: Any, payloads: list[memoryview]) -> None:
+    def planted(self: Any, payloads: Any) -> None:
+        if not (payloads := list(payloads)):
+            return
         if len(twice) == 1 and self not in twice:
             self.machine.apply(self._codec.decode(payloads[0]))
         twice.append(self)

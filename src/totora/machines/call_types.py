@@ -40,7 +40,7 @@ class CallType:
     schema: the schema of `message`; None: the method is a query, or belongs to totora.
     removed: the version that removed the method or its object; 0: none.
     run: the function that executes a call. Its arguments are the fields of the message.
-    start: the same, but it may raise `steps.Unfinished`; None: the method does not run in steps.
+        It raises `steps.Unfinished` if the method needs further steps.
     """
 
     __slots__ = (
@@ -52,7 +52,6 @@ class CallType:
         "run",
         "schema",
         "since",
-        "start",
         "version",
     )
 
@@ -69,7 +68,6 @@ class CallType:
         if method.changes:
             _require_encodable(f"{kind.__name__}.{method.name}", hints)
         steps = steps_of(method.function)
-        self.start = None if steps is None else _first_step(MethodType(steps, replica))
         self.returns = hints.get("return", Any) if steps is None else get_args(hints["return"])[-1]
         _, *parameters = inspect.signature(method.function).parameters.values()
         tag = f"{replica.__totora__.name}.{method.name}"
@@ -82,10 +80,10 @@ class CallType:
         if method.changes and not is_ready_made(owner):
             self.schema = schema_of(self.message, "the command")
             self.version = joined(self.version, *self.schema.versions)
-        function = method.function
+        function = method.function if steps is None else _first_step(steps)
         if names := [parameter.name for parameter in parameters if parameter.kind == parameter.KEYWORD_ONLY]:
             function = _with_names(function, names)
-        if may_change(self.returns):
+        if steps is None and may_change(self.returns):
             function = _apart(function, self.returns, tag, changes=method.changes)
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns)

@@ -7,9 +7,13 @@ would send it again at each restart.
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeVar
 
-__all__ = ["RUNNING", "Running", "running_here"]
+from .steps import STEP_ITEMS, Steps, Unfinished, advance
+
+__all__ = ["RUNNING", "Running", "marked_steps", "running_here"]
+
+T = TypeVar("T")
 
 
 class Running(Protocol):
@@ -40,6 +44,19 @@ class Running(Protocol):
 
 RUNNING: Final[dict[Running, None]] = {}
 """The state machines that are executing a command or query, in all threads. When a user makes a call, there is rarely one."""
+
+
+def marked_steps(running: Running, steps: Steps[T]) -> Steps[T]:
+    """The same steps, with the state machine in `RUNNING` during each, but not between them."""
+    while True:
+        RUNNING[running] = None
+        try:
+            return advance(steps)
+        except Unfinished:
+            pass
+        finally:
+            del RUNNING[running]
+        yield STEP_ITEMS
 
 
 def running_here() -> Running | None:

@@ -14,10 +14,12 @@ from itertools import islice
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
 
 __all__ = [
+    "STEP_ITEMS",
     "Steps",
     "Unfinished",
     "advance",
     "collect",
+    "complete",
     "finish",
     "in_steps",
     "portions",
@@ -62,6 +64,15 @@ def finish(steps: Steps[T]) -> T:
     except StopIteration as end:
         result: T = end.value
         return result
+
+
+def complete(start: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Call a function that may raise Unfinished, and run its other steps at once."""
+    try:
+        return start(*args, **kwargs)
+    except Unfinished as unfinished:
+        steps: Steps[T] = unfinished.steps
+    return finish(steps)
 
 
 def in_steps(function: Callable[P, Steps[T]]) -> Callable[P, T]:

@@ -2,7 +2,8 @@
 
     committed -> batches (from memory or storage) -> machine.apply -> results -> `calls`: their callers
 
-A batch is executed as a whole before its results are returned.
+A batch is executed as a whole before its results are returned. An entry or a query of totora's own
+objects may continue over several slices (`machines.steps`). Nothing else uses the state machine meanwhile.
 """
 
 from __future__ import annotations
@@ -31,9 +32,10 @@ from ...errors import (
     RaftError,
     Unavailable,
 )
-from ...machines.running import RUNNING
+from ...machines.running import RUNNING, marked_steps
 from ...machines.signature import Signature
 from ...machines.snapshots.footer import require_same_state
+from ...machines.steps import Steps, Unfinished, advance
 from ...ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
 from ...types import LogIndex
 from ...wire.entries import EntryCodec
@@ -61,6 +63,9 @@ PENDING_CALLS_MAX: Final = 65_536
 SLICE_STEPS_MAX: Final = 1_024
 SLICE_NS: Final = 5_000_000
 """A slice ends after this many entries or this time, whichever comes first. Then the event loop runs its other callbacks."""
+
+SLOW_NS: Final = 100_000_000
+"""A command or query is reported if it blocks the event loop for this time."""
 
 WHOLE_MAX: Final = SLICE_STEPS_MAX
 """A batch with more entries is decoded in several steps."""
@@ -110,6 +115,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
     state_bytes: the size of the state in the last snapshot.
     refusal: why calls are refused; None: they are not.
+    on_slow: gets the name and the duration of a slow command or query.
     """
 
     def __init__(
@@ -125,6 +131,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             settings.threshold, (SLICE_STEPS_MAX, WHOLE_MAX, PORTION, CHUNK_BYTES)
         )
         self.machine = machine
+        objects = machine if signature.has_objects else None
+        self._start_command: Callable[[T], object] = getattr(objects, "start_command", machine.apply)
+        self._start_query: Callable[[Any], object] = getattr(objects, "start_query", machine.query)
+        self.on_slow: Callable[[str, int], None] = lambda name, duration_ns: None
         self.program: Final = fingerprint_of(signature.classes)
         self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
         self._codec = codec
@@ -152,8 +162,15 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.upcoming: deque[Batch] = deque()
         self._payloads: Iterator[memoryview] = iter(())
         self._first_index: LogIndex = 1
-        """Of the batch under way, or of the next one; its entries with an outcome are applied."""
+        """Of the current batch, or of the next one; its entries with an outcome are applied."""
         self._outcomes: list[object] = []
+        self._unfinished: Steps[None] | None = None
+        """The rest of a command, or of the beginning of a batch. The state is not consistent until it ends."""
+        self._answering: tuple[object, Steps[object]] | None = None
+        """A query and its remaining steps. They must be dropped before the state changes."""
+        self._until_ns = 0
+        self._asked_ns = 0
+        """The time that queries have taken since the last slice."""
         self._scheduled = False
         self._portion: Timer | None = None
         self._loading = False
@@ -164,7 +181,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._reader: LogReader
         self._run: Run
         self._asking: Run
-        """The same for queries, which have no place in the log."""
+        """The same for queries, which are not in the log."""
         self._clock: Clock
         self._turn: Callable[[], None]
         self._settle: Callable[[Batch], None]
@@ -196,7 +213,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @property
     def is_between_batches(self) -> bool:
-        return not self._is_in_batch and not self._suspended
+        return not (self._is_in_batch or self._unfinished or self._suspended)
 
     @property
     def applied_index(self) -> LogIndex:
@@ -241,6 +258,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._suspended += 1
         self.calls.drop_results()
         self.upcoming.clear()
+        self._unfinished = self._answering = None
         self._payloads = iter(())
 
     def restore(self, pieces: Iterator[bytes]) -> None:
@@ -323,34 +341,60 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._scheduled = False
             return
         # What raises here leaves it scheduled for good: an entry that was begun is neither passed over nor begun again.
-        until_ns = self._clock.now_ns() + SLICE_NS
-        left, steps = self._slice_steps, 1
-        while done := self._step(min(left, steps)):
-            left -= done
-            # The clock is looked at less and less often, unless an entry takes long.
-            steps *= 2
-            if not left or self._clock.now_ns() >= until_ns:
-                break
-        calls = self.calls
-        for _ in range(0 if calls.is_held else min(len(calls.ready), self._slice_steps)):
-            calls.ask_next()
-            if not calls.ready or self._clock.now_ns() >= until_ns:
-                break
-        self._scheduled = False
-        if done or (calls.ready and not calls.is_held):
+        if not self._has_queries:  # An unfinished query has timed out, or will begin again.
+            self._answering = None
+        is_idle = self._execute_entries()
+        if self._has_queries and self._unfinished is None:
+            self._answer_queries()
+        self._scheduled, self._asked_ns = False, 0
+        if not is_idle or self._has_queries:
             self.wake()
-        elif not self._pauses:
+        if is_idle and not self._pauses:
             self._rested(self.applied_index)
+
+    @property
+    def _has_queries(self) -> bool:
+        return bool(self.calls.ready) and not self.calls.is_held and not self._suspended
+
+    def _execute_entries(self) -> bool:
+        """Execute entries for one slice. Returns whether there is nothing more to do."""
+        self._until_ns = self._clock.now_ns() + SLICE_NS
+        left, continued = self._slice_steps, self._unfinished
+        while done := self._step(left):
+            left -= done
+            if not left or self._clock.now_ns() >= self._until_ns:
+                return False
+            if continued and self._unfinished is None:  # Queries go before the next long command.
+                return False
+        return True
+
+    def _answer_queries(self) -> None:
+        """Answer queries for one slice."""
+        until_ns, continued = self._clock.now_ns() + SLICE_NS, self._answering
+        for _ in range(self._slice_steps):
+            self.calls.ask_next()
+            if not self._has_queries or self._clock.now_ns() >= until_ns:
+                return
+            if continued and self._answering is None:  # Commands go before the next long query.
+                return
 
     def _step(self, steps: int) -> int:
         """Execute some entries of a batch, or begin the next one. Returns the number of steps; 0: nothing can be done now."""
-        try:
-            payloads = list(islice(self._payloads, steps))
-        except ProtocolError as error:
-            raise RuntimeError(f"a committed batch is not sound behind entry {self.applied_index}") from error
-        if payloads:
-            self._apply(payloads)
-            return len(payloads)
+        if self._answering is not None:  # The rest of the slice belongs to that query.
+            return steps
+        if self._unfinished is not None:
+            self._advance(self._unfinished)
+            return 1
+        if self._is_in_batch:
+            before = len(self._outcomes)
+            try:
+                self._apply(islice(self._payloads, steps))
+            except ProtocolError as error:
+                raise RuntimeError(
+                    f"a committed batch is damaged after entry {self.applied_index}"
+                ) from error
+            if done := len(self._outcomes) - before + bool(self._unfinished):
+                return done
         if self._outcomes:
             self._end_batch(self._outcomes)
             return 1
@@ -359,11 +403,14 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._pauses or not (self.upcoming or self._refill()):
             return 0
         batch = self.upcoming.popleft()
-        if batch.kind == Kind.ENTRIES:
-            self._begin_commands(batch)
-        else:
-            self._pass_own(batch)
+        self._advance(self._begin_commands(batch) if batch.kind == Kind.ENTRIES else self._pass_own(batch))
         return 1
+
+    def _advance(self, steps: Steps[None]) -> None:
+        """Run up to the next `yield`, which follows a whole step (`marked_steps`)."""
+        self._unfinished = steps
+        if next(steps, None) is None:
+            self._unfinished = None
 
     def _call_due(self) -> bool:
         """Call one of the functions that `at` has got, if its entry is reached."""
@@ -373,20 +420,20 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             due[1]()
         return due is not None
 
-    def _enter(self, batch: Batch) -> None:
+    def _enter(self, batch: Batch) -> Steps[None]:
         """Give the state machine the rules, the version and the time of a batch."""
         self._settle(batch)
         if batch.rules != self._run.rules:
             self._run.rules = batch.rules
             if batch.first_index == 1:
-                self.time.use_version(self.time.version)  # Objects may begin otherwise by these rules.
+                self.time.use_version(self.time.version)  # The initial state may depend on the rules.
         if batch.machine_version > self.time.version or batch.rules != self._rules:
             self._upgrade(batch)
-        if self.time.follow(batch) and self.calls.parked:
+        if (yield from self.time.follow_in_steps(batch)) and self.calls.parked:
             self.calls.parked.changed()
 
-    def _begin_commands(self, batch: Batch) -> None:
-        self._enter(batch)
+    def _begin_commands(self, batch: Batch) -> Steps[None]:
+        yield from self._enter(batch)
         self._payloads = iter(batch.payloads()) if batch.count <= self._whole_count else batch.each_payload()
         self._is_in_batch = True
         if self._is_replaying and self.listener is not None:
@@ -395,10 +442,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 self.replayed_index = batch.last_index
                 self.listener.replaying()
 
-    def _pass_own(self, batch: Batch) -> None:
+    def _pass_own(self, batch: Batch) -> Steps[None]:
         """Pass a batch of a leader. It has no commands, but something may expire, and a query may wait for it."""
         deadline_ns = self.time.next_deadline()
-        self._enter(batch)
+        yield from self._enter(batch)
         if deadline_ns is not None and deadline_ns <= self.time.age_ns:
             self.changed_index = batch.last_index
         self._first_index = batch.last_index + 1
@@ -441,7 +488,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _apply(self, payloads: Iterable[memoryview]) -> None:
         """The work for each entry. Everything that can be done once for a batch is done elsewhere."""
-        read, apply = self._commands.read, self._apply_unless_skipped if self._skipped else self.machine.apply
+        read, apply = (
+            self._commands.read,
+            self._apply_unless_skipped if self._skipped else self._start_command,
+        )
+        now_ns, until_ns = self._clock.now_ns, self._until_ns
         done, outer = self._outcomes.append, sys.exception()
         run = self._run if self.signature.has_objects else None
         if run is not None:
@@ -450,19 +501,33 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             for payload in payloads:
                 try:
                     done(apply(read(payload)))
+                except Unfinished as unfinished:
+                    self._unfinished = self._finish_command(payload, unfinished.steps, outer)
+                    return
                 except BaseException as error:
-                    if not isinstance(error, Exception) or is_local(error, self._rules, outer):
-                        self._fail_locally(self.applied_index + 1, self.name_of(payload), error)
-                    done(self._failed(payload, error))
+                    done(self._failed(payload, error, outer))
+                if now_ns() >= until_ns:
+                    if (duration_ns := now_ns() - until_ns + SLICE_NS) >= SLOW_NS:
+                        self.on_slow(self.name_of(payload), duration_ns)
+                    return
         finally:
             if run is not None:
                 del RUNNING[run]
 
-    def _apply_unless_skipped(self, command: T) -> ResultT_co:
+    def _finish_command(
+        self, payload: memoryview, steps: Steps[object], outer: BaseException | None
+    ) -> Steps[None]:
+        try:
+            outcome = yield from marked_steps(self._run, steps)
+        except Exception as error:
+            outcome = self._failed(payload, error, outer)
+        self._outcomes.append(outcome)
+
+    def _apply_unless_skipped(self, command: T) -> object:
         if self.applied_index + 1 in self._skipped:
             self._log("warning", "command_skipped", index=self.applied_index + 1)
             raise RuntimeError("the command was not executed, because it is in Settings.skip_entries")
-        return self.machine.apply(command)
+        return self._start_command(command)
 
     def name_of(self, payload: memoryview) -> str:
         """The name of a command, without its arguments."""
@@ -487,9 +552,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         error.add_note(note)
         raise error
 
-    def _failed(self, payload: memoryview, error: Exception) -> RaftError:
-        """The outcome of a command that has raised an error."""
+    def _failed(self, payload: memoryview, error: BaseException, outer: BaseException | None) -> RaftError:
+        """The outcome of a command that has raised an error. outer: see `is_local`."""
         index = self.applied_index + 1
+        if not isinstance(error, Exception) or is_local(error, self._rules, outer):
+            self._fail_locally(index, self.name_of(payload), error)
         try:
             self._commands.decode(payload)
         except ValueError as wrong:
@@ -606,23 +673,43 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self, index: LogIndex, query: QueryT_contra, deadline_ns: int, respond: Callable[[Any], None]
     ) -> None:
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
-
-        def ask() -> AnswerT_co:
-            if not self.signature.has_objects:
-                return self.machine.query(query)
-            RUNNING[self._asking] = None
-            try:
-                return self.machine.query(query)
-            finally:
-                del RUNNING[self._asking]
-
+        ask = partial(self._ask, query)
         if self.refusal is not None:
             respond(Unavailable(self.refusal))
         elif index <= self.applied_index and not self._suspended and not self._is_held:
-            self.calls.ask(Query(index, 0, deadline_ns, ask, respond))
+            self._ask_soon(Query(index, 0, deadline_ns, ask, respond))
         else:
             self.calls.await_index(index, deadline_ns, ask, respond)
             self._hurry(index)
+
+    def _ask_soon(self, query: Query) -> None:
+        """Ask at once, unless the state machine is busy, or queries have used the time of a slice."""
+        calls = self.calls
+        if calls.ready or self._unfinished or self._asked_ns >= SLICE_NS:
+            calls.await_index(query.index, query.deadline_ns, query.ask, query.respond)
+            calls.reached(query.index)
+        else:
+            began_ns = self._clock.now_ns()
+            calls.ask(query)
+            self._asked_ns += self._clock.now_ns() - began_ns
+        if calls.ready:
+            self.wake()
+
+    def _ask(self, query: object) -> object:
+        """Run the next step of a query. Raises Unfinished if there are more, and the errors of the query."""
+        answering, self._answering = self._answering, None
+        began_ns = self._clock.now_ns()
+        if self.signature.has_objects:
+            RUNNING[self._asking] = None
+        try:
+            return advance(answering[1]) if answering and answering[0] is query else self._start_query(query)
+        except Unfinished as unfinished:
+            self._answering = query, unfinished.steps
+            raise
+        finally:
+            RUNNING.pop(self._asking, None)
+            if (duration_ns := self._clock.now_ns() - began_ns) >= SLOW_NS:
+                self.on_slow(type(query).__name__, duration_ns)
 
     def _hurry(self, index: LogIndex) -> None:
         """A caller waits for this entry, so do not wait for more entries to execute together."""

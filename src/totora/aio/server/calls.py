@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from ...errors import NodeStopped, NotYet, OutcomeUnknown, QueryFailed, RaftError, Unavailable
+from ...machines.steps import Unfinished
 from ...machines.waiters import topic_of
 from ...session.expiry import next_look_ns
 from ...types import FAR_NS, LogIndex
@@ -171,6 +172,11 @@ class Calls:
         unwoken = self.parked.unsubscribe(query.number) if query.is_late else None
         try:
             answer = query.ask()
+        except Unfinished:
+            self.count += 1
+            self._next(query.deadline_ns)
+            self.ready.appendleft(query)
+            return
         except NotYet as refusal:
             self._park(query, refusal.with_traceback(None))
             return
@@ -210,11 +216,10 @@ class Calls:
         self.count += 1
 
     def reached(self, index: LogIndex) -> None:
-        """The entries up to `index` are executed. Ask the queries that waited for that."""
+        """The entries up to `index` are executed. The queries that waited for that become ready."""
         queries = self._queries
         while queries and queries[0].index <= index and not self.is_held:
-            self.count -= 1
-            self.ask(heappop(queries))
+            self.ready.append(heappop(queries))
 
     # -- time, and the end
 

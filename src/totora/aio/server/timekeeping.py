@@ -16,7 +16,8 @@ import msgspec
 from ...core.batch import Batch, LogClock
 from ...core.roles import Leader
 from ...core.version_numbers import program_of
-from ...machines.running import RUNNING, Running
+from ...machines.running import RUNNING, Running, marked_steps
+from ...machines.steps import Steps, finish
 from ...ports import Clock, NumberingMachine, TimedMachine, Timer, VersionedMachine
 from ...session.engine import Engine
 from ...types import LogIndex
@@ -67,6 +68,9 @@ class MachineTime:
         self._begin_term: Callable[[], None] | None = (
             getattr(machine, "begin_term", None) if has_objects else None
         )
+        self._in_steps: Callable[[int], Steps[None]] | None = (
+            getattr(machine, "pass_time_in_steps", None) if has_objects else None
+        )
         self._election_ns: int | None = None
         """The age of the log at the last change of the term; None: none was applied."""
         self.version = 1
@@ -111,6 +115,10 @@ class MachineTime:
 
     def follow(self, batch: Batch) -> bool:
         """The state machine has reached this batch. Returns whether time has passed since the last one."""
+        return finish(self.follow_in_steps(batch))
+
+    def follow_in_steps(self, batch: Batch) -> Steps[bool]:
+        """The steps of `follow`."""
         before_ns, self._rules = self._log_clock.age_ns, batch.rules
         if batch.term != self._log_clock.term and self._log_clock.term:
             self._election_ns = before_ns
@@ -118,8 +126,14 @@ class MachineTime:
                 self._call(self._begin_term)
         if self._log_clock.advance(batch.term, batch.leader_time_ns) == before_ns:
             return False
-        self.tell()
-        return self.passes
+        if self._in_steps is None or self._run is None:
+            self.tell()
+            return self.passes
+        try:
+            yield from marked_steps(self._run, self._in_steps(self.age_ns))
+        except Exception as error:
+            self._failed("pass_time", error)
+        return True
 
     def tell(self) -> None:
         """Tell the state machine the age of the log. It may be told twice."""
@@ -144,15 +158,18 @@ class MachineTime:
         try:
             return method(*arguments)
         except Exception as error:
-            if is_local(error, self._rules):
-                raise
-            if self._complained.allows(method.__name__, self._clock.now_ns()):
-                cause = f"{type(error).__name__}: {error}"
-                self._log("error", "machine_failed", method=method.__name__, age_ns=self.age_ns, cause=cause)
+            self._failed(method.__name__, error)
             return None
         finally:
             if self._run is not None:
                 del RUNNING[self._run]
+
+    def _failed(self, method: str, error: Exception) -> None:
+        if is_local(error, self._rules):
+            raise error
+        if self._complained.allows(method, self._clock.now_ns()):
+            cause = f"{type(error).__name__}: {error}"
+            self._log("error", "machine_failed", method=method, age_ns=self.age_ns, cause=cause)
 
     def part(self) -> bytes:
         """The part of a snapshot with time and version."""

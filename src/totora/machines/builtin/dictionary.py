@@ -16,6 +16,7 @@ from ..containers.deadlines import Deadlines
 from ..containers.sorted_keys import SortedKeys
 from ..idle_prefixes import IdlePrefixes
 from ..replicated import Replicated, command, query
+from ..steps import Steps, in_steps
 
 __all__ = ["CHANGES_MAX", "Dictionary", "Item"]
 
@@ -159,10 +160,12 @@ class Dictionary(Replicated):
 
     # -- time
 
-    def pass_time(self, age_ns: int) -> None:
+    @in_steps
+    def pass_time(self, age_ns: int) -> Steps[None]:
         super().pass_time(age_ns)
         for key in self._deadlines.take_due(age_ns):
             self._remove(self.items[key])
+            yield 1
 
     def next_deadline(self) -> int | None:
         return self._deadlines.earliest()
