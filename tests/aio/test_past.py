@@ -64,8 +64,8 @@ def test_the_state_after_each_entry(tmp_path: Path) -> None:
         assert ledger.amounts == amounts
         assert ledger.total.direct() == sum(amounts)
         assert sorted(ledger.ages) == amounts
-    # The last entry may have been committed without a later write that says so.
-    assert state_at(tmp_path / "1", objects()) >= max(states)  # The note of the stop follows.
+    # The note of the stop is the last entry. No later write may say that it is committed.
+    assert state_at(tmp_path / "1", objects()) in (max(states), max(states) + 1)
     with pytest.raises(OutOfRange):
         state_at(tmp_path / "1", objects(), max(states) + 100)
 

@@ -16,7 +16,7 @@ import enum
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from functools import cache, cached_property, partial
+from functools import cached_property, partial
 from inspect import getattr_static, unwrap
 from itertools import chain, count, islice, pairwise
 from random import Random
@@ -58,9 +58,10 @@ def _known(kind: type[Replicated]) -> frozenset[str]:
     return frozenset({"__totora__", *state_of(kind).attributes, *made})
 
 
-@cache
 def _used_by_prepare(kind: type[Replicated]) -> dict[str, bool]:
     """The annotated attributes that `prepare()` uses, and whether each is assigned before it is read."""
+    if kind.prepare is Replicated.prepare:
+        return {}
     used: dict[str, bool] = {}
 
     def visit(name: str, is_assigned: bool) -> None:
