@@ -6,9 +6,9 @@ import pytest
 
 from totora.core import effects as fx
 from totora.core import proposals, reads, summary
+from totora.core.batch import UNCOMMITTED_BYTES_MAX
 from totora.core.effects import Refused
 from totora.core.messages import AppendAccepted, AppendEntries
-from totora.core.proposals import UNCOMMITTED_BYTES_MAX
 from totora.core.summary import session_number
 
 from .cluster import Cluster, chosen

@@ -9,11 +9,13 @@ a release corrects the result of a state machine (docs/design/rules.md).
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from ..errors import ConfigurationError
-from .state import State
 from .version_numbers import joined, library_of, library_version, program_of
+
+if TYPE_CHECKING:  # Clients need only the constants.
+    from .state import State
 
 __all__ = [
     "KIND_RULES",

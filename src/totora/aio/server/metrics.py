@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from itertools import accumulate
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
-from ...core.proposals import UNCOMMITTED_BYTES_MAX
+from ...core.batch import UNCOMMITTED_BYTES_MAX
 from ...core.roles import Leader
 from ...session.engine import Engine
 from ...session.proposals import PENDING_PROPOSALS_MAX

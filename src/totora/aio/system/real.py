@@ -17,7 +17,6 @@ from .descriptors import has_spare
 from .disk import RealDisk
 from .log_messages import log_event
 from .network import AsyncioNetwork
-from .node_disk import NodeDisk
 from .worker import ThreadWorker
 
 __all__ = ["node_ports", "real_ports", "release_abandoned"]
@@ -92,7 +91,11 @@ def real_ports(
 ) -> Ports:
     """The ports on the running event loop. Logs go to the logger `totora`. nodes: see `AsyncioNetwork`."""
     loop = asyncio.get_running_loop()
-    disk = None if data_dir is None else NodeDisk(fspath(data_dir))
+    disk = None
+    if data_dir is not None:
+        from .node_disk import NodeDisk  # Clients do not load the storage.
+
+        disk = NodeDisk(fspath(data_dir))
     return Ports(
         network=AsyncioNetwork(tls, nodes),
         clock=LoopClock(loop),

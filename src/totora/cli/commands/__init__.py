@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from difflib import get_close_matches
 from importlib import import_module
 from typing import Final
@@ -102,4 +103,7 @@ class _LazyCommands(Commands):
 )
 @click.version_option(__version__, message="totora %(version)s")
 def totora() -> None:
-    """The group does nothing itself."""
+    """Runs when the command is imported. Later garbage collections skip the objects of the imports."""
+    if not gc.isenabled():
+        gc.freeze()
+        gc.enable()
