@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from inspect import iscoroutinefunction
 from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
+
+import msgspec
 
 from ..errors import ConfigurationError
 from ..wire.catalog import ObjectTypes
@@ -17,8 +18,7 @@ from .snapshots.checksums import fingerprint
 __all__ = ["Described", "Signature", "signature_of", "versions_of"]
 
 
-@dataclass(frozen=True, slots=True)
-class Signature:
+class Signature(msgspec.Struct, frozen=True):
     """The types of a state machine. Any: the type is unknown.
 
     command: the type of its commands.
@@ -46,14 +46,14 @@ class Signature:
     packages: frozenset[str]
     has_objects: bool = False
     version: int = 1
-    since: Mapping[type, int] = field(default_factory=dict)
+    since: Mapping[type, int] = {}
     troubles: Sequence[str] = ()
-    values: Mapping[str, Form] = field(default_factory=dict)
-    result_types: Mapping[str, int] = field(default_factory=dict)
+    values: Mapping[str, Form] = {}
+    result_types: Mapping[str, int] = {}
     classes: Sequence[type] = ()
-    removed: Mapping[type, int] = field(default_factory=dict)
+    removed: Mapping[type, int] = {}
     builtin: frozenset[str] = frozenset()
-    objects: Mapping[str, ObjectTypes] = field(default_factory=dict)
+    objects: Mapping[str, ObjectTypes] = {}
     baseline: int = 1
 
 

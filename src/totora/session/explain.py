@@ -9,16 +9,13 @@ from typing import Final
 from ..core.quorum import has_quorum
 from ..core.raft import Raft
 from ..core.roles import Candidate, Leader, PreCandidate
-from ..types import NodeId
+from ..types import BEHIND, NodeId
 
-__all__ = ["BEHIND", "explain", "explain_version"]
+__all__ = ["explain", "explain_version"]
 
 
 LATE_S: Final = 1.0
 """A write or an answer that takes longer than this is reported as a problem."""
-
-BEHIND: Final = 10_000
-"""A follower is reported if it is missing more entries than this."""
 
 
 def explain(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str | None:

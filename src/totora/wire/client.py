@@ -1,7 +1,6 @@
 """Messages between client processes and nodes, except `Propose` and its answers. Their tags start at 32."""
 
-from __future__ import annotations
-
+# Annotations are not postponed here: each process would compile them again at its first connection.
 from typing import Final, Literal, TypeAlias, get_args
 
 import msgspec

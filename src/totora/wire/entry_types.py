@@ -227,8 +227,7 @@ class EntryTypes:
 _PLACE: Final = re.compile(r"\[(\d+)\](.*)`$")
 
 
-@dataclass(frozen=True, slots=True)
-class NodeTypes:
+class NodeTypes(msgspec.Struct, frozen=True):
     """The entry types that a node sends in a handshake, and compares with those of others.
 
     fingerprint: the fingerprint for nodes of the first release. It is stored in the data directory, because other versions of

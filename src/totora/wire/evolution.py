@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar
+
+import msgspec
 
 from ..core.version_numbers import PROGRAM_VERSION_MAX
 from ..errors import ConfigurationError
@@ -17,13 +18,12 @@ _ATTRIBUTE: Final = "__totora_evolution__"
 _NOTHING: Final[Mapping[str, Any]] = {}
 
 
-@dataclass(frozen=True, slots=True)
-class Evolution:
+class Evolution(msgspec.Struct, frozen=True):
     """The declared changes of a class. See `evolved`."""
 
-    added: Mapping[str, int] = field(default_factory=dict)
-    renamed: Mapping[str, str] = field(default_factory=dict)
-    removed: Mapping[str, int] = field(default_factory=dict)
+    added: Mapping[str, int] = {}
+    renamed: Mapping[str, str] = {}
+    removed: Mapping[str, int] = {}
     since: int = 1
 
 

@@ -6,7 +6,6 @@ Each type is examined once. Values are checked only if their type can lose data,
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable, Sequence
 from types import UnionType
 from typing import Any, Final, Union, cast, get_args, get_origin
@@ -92,8 +91,7 @@ def _check_zone(value: Any, place: str) -> None:
         )
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Losses:
+class Losses(msgspec.Struct, frozen=True):
     """The checks for entries of one type.
 
     exact: the type for a trial decoding. It is the entry type, but its structs forbid unknown fields. This finds instances of

@@ -7,8 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, TypeAlias
 
 from ...errors import RaftError, Unavailable
-from ...session.explain import BEHIND
-from ...types import Address, NodeId, NodeStatus, format_address
+from ...types import BEHIND, Address, NodeId, NodeStatus, format_address
 
 __all__ = [
     "ASK_S",

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, Concatenate, ParamSpec
 
 import click
+import msgspec
 
 from ...types import Address, NodeId
 from .options import (
@@ -24,8 +24,7 @@ __all__ = ["ClusterOptions", "cluster_options"]
 P = ParamSpec("P")
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterOptions:
+class ClusterOptions(msgspec.Struct, frozen=True):
     """The values of these options. nodes: empty if --nodes is optional for the command and was not given."""
 
     nodes: dict[NodeId, Address]

@@ -5,11 +5,11 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
+import msgspec
 
 from ...config import checked_nodes, is_loopback
 from ...core.configuration import MEMBERS_MAX
@@ -196,8 +196,7 @@ bind_option: Final = click.option(
 json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 
 
-@dataclass(frozen=True, slots=True)
-class Security:
+class Security(msgspec.Struct, frozen=True):
     """How to connect to other nodes. files: the certificate, key and CA. None: connections are not encrypted."""
 
     files: tuple[Path, Path, Path] | None

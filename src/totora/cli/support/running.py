@@ -117,7 +117,7 @@ def ask(options: ClusterOptions, question: Callable[[Client[Any]], Awaitable[T]]
         except RaftError as error:
             raise Failed(await why_failed(options, error, of_objects="objects" in contents)) from error
 
-    return run(asking, "at once")
+    return run(asking, "at once", use_uvloop=False)  # Its import takes longer than it would save.
 
 
 async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: bool = False) -> str:

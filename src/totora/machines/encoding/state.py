@@ -228,8 +228,7 @@ class Attribute:
         return decoded
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Changes:
+class Changes(msgspec.Struct, frozen=True):
     """The renamed and removed attributes of a class.
 
     renamed: the first name of each renamed attribute, by its current name.
