@@ -20,6 +20,7 @@ from .store import Answer, Store
 from .store.rights import ROOT
 from .store.store import QUOTA_BYTES
 from .store.transactions import check_count, only_reads
+from .store.watching import Cursor
 from .wire.kv import (
     CompactionRequest,
     Compare,
@@ -37,8 +38,6 @@ from .wire.kv import (
     RequestOp,
     TxnRequest,
     TxnResponse,
-    WatchCreateRequest,
-    WatchResponse,
 )
 from .wire.message import M, Message
 from .wire.protobuf import decode, encode
@@ -207,8 +206,8 @@ class Etcd(ReadyMade[Store]):
 
         Raises EtcdError if the history does not contain this revision any more. If a step is cancelled, no change is lost.
         """
-        key = _bytes(prefix) or b"\0"
-        wanted = WatchCreateRequest(key=key, range_end=end_of_prefix(_bytes(prefix)), start_revision=revision)
+        cursor = Cursor(_bytes(prefix) or b"\0", end_of_prefix(_bytes(prefix)), revision)
+        wanted = cursor.request
 
         async def read() -> Iterable[Event]:
             if not wanted.start_revision:
@@ -218,9 +217,7 @@ class Etcd(ReadyMade[Store]):
                 self.machine.caller,
                 partial(self.machine.read_as_user, self._user, 0, "watch", encode(wanted)),
             )
-            events = _decoded(WatchResponse, answer).events
-            wanted.start_revision = answer.revision + 1
-            return events
+            return cursor.advance(_accepted(answer))
 
         return Stream(read, self.machine)
 

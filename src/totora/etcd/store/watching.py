@@ -4,50 +4,74 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from io import BytesIO
-from itertools import groupby
-from operator import attrgetter
-from typing import Final
+from typing import Annotated, Final
 
 from ...errors import NotYet
 from ...machines.steps import Steps
-from ..wire.kv import WatchCreateRequest
-from ..wire.protobuf import varint
+from ..wire.kv import Event, WatchCreateRequest, WatchResponse
+from ..wire.protobuf import decode, encode, varint
 from .answers import Answer
 from .history import Change
 
-__all__ = ["EVENTS_TAG", "PORTION", "next_changes"]
+__all__ = ["EVENTS_TAG", "ChangesRequest", "Cursor", "next_changes"]
 
 EVENTS_TAG: Final = b"\x5a"
 """Precedes the length of each event in an encoded `WatchResponse`."""
 
 PORTION: Final = 1_000
 PORTION_BYTES: Final = 1 << 20
-"""An answer ends with the revision that reaches one of these limits. The first one also counts changes of other keys."""
+"""An answer ends when it reaches one of these limits. The first one also counts changes of other keys."""
+
+
+class ChangesRequest(WatchCreateRequest):
+    """first_number: the first change to report (`Version.number`). Without `fragment`, revisions are not split."""
+
+    first_number: Annotated[int, 100] = 0
+
+
+class _ChangesResponse(WatchResponse):
+    """next_number: for the next request; 0: the node has release 23565f5, which returns whole revisions."""
+
+    next_number: Annotated[int, 100] = 0
+
+
+class Cursor:
+    """The position of a watch. request: asks for its next changes."""
+
+    def __init__(self, key: bytes, range_end: bytes, revision: int) -> None:
+        self.request: Final = ChangesRequest(key, range_end, revision, fragment=True)
+        self._returned = 0
+        """How many events of the start revision were returned."""
+
+    def advance(self, answer: Answer) -> list[Event]:
+        """The new events in an answer to `request`."""
+        response, request = decode(_ChangesResponse, answer.body), self.request
+        events = response.events if response.next_number else response.events[self._returned :]
+        if answer.revision >= request.start_revision:
+            self._returned = 0
+        self._returned += sum(each.kv.mod_revision > answer.revision for each in events if each.kv)
+        request.start_revision, request.first_number = answer.revision + 1, response.next_number
+        return events
 
 
 def next_changes(
-    changes: Iterable[Change], request: WatchCreateRequest, encode_event: Callable[[Change], bytes]
+    changes: Iterable[Change], request: ChangesRequest, encode_event: Callable[[Change], bytes]
 ) -> Steps[Answer]:
-    """The changes in the range of a request, as an encoded `WatchResponse`. The next request continues after the revision of the
-    answer. Raises NotYet if there are none.
-
-    changes: the changes from the start revision on, at least `PORTION` if there are so many.
-    """
+    """The first changes in the range of a request, and the last complete revision. Raises NotYet if there are none."""
     key, end = request.key, request.range_end
-    out = BytesIO()  # One revision can delete all keys, so no object is kept for each event.
-    seen = size_bytes = last_revision = 0
-    for revision, group in groupby(changes, attrgetter("revision")):
-        last_revision = revision
-        for change in group:
-            seen += 1
-            yield 1
-            name = change.key
-            if name == key if not end else name >= key and (end == b"\0" or name < end):
-                event = encode_event(change)
-                size_bytes += len(event)
-                out.write(EVENTS_TAG + varint(len(event)) + event)
-        if seen >= PORTION or size_bytes >= PORTION_BYTES:
+    out = BytesIO()
+    seen = revision = number = 0
+    for change in changes:
+        is_full = seen >= PORTION or out.tell() >= PORTION_BYTES
+        if is_full and (request.fragment or change.revision > revision):
+            revision = change.revision - 1
             break
-    if not size_bytes and seen < PORTION:
+        seen, revision, number, name = seen + 1, change.revision, change.version.number, change.key
+        yield 1
+        if name == key if not end else name >= key and (end == b"\0" or name < end):
+            event = encode_event(change)
+            out.write(EVENTS_TAG + varint(len(event)) + event)
+    if not out.tell() and seen < PORTION:
         raise NotYet("nothing has changed in this range")
-    return Answer(last_revision, out.getvalue())
+    out.write(encode(_ChangesResponse(next_number=number + 1)))
+    return Answer(revision, out.getvalue())
