@@ -8,6 +8,7 @@ from functools import lru_cache
 from typing import Final
 
 from ..config import Settings
+from .env.sampling import pick
 
 __all__ = ["SmallThresholds"]
 
@@ -29,5 +30,4 @@ class SmallThresholds(Settings):
 @lru_cache(maxsize=64)
 def _choose(seed: int, default: int) -> int:
     choices = (default, *(SIZES_BYTES if default > SIZES_BYTES[-1] else COUNTS))
-    chosen = choices[int(random.Random(seed + default).random() * len(choices))]
-    return min(default, chosen)
+    return min(default, pick(random.Random(seed + default), choices))

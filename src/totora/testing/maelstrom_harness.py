@@ -20,10 +20,9 @@ import random
 import shutil
 import sys
 import tempfile
-from collections import Counter
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, BinaryIO, Final, get_args
+from typing import Any, Final, get_args
 
 import msgspec
 
@@ -50,8 +49,8 @@ class _Report(msgspec.Struct, kw_only=True):
     partitions: int
     kills: int
     recovered_s: dict[str, float | None]
-    linearizable: bool | None
-    history: str | None
+    linearizable: bool | None = None
+    history: str | None = None
 
 
 async def _now_and_then(
@@ -109,8 +108,8 @@ class _Faults:
         await self._cluster.start(self._cluster.down)
 
 
-async def _run(options: argparse.Namespace, folder: Path, history: list[Operation]) -> dict[str, Any]:
-    """Run the nodes, the clients and the faults. Returns the data for the report. Raises Broken."""
+async def _run(options: argparse.Namespace, folder: Path, history: list[Operation]) -> _Report:
+    """Run the nodes, the clients and the faults. The report has no verdict yet. Raises Broken."""
     chance = random.Random(options.seed)
     weather = Weather(options.latency_ms / 1e3, options.latency_dist, options.loss, options.duplicate)
     of_network, of_clients, of_faults = (random.Random(chance.getrandbits(64)) for _ in range(3))
@@ -149,14 +148,18 @@ async def _run(options: argparse.Namespace, folder: Path, history: list[Operatio
         if cluster.broken.done():
             cluster.broken.exception()
         await asyncio.sleep(0)  # Let the event loop close the pipes.
-    return {
-        "counts": clients.counts,
-        "latencies_ns": sorted(clients.latencies_ns),
-        "messages": {name: cluster.counts[name] for name in ("sent", "lost", "doubled", "cut")},
-        "partitions": faults.partitions,
-        "kills": faults.kills,
-        "recovered_s": recovered_s,
-    }
+    return _Report(
+        operations=clients.counts.total(),
+        succeeded=clients.counts["succeeded"],
+        refused=clients.counts["refused"],
+        unavailable=clients.counts["unavailable"],
+        unknown=clients.counts["unknown"],
+        latency_ms=_percentiles_ms(sorted(clients.latencies_ns)),
+        messages={name: cluster.counts[name] for name in ("sent", "lost", "doubled", "cut")},
+        partitions=faults.partitions,
+        kills=faults.kills,
+        recovered_s=recovered_s,
+    )
 
 
 async def _first_to_end(main: Any, *others: asyncio.Future[None]) -> Any:
@@ -176,26 +179,13 @@ async def _first_to_end(main: Any, *others: asyncio.Future[None]) -> Any:
 # -- the report
 
 
-def _report(known: dict[str, Any], verdict: Verdict, kept: Path | None) -> _Report:
-    counts: Counter[str] = known.pop("counts")
-    latencies_ns: list[int] = known.pop("latencies_ns")
+def _percentiles_ms(latencies_ns: list[int]) -> dict[str, float]:
     ranks = {"median": 0.5, "p95": 0.95, "p99": 0.99, "max": 1.0}
-    latency_ms = {
+    return {
         name: latencies_ns[min(len(latencies_ns) - 1, int(len(latencies_ns) * rank))] / 1e6
         for name, rank in ranks.items()
         if latencies_ns
     }
-    return _Report(
-        operations=counts.total(),
-        succeeded=counts["succeeded"],
-        refused=counts["refused"],
-        unavailable=counts["unavailable"],
-        unknown=counts["unknown"],
-        latency_ms=latency_ms,
-        linearizable=True if verdict.ok else None if not verdict.violations else False,
-        history=None if kept is None else str(kept / HISTORY),
-        **known,
-    )
 
 
 def _account(report: _Report, verdict: Verdict) -> str:
@@ -319,14 +309,16 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         history: list[Operation] = []
         try:
-            known = asyncio.run(_run(options, folder, history))
+            report = asyncio.run(_run(options, folder, history))
         finally:
-            with (folder / HISTORY).open("wb") as file:
-                _write(file, history)
+            ordered = sorted(history, key=lambda operation: operation.call_ns)
+            (folder / HISTORY).write_bytes(b"".join(line + b"\n" for line in dump_history(ordered)))
         verdict = check_history(history)
         keep = keep or not verdict.ok
-        report = _report(known, verdict, folder if keep else None)
-        sys.stdout.write(_json(report) if options.as_json else _account(report, verdict) + "\n")
+        report.linearizable = verdict.ok if verdict.ok or verdict.violations else None
+        report.history = str(folder / HISTORY) if keep else None
+        text = msgspec.json.encode(report).decode() if options.as_json else _account(report, verdict)
+        sys.stdout.write(text + "\n")
         return 0 if verdict.ok else 1
     except Broken as error:
         keep = True
@@ -337,15 +329,6 @@ def main(arguments: list[str] | None = None) -> int:
     finally:
         if not keep:
             shutil.rmtree(folder)
-
-
-def _write(file: BinaryIO, history: list[Operation]) -> None:
-    ordered = sorted(history, key=lambda operation: operation.call_ns)
-    file.writelines(line + b"\n" for line in dump_history(ordered))
-
-
-def _json(report: _Report) -> str:
-    return msgspec.json.encode(report).decode() + "\n"
 
 
 if __name__ == "__main__":

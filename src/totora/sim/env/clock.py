@@ -9,22 +9,28 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
 import heapq
 from collections.abc import Callable, Coroutine, Generator
+from contextvars import Context
 from typing import Any, Final, NoReturn, TypeVar
 
 from .gate import ARRIVAL, TIMER, Gate
 
-__all__ = ["Deadlock", "Endless", "VirtualClock", "VirtualLoop", "VirtualTimer"]
+__all__ = ["CLOCK_ERROR", "MS", "Deadlock", "Endless", "S", "VirtualClock", "VirtualLoop", "VirtualTimer"]
 
 T = TypeVar("T")
+
+S: Final = 1_000_000_000
+MS: Final = 1_000_000
 
 TURNS_AT_ONE_TIME_MAX: Final = 1_000_000
 """The maximum number of loop iterations at one virtual time. After it, the run fails with `Endless`."""
 
 WIND_UP_NS: Final = 60_000_000_000
 """The maximum virtual time for remaining tasks to end after a run."""
+
+CLOCK_ERROR: Final = 1.2
+"""The tolerance for a node's clock, which may be wrong by a tenth (fault `drift`), as a factor."""
 
 EPOCH_NS: Final = 1_700_000_000_000_000_000
 
@@ -106,30 +112,21 @@ class VirtualLoop(asyncio.BaseEventLoop):
         heapq.heappush(self._heap, (max(when_ns, self.now_ns), priority, self._order, timer))
         return timer
 
+    def call_later_ns(self, delay_ns: int, callback: Callable[[], object]) -> VirtualTimer:
+        return self.call_at_ns(self.now_ns + delay_ns, callback)
+
     def call_later(  # type: ignore[override]
-        self,
-        delay: float,
-        callback: Callable[..., object],
-        *args: Any,
-        context: contextvars.Context | None = None,
+        self, delay: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> asyncio.TimerHandle:
         return self._call_at_ns(self.now_ns + round(delay * 1e9), callback, args, context)
 
     def call_at(  # type: ignore[override]
-        self,
-        when: float,
-        callback: Callable[..., object],
-        *args: Any,
-        context: contextvars.Context | None = None,
+        self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> asyncio.TimerHandle:
         return self._call_at_ns(round(when * 1e9), callback, args, context)
 
     def _call_at_ns(
-        self,
-        when_ns: int,
-        callback: Callable[..., object],
-        args: tuple[Any, ...],
-        context: contextvars.Context | None,
+        self, when_ns: int, callback: Callable[..., object], args: tuple[Any, ...], context: Context | None
     ) -> asyncio.TimerHandle:
         handle = asyncio.TimerHandle(when_ns / 1e9, callback, args, self, context)
 
@@ -206,12 +203,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def create_task(self, coro: Any, *, name: object = None, **options: Any) -> asyncio.Task[Any]:
         self._task_number += 1
-        label = (
-            str(name)
-            if name is not None
-            else f"{self._task_number}-{getattr(coro, '__qualname__', type(coro).__name__)}"
-        )
-        task: asyncio.Task[Any] = super().create_task(coro, name=label, **options)
+        if name is None:
+            name = f"{self._task_number}-{getattr(coro, '__qualname__', type(coro).__name__)}"
+        task: asyncio.Task[Any] = super().create_task(coro, name=str(name), **options)
         self._tasks[task] = None
         if (gate := Gate.inside()) is not None:
             gate.adopt(task)
@@ -257,7 +251,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     # -- not available in virtual time
 
     def call_soon_threadsafe(  # type: ignore[override]
-        self, callback: Callable[..., object], *args: Any, context: contextvars.Context | None = None
+        self, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
         return self.call_soon(callback, *args, context=context)
 

@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypeAlias
 
+from .sampling import pick
+
 SECTOR_BYTES = 512
 
 Fate = Literal["lost", "kept", "torn"]
@@ -50,10 +52,6 @@ class Inode:
         for offset, piece in self.unsynced:
             _put(self.durable, offset, piece)
         self.unsynced.clear()
-
-
-def _ignore(change: Change) -> None:
-    pass
 
 
 def _put(data: bytearray, offset: int, piece: bytes) -> None:
@@ -161,7 +159,7 @@ class MemoryDisk:
         self.locks: set[str] = set()
         self.operations: list[tuple[str, str, int]] = []
         self.fault: Callable[[str, str], None] | None = None
-        self.on_change: Callable[[Change], None] = _ignore
+        self.on_change: Callable[[Change], None] = lambda change: None
         self.capacity_bytes: int | None = None
         self.used_bytes = 0
         self.sector_bytes = SECTOR_BYTES
@@ -241,13 +239,12 @@ class MemoryDisk:
 
     def crash(self, chance: random.Random, fate: Fate = "torn") -> None:
         """Simulate a power failure: unsynced data is lost, torn or kept, locks are released, and open files become invalid."""
-        self.life += 1
-        self.locks.clear()
+        self.process_died()
         if fate == "kept" and self.unsynced_names:
             self.durable_names = self.unsynced_names[-1]
         elif fate == "torn" and self.unsynced_names:
             survivors = [self.durable_names, *self.unsynced_names]
-            self.durable_names = survivors[int(chance.random() * len(survivors))]
+            self.durable_names = pick(chance, survivors)
         self.unsynced_names.clear()
         self.names = dict(self.durable_names)
         for inode in self.names.values():
@@ -259,19 +256,17 @@ class MemoryDisk:
 
     def copy(self, names: Iterable[str] | None = None) -> MemoryDisk:
         """Return an independent disk with these files, by default with all. All data on it is durable."""
-        copy = MemoryDisk(self.path)
-        for name in self.names if names is None else names:
-            inode = self.names[name]
-            copy.names[name] = Inode(bytearray(inode.data), bytearray(inode.data))
-        copy.durable_names = dict(copy.names)
-        return copy
+        return self._with_files(
+            {name: self.names[name].data for name in (self.names if names is None else names)}
+        )
 
     def durable_copy(self) -> MemoryDisk:
         """Return a disk with the data that a power failure would leave if all unsynced data were lost."""
+        return self._with_files({name: inode.durable for name, inode in self.durable_names.items()})
+
+    def _with_files(self, files: dict[str, bytearray]) -> MemoryDisk:
         copy = MemoryDisk(self.path)
-        for name, inode in self.durable_names.items():
-            data = bytearray(inode.durable)
-            copy.names[name] = Inode(bytearray(data), data)
+        copy.names = {name: Inode(bytearray(data), bytearray(data)) for name, data in files.items()}
         copy.durable_names = dict(copy.names)
         return copy
 
@@ -311,10 +306,9 @@ class MemoryDisk:
 
     def wipe(self) -> None:
         """Replace the disk with an empty one."""
-        self.life += 1
+        self.process_died()
         self.names, self.durable_names = {}, {}
         self.unsynced_names.clear()
-        self.locks.clear()
         self.used_bytes = 0
 
     def truncate(self, name: str, size_bytes: int) -> None:

@@ -12,12 +12,14 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, TypeAlias
+from itertools import product
+from typing import Any, Final, TypeAlias
 
 from ...ports import Datagrams, Listener, Random, Stream, StreamHandler
 from ...types import Address
 from .clock import VirtualLoop
 from .gate import Gate
+from .sampling import between
 
 __all__ = ["Ether", "Link", "VirtualNetwork"]
 
@@ -68,10 +70,8 @@ class Link:
 class _End:
     """One end of a stream: `ports.Stream` for the node, and the data in transit from here to the other end."""
 
-    def __init__(
-        self, ether: Ether, network: VirtualNetwork, handler: StreamHandler | None, peer_host: str
-    ) -> None:
-        self._ether = ether
+    def __init__(self, network: VirtualNetwork, handler: StreamHandler | None, peer_host: str) -> None:
+        self._ether = network.ether
         self._network = network
         self._handler = handler
         self.host = network.host
@@ -100,14 +100,18 @@ class _End:
             self._push(data)
 
     def close(self) -> None:
-        if self._network.gate.leaves() and not self.closed:
-            self._push(_END)
-            self._lose_soon(None)
+        self._close_with(_END)
 
     def abort(self) -> None:
+        self._close_with(_RESET)
+
+    def _close_with(self, item: _Item) -> None:
+        """Close the stream for the node. `lost` is called later, never inside the node's own call."""
         if self._network.gate.leaves() and not self.closed:
-            self._push(_RESET)
-            self._lose_soon(None)
+            self._push(item)
+            self.closed = True
+            self._ether.loop.call_soon(self._network.gate.enter, lambda: self.handler.lost(None))
+            self._ether.forget(self)
 
     # -- to the other end
 
@@ -190,33 +194,17 @@ class _End:
 
     def _ended(self, error: Exception | None) -> None:
         if not self.closed:
-            self._lose(error)
+            self.closed = True
+            self._ether.forget(self)
+            self.handler.lost(error)
             if error is None:
                 self._push(_END)
 
-    def _lose_soon(self, error: Exception | None) -> None:
-        """Close the stream for the node. `lost` is called later, never inside the node's own call."""
-        self.closed = True
-        self._ether.loop.call_soon(self._network.gate.enter, lambda: self.handler.lost(error))
-        self._ether.forget(self)
-
-    def _lose(self, error: Exception | None) -> None:
-        self.closed = True
-        self._ether.forget(self)
-        self.handler.lost(error)
-
-    def give_up(self) -> None:
-        """Close the stream with a timeout, because the other end does not answer."""
+    def fail(self, code: int, text: str) -> None:
+        """Drop the data in transit, and end the stream with this OSError."""
         self._under_way.clear()
         self._blocked = 0
-        if not self.gone:
-            self._network.gate.enter(lambda: self._ended(TimeoutError(errno.ETIMEDOUT, "timed out")))
-
-    def reset(self) -> None:
-        """Break the stream, as a device in the network can do."""
-        self._under_way.clear()
-        self._blocked = 0
-        self._network.gate.enter(lambda: self._ended(ConnectionResetError(errno.ECONNRESET, "reset")))
+        self._network.gate.enter(lambda: self._ended(OSError(code, text)))
 
     def process_died(self, *, silently: bool) -> None:
         """The process has ended, and its kernel closes the stream. silently: the host has lost power, so nothing closes it."""
@@ -228,40 +216,49 @@ class _End:
         self._ether.forget(self)
 
 
-class _Listener:
-    def __init__(
-        self, network: VirtualNetwork, address: Address, accept: Callable[[], StreamHandler]
-    ) -> None:
+class _Socket:
+    """A socket that is in `table` under its address until it is closed. Raises OSError."""
+
+    def __init__(self, network: VirtualNetwork, address: Address, table: dict[Address, Any]) -> None:
+        if address in table:
+            raise OSError(errno.EADDRINUSE, "Address already in use")
+        table[address] = self
+        self._table = table
         self.network = network
         self.address = address
-        self.accept = accept
+        self.closed = False
 
     def close(self) -> None:
         if self.network.gate.leaves():
-            self.network.ether.unbind(self)
+            self.unbind()
+
+    def unbind(self) -> None:
+        if not self.closed:
+            self.closed = True
+            del self._table[self.address]
 
 
-class _Datagrams:
+class _Listener(_Socket):
+    def __init__(
+        self, network: VirtualNetwork, address: Address, accept: Callable[[], StreamHandler]
+    ) -> None:
+        super().__init__(network, address, network.ether._listeners)
+        self.accept = accept
+
+
+class _Datagrams(_Socket):
     def __init__(
         self, network: VirtualNetwork, address: Address, received: Callable[[Address, bytes], None]
     ) -> None:
-        self.network = network
-        self.address = address
+        super().__init__(network, address, network.ether._sockets)
         self._received = received
-        self.closed = False
 
     def send(self, to: Address, data: bytes) -> None:
         if self.network.gate.leaves() and not self.closed:
             self.network.ether.send_datagram(self, to, data)
 
     def arrive(self, source: Address, data: bytes) -> None:
-        if not self.closed:
-            self.network.gate.enter(lambda: None if self.closed else self._received(source, data))
-
-    def close(self) -> None:
-        if self.network.gate.leaves():
-            self.closed = True
-            self.network.ether.unbind(self)
+        self.network.gate.enter(lambda: None if self.closed else self._received(source, data))
 
 
 class VirtualNetwork:
@@ -273,14 +270,10 @@ class VirtualNetwork:
         self.gate = gate
 
     async def listen(self, address: Address, accept: Callable[[], StreamHandler]) -> Listener:
-        listener = _Listener(self, address, accept)
-        self.ether.bind(listener)
-        return listener
+        return _Listener(self, address, accept)
 
     async def datagrams(self, address: Address, received: Callable[[Address, bytes], None]) -> Datagrams:
-        datagrams = _Datagrams(self, address, received)
-        self.ether.bind(datagrams)
-        return datagrams
+        return _Datagrams(self, address, received)
 
     def connect(self, address: Address, handler: StreamHandler) -> None:
         if self.gate.leaves():
@@ -290,16 +283,14 @@ class VirtualNetwork:
 class Ether:
     """The network of all hosts. Its methods also cause faults of links and streams.
 
-    default: the properties of links without other settings.
     tap: a function that receives all bytes that nodes write to streams, and the end to which they are written. Default: none.
     silent: addresses that do not even refuse a connection if nothing listens there.
     cuts_changed: whether a link was cut, healed, held or released. The reader of `cuts` resets it.
     """
 
-    def __init__(self, loop: VirtualLoop, random: Random, default: Link | None = None) -> None:
+    def __init__(self, loop: VirtualLoop, random: Random) -> None:
         self.loop = loop
         self.random = random
-        self._default = default or Link()
         self._usual: dict[tuple[str, str], Link] = {}
         self._links: dict[tuple[str, str], Link] = {}
         self._listeners: dict[Address, _Listener] = {}
@@ -322,9 +313,7 @@ class Ether:
         """The link from one host to another. Its fields may be changed."""
         link = self._links.get((source, target))
         if link is None:
-            usual = self._usual.get((source, target), self._default)
-            link = Link(usual.delay_ns, usual.loss, usual.doubled, usual.bytes_per_s)
-            self._links[source, target] = link
+            link = self._links[source, target] = Link()
         return link
 
     def set_distance(self, source: str, target: str, delay_ns: int, bytes_per_s: int | None = None) -> None:
@@ -334,7 +323,7 @@ class Ether:
 
     def restore(self, source: str, target: str) -> None:
         """Reset the delay, the losses and the speed of this link to its usual values. A cut remains."""
-        link, usual = self.link(source, target), self._usual.get((source, target), self._default)
+        link, usual = self.link(source, target), self._usual.get((source, target), Link())
         link.delay_ns, link.bytes_per_s = usual.delay_ns, usual.bytes_per_s
         link.loss, link.doubled = usual.loss, usual.doubled
 
@@ -345,9 +334,7 @@ class Ether:
             link.cut = self.cuts_changed = True
             link.cut_number += 1
             number = link.cut_number
-            self.loop.call_at_ns(
-                self.loop.now_ns + PATIENCE_NS, lambda: self._give_up(source, target, number)
-            )
+            self.loop.call_later_ns(PATIENCE_NS, lambda: self._give_up(source, target, number))
 
     def heal(self, source: str, target: str) -> None:
         link = self.link(source, target)
@@ -366,7 +353,7 @@ class Ether:
             link.held, self.cuts_changed = False, True
             waiting, link.waiting = link.waiting, []
             for datagram in waiting:
-                self.loop.call_at_ns(self.loop.now_ns, partial(self._datagram_arrives, *datagram))
+                self.loop.call_later_ns(0, partial(self._datagram_arrives, *datagram))
             self._passes(source, target)
 
     @property
@@ -381,13 +368,11 @@ class Ether:
 
     def partition(self, *groups: Iterable[str]) -> None:
         """Cut all links between hosts of different groups, in both directions, and heal the links within each group."""
-        members = [list(group) for group in groups]
-        for here, group in enumerate(members):
-            for there, other in enumerate(members):
-                for source in group:
-                    for target in other:
-                        if source != target:
-                            (self.heal if here == there else self.cut)(source, target)
+        sides = enumerate(map(list, groups))
+        for (here, sources), (there, targets) in product(sides, repeat=2):
+            for source, target in product(sources, targets):
+                if source != target:
+                    (self.heal if here == there else self.cut)(source, target)
 
     def heal_all(self) -> None:
         for source, target in list(self._links):
@@ -396,21 +381,27 @@ class Ether:
 
     def reset(self, one: str, other: str) -> None:
         """Break every stream between two hosts."""
+        self._fail_streams(one, other, errno.ECONNRESET, "reset")
+
+    def _fail_streams(self, one: str, other: str, code: int, text: str) -> None:
         for end in list(self._ends):
             if {end.host, end.peer_host} == {one, other}:
-                end.reset()
+                end.fail(code, text)
 
     def process_died(self, host: str, gate: Gate, *, silently: bool = False) -> None:
         """End the connections of a process. silently: the whole host has lost power, and closes none of them."""
         if silently:
             self._down.add(host)
-        self._listeners = {a: bound for a, bound in self._listeners.items() if bound.network.gate is not gate}
-        self._sockets = {a: bound for a, bound in self._sockets.items() if bound.network.gate is not gate}
+        for socket in (*self._listeners.values(), *self._sockets.values()):
+            if socket.network.gate is gate:
+                socket.unbind()
         for end in list(self._ends):
             if end.host == host and not end.gone:
                 end.process_died(silently=silently)
                 if silently:
-                    self.loop.call_at_ns(self.loop.now_ns + PATIENCE_NS, end.other.give_up)
+                    self.loop.call_later_ns(
+                        PATIENCE_NS, partial(end.other.fail, errno.ETIMEDOUT, "timed out")
+                    )
 
     def is_up(self, host: str) -> bool:
         return host not in self._down
@@ -418,32 +409,16 @@ class Ether:
     def _give_up(self, source: str, target: str, number: int) -> None:
         link = self.link(source, target)
         if link.cut and link.cut_number == number:
-            for end in list(self._ends):
-                if {end.host, end.peer_host} == {source, target}:
-                    end.give_up()
+            self._fail_streams(source, target, errno.ETIMEDOUT, "timed out")
 
     # -- for the ports
 
     def delay_ns(self, link: Link, *, reliable: bool = False) -> int:
-        shortest, longest = link.delay_ns
-        delay_ns = shortest + int((longest - shortest) * self.random.random())
+        delay_ns = between(self.random, *link.delay_ns)
         if reliable and link.loss:
             while self.random.random() < link.loss:
                 delay_ns += RETRANSMIT_NS
         return delay_ns
-
-    def bind(self, bound: _Listener | _Datagrams) -> None:
-        table: dict[Address, _Listener] | dict[Address, _Datagrams]
-        table = self._listeners if isinstance(bound, _Listener) else self._sockets
-        if bound.address in table:
-            raise OSError(errno.EADDRINUSE, "Address already in use")
-        table[bound.address] = bound  # type: ignore[assignment]
-
-    def unbind(self, bound: _Listener | _Datagrams) -> None:
-        table: dict[Address, _Listener] | dict[Address, _Datagrams]
-        table = self._listeners if isinstance(bound, _Listener) else self._sockets
-        if table.get(bound.address) is bound:
-            del table[bound.address]
 
     def forget(self, end: _End) -> None:
         """Remove a stream if both ends are closed. Until then, the other end still receives the data in transit."""
@@ -480,8 +455,8 @@ class Ether:
     def _accepted(self, network: VirtualNetwork, handler: StreamHandler, listener: _Listener) -> None:
         """Open a stream between two kernels. The processes are notified separately."""
         there = listener.network
-        mine = _End(self, network, handler, there.host)
-        theirs = _End(self, there, None, network.host)
+        mine = _End(network, handler, there.host)
+        theirs = _End(there, None, network.host)
         mine.other, theirs.other = theirs, mine
         self._port += 1
         mine.peer, theirs.peer = f"{there.host}:{listener.address[1]}", f"{network.host}:{self._port}"

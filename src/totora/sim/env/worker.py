@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 from ...ports import Random
 from .clock import VirtualLoop
 from .gate import Gate
+from .sampling import between
 
 __all__ = ["WORK_NS", "VirtualWorker"]
 
 T = TypeVar("T")
+
+_Done: TypeAlias = Callable[[Any, BaseException | None], None]
 
 WORK_NS: Final = (50_000, 500_000)
 """The default minimum and maximum duration of a job."""
@@ -44,20 +47,19 @@ class VirtualWorker:
         self._loop = loop
         self._random = random
         self._gate = gate or Gate()
-        self._jobs: deque[tuple[Callable[[], Any], Callable[[Any, BaseException | None], None]]] = deque()
+        self._jobs: deque[tuple[Callable[[], Any], _Done]] = deque()
         self._busy = False
         self._closed = False
         self.delay_ns = delay_ns
         self.bytes_per_s = bytes_per_s
         self._moved_bytes = moved_bytes
         self.stalled = False
-        self.jobs_done = 0
 
     def submit(self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None:
         if self._gate.fallen:
             return
         if self._closed:
-            self._loop.call_at_ns(self._loop.now_ns, lambda: done(None, RuntimeError("the worker is closed")))
+            self._loop.call_later_ns(0, lambda: done(None, RuntimeError("the worker is closed")))
             return
         self._jobs.append((job, done))
         self._next()
@@ -79,25 +81,17 @@ class VirtualWorker:
         """Whether no job runs or waits."""
         return not self._busy and not self._jobs
 
-    @property
-    def waiting(self) -> int:
-        """The number of jobs that have not begun."""
-        return len(self._jobs)
-
     def _next(self) -> None:
         if self._busy or self.stalled or not self._jobs:
             return
         self._busy = True
         job, done = self._jobs.popleft()
-        shortest, longest = self.delay_ns
-        takes_ns = shortest + int((longest - shortest) * self._random.random())
+        takes_ns = between(self._random, *self.delay_ns)
         works_at = self._loop.now_ns + int(takes_ns * self._random.random())
         ends_at = self._loop.now_ns + takes_ns
         self._loop.call_at_ns(works_at, lambda: self._gate.enter(lambda: self._work(job, done, ends_at)))
 
-    def _work(
-        self, job: Callable[[], Any], done: Callable[[Any, BaseException | None], None], ends_at: int
-    ) -> None:
+    def _work(self, job: Callable[[], Any], done: _Done, ends_at: int) -> None:
         result, error, moved_before = None, None, self._moved_bytes()
         try:
             result = job()
@@ -108,11 +102,8 @@ class VirtualWorker:
             ends_at = max(ends_at, self._loop.now_ns + moved_bytes * 1_000_000_000 // self.bytes_per_s)
         self._loop.call_at_ns(ends_at, lambda: self._gate.enter(lambda: self._end(done, result, error)))
 
-    def _end(
-        self, done: Callable[[Any, BaseException | None], None], result: object, error: BaseException | None
-    ) -> None:
+    def _end(self, done: _Done, result: object, error: BaseException | None) -> None:
         self._busy = False
-        self.jobs_done += 1
         try:
             done(result, error)
         finally:

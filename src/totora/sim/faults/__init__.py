@@ -1,6 +1,7 @@
 """The kinds of faults, their random schedules, and the injector that applies them."""
 
-from .basic import FAULTS
-from .injector import Fault, Injector, schedule
+# These modules register their faults. The order of `FAULTS` is part of the header of a trace.
+from . import operations, lagging, membership, basic  # noqa: F401, I001
+from .injector import FAULTS, Fault, Injector, check_kinds, schedule
 
-__all__ = ["FAULTS", "Fault", "Injector", "schedule"]
+__all__ = ["FAULTS", "Fault", "Injector", "check_kinds", "schedule"]

@@ -1,42 +1,37 @@
-"""The kinds of faults of a simulation. Each function injects one kind, and returns a function that ends the fault."""
+"""Faults of processes, networks and disks. Each function injects one kind, and returns a function that ends it."""
 
 from __future__ import annotations
 
 import contextlib
 import random
-from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from ...errors import RaftError, StorageError
 from ...session.requests import Level
-from ...types import NodeId
+from ..env.clock import MS, S
 from ..env.disk import Fate
+from ..env.sampling import pick
 from ..env.worker import WORK_NS
 from ..world import Host
-from . import lagging as lagging_faults
-from . import membership as member_faults
-from . import operations as operator_faults
-from .injector import FAULTS, MS, Fault, Injector, S, Way, fault, schedule
+from .injector import Injector, Undo, Way, fault, node_fault, request
+from .membership import may_be_lost
 
-__all__ = ["FAULTS", "Fault", "Injector", "schedule"]
+__all__: list[str] = []
 
-_MORE_KINDS: Final = lagging_faults, member_faults, operator_faults
-"""These modules register their kinds of faults when they are imported."""
+FATES: Final[tuple[Fate, ...]] = ("lost", "torn", "torn", "kept")
 
 
 # -- hosts and processes
 
 
-@fault("power", (10, 8_000))
-def _power(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("power", (10, 8_000))
+def _power(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """A host loses power, now or soon. Of its unsynced data, everything, some sectors or nothing is lost."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     if chance.random() < 0.3:
-        host.lose_power(_fate(chance))
+        host.lose_power(pick(chance, FATES))
     else:
-        host.lose_power_after(int(chance.random() ** 2 * 30), _fate(chance))
+        host.lose_power_after(int(chance.random() ** 2 * 30), pick(chance, FATES))
 
     def undo() -> None:
         host.spare_power()
@@ -45,59 +40,45 @@ def _power(injector: Injector, chance: random.Random) -> Callable[[], object] | 
     return undo
 
 
-def _fate(chance: random.Random) -> Fate:
-    fates: tuple[Fate, ...] = ("lost", "torn", "torn", "kept")
-    return fates[int(chance.random() * 4)]
-
-
-@fault("kill", (10, 5_000))
-def _kill(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("kill", (10, 5_000))
+def _kill(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """A process is killed with `kill -9`. Its operating system keeps running."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     host.kill()
     return lambda: injector.start(host)
 
 
 @fault("power-all", (10, 5_000))
-def _power_all(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _power_all(injector: Injector, chance: random.Random) -> Undo | None:
     """All hosts lose power at the same time."""
-    hosts = [host for host in injector.hosts() if host.up]
+    hosts = injector.running()
     for host in hosts:
         host.lose_power("torn")
 
-    def undo() -> None:
-        for host in hosts:
-            injector.start(host)
-
-    return undo if hosts else None
+    return partial(injector.start, *hosts) if hosts else None
 
 
 @fault("succession", (100, 8_000))
-def _succession(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _succession(injector: Injector, chance: random.Random) -> Undo | None:
     """The leader is killed, and another host loses power during one of its next disk operations."""
-    up = [host for host in injector.hosts() if host.up]
-    leader = next((host for host in up if host.role == "leader"), None)
+    up = injector.running()
+    leader = injector.leader()
     if leader is None or len(up) < 2:
         return None
-    heirs = [host for host in up if host is not leader]
-    heir = heirs[int(chance.random() * len(heirs))]
-    heir.lose_power_after(int(chance.random() * 8), _fate(chance))
+    heir = pick(chance, [host for host in up if host is not leader])
+    heir.lose_power_after(int(chance.random() * 8), pick(chance, FATES))
     leader.kill()
 
     def undo() -> None:
         heir.spare_power()
-        injector.start(leader)
-        injector.start(heir)
+        injector.start(leader, heir)
 
     return undo
 
 
 @fault("interregnum", (2_000, 8_000))
-def _interregnum(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _interregnum(injector: Injector, chance: random.Random) -> Undo | None:
     """The leader is isolated until another node is elected and killed. It then returns with its uncommitted entries."""
-    old = next((host for host in injector.hosts() if host.role == "leader"), None)
+    old = injector.leader()
     others = [host for host in injector.hosts() if host is not old]
     if old is None or len(others) < 2:
         return None
@@ -119,24 +100,20 @@ def _interregnum(injector: Injector, chance: random.Random) -> Callable[[], obje
             new.kill()
             over()
         else:
-            injector.world.loop.call_at_ns(injector.world.loop.now_ns + MS + delay_ns, watch)
+            injector.world.loop.call_later_ns(MS + delay_ns, watch)
 
     watch()
 
     def undo() -> None:
         over()
-        for host in others:
-            injector.start(host)
+        injector.start(*others)
 
     return undo
 
 
-@fault("midway", (500, 5_000))
-def _midway(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("midway", (500, 5_000))
+def _midway(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """A node crashes between two effects, after a random number of further sends, writes or syncs."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     gate = host.gate
     gate.armed = int(chance.random() ** 2 * 60)
 
@@ -147,32 +124,20 @@ def _midway(injector: Injector, chance: random.Random) -> Callable[[], object] |
     return undo
 
 
-@fault("transfer")
-def _transfer(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("transfer")
+def _transfer(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """A node is asked to transfer leadership, to a given node or to the one with the longest log."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
-    hosts = injector.hosts()
-    target = None if chance.random() < 0.3 else hosts[int(chance.random() * len(hosts))].id
-    host.gate.enter(lambda: _ask_transfer(host, target))
+    target = None if chance.random() < 0.3 else injector.any_host(chance).id
+    request(host, lambda: host.running.transfer(target, timeout_s=2))
     return lambda: None
-
-
-def _ask_transfer(host: Host, target: NodeId | None) -> None:
-    asked = host.running.transfer(target, timeout_s=2)
-    asked.add_done_callback(lambda asked: asked.cancelled() or asked.exception())
 
 
 PROBE_NS: Final = 20 * MS
 
 
-@fault("lease", (2_000, 40_000))
-def _lease(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("lease", (2_000, 40_000))
+def _lease(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """Leases are turned on, changed or turned off through a node, and all leaders get frequent lease reads."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     part = chance.random()
     seconds = None if part < 0.15 else round(part * injector.world.settings.election_min_s, 3)
     host.gate.enter(lambda: injector.world.task(_ask_lease(host, seconds)))
@@ -182,8 +147,8 @@ def _lease(injector: Injector, chance: random.Random) -> Callable[[], object] | 
         if goes_on:
             for each in injector.hosts():
                 if each.role == "leader":
-                    each.gate.enter(lambda each=each: _read_by_lease(each))  # type: ignore[misc]
-            injector.world.loop.call_at_ns(injector.world.loop.now_ns + PROBE_NS, probe)
+                    each.gate.enter(partial(_read_by_lease, each))
+            injector.world.loop.call_later_ns(PROBE_NS, probe)
 
     def undo() -> None:
         nonlocal goes_on
@@ -201,17 +166,14 @@ async def _ask_lease(host: Host, seconds: float | None) -> None:
 def _read_by_lease(host: Host) -> None:
     """Request a lease read from a leader. The specification checks the outcome."""
     runtime = host.running._runtime
-    if runtime is not None and member_faults.configuration_of(host).lease_ns:
+    if runtime is not None and host.raft.configuration.lease_ns:
         with contextlib.suppress(RaftError):
             runtime.requests.confirm_read(0.1, lambda outcome: None, Level(leased=True))
 
 
-@fault("stop", (10, 3_000))
-def _stop(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("stop", (10, 3_000))
+def _stop(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """A node is stopped normally."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     stopping = injector.world.task(host.stop())
 
     async def restart() -> None:
@@ -221,29 +183,25 @@ def _stop(injector: Injector, chance: random.Random) -> Callable[[], object] | N
     return lambda: injector.world.task(restart())
 
 
-@fault("pause", (10, 20_000))
-def _pause(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("pause", (10, 20_000))
+def _pause(injector: Injector, host: Host, chance: random.Random) -> Undo | None:
     """A process is suspended. Messages to it are delivered afterwards, however old they are."""
-    host = injector.any_up(chance)
-    if host is None or host.gate.paused:
+    if host.gate.paused:
         return None
     gate = host.gate
     gate.pause()
     return gate.resume
 
 
-@fault("clock")
-def _clock(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("clock")
+def _clock(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """A wall clock jumps by up to a day."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     host.clock.wall_offset_ns += int((chance.random() - 0.5) * 172_800 * S)
     return lambda: None
 
 
 @fault("drift", (1_000, 30_000))
-def _drift(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _drift(injector: Injector, chance: random.Random) -> Undo | None:
     """A node's clock runs up to a tenth too fast or too slow, from its next start."""
     host = injector.any_host(chance)
     host.drift_ppm = int((chance.random() - 0.5) * 200_000)
@@ -258,7 +216,7 @@ def _drift(injector: Injector, chance: random.Random) -> Callable[[], object] | 
 
 
 @fault("partition", (50, 15_000))
-def _partition(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _partition(injector: Injector, chance: random.Random) -> Undo | None:
     """The nodes are split into two groups that cannot reach each other."""
     names = [host.name for host in injector.world.hosts.values()]
     side = {name: chance.random() < 0.5 for name in names}
@@ -267,18 +225,18 @@ def _partition(injector: Injector, chance: random.Random) -> Callable[[], object
 
 
 @fault("isolate", (50, 15_000))
-def _isolate(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _isolate(injector: Injector, chance: random.Random) -> Undo | None:
     """A node is isolated, in both directions or in one."""
     ways = _around(injector, chance)
     return injector.cut(ways) if ways else None
 
 
 @fault("hold", (100, 60_000))
-def _hold(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _hold(injector: Injector, chance: random.Random) -> Undo | None:
     """Messages from a node, to it, or both are held back, and delivered up to a minute later."""
     ways = _around(injector, chance)
     if len(ways) > 1 and chance.random() < 0.5:
-        ways = [ways[int(chance.random() * len(ways))]]
+        ways = [pick(chance, ways)]
     return injector.hold(ways) if ways else None
 
 
@@ -294,61 +252,55 @@ def _around(injector: Injector, chance: random.Random) -> list[Way]:
 
 
 @fault("cut", (20, 12_000))
-def _cut(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _cut(injector: Injector, chance: random.Random) -> Undo | None:
     """The link between two nodes is cut, in both directions or in one (a partial partition)."""
     pair = injector.any_pair(chance)
     if pair is None:
         return None
-    one, other = pair[0].name, pair[1].name
-    return injector.cut([(one, other)] if chance.random() < 0.5 else [(one, other), (other, one)])
+    return injector.cut([pair] if chance.random() < 0.5 else [pair, pair[::-1]])
 
 
 @fault("reset")
-def _reset(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _reset(injector: Injector, chance: random.Random) -> Undo | None:
     """All streams between two nodes are reset."""
     pair = injector.any_pair(chance)
     if pair is None:
         return None
-    injector.world.ether.reset(pair[0].name, pair[1].name)
+    injector.world.ether.reset(*pair)
     return lambda: None
 
 
 @fault("slow-link", (100, 15_000))
-def _slow_link(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _slow_link(injector: Injector, chance: random.Random) -> Undo | None:
     """Packets of a link take up to a second, and its bandwidth may be limited."""
     pair = injector.any_pair(chance)
     if pair is None:
         return None
-    names = pair[0].name, pair[1].name
-    link = injector.world.ether.link(*names)
+    link = injector.world.ether.link(*pair)
     longest_ns = int(10 ** (1 + 2 * chance.random()) * MS)
     link.delay_ns = longest_ns // 4, longest_ns
     if chance.random() < 0.3:
         link.bytes_per_s = 2_000 + int(chance.random() * 50_000)
-    return lambda: injector.world.ether.restore(*names)
+    return lambda: injector.world.ether.restore(*pair)
 
 
 @fault("loss", (100, 20_000))
-def _loss(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _loss(injector: Injector, chance: random.Random) -> Undo | None:
     """A link loses and duplicates packets. Streams are only delayed."""
     pair = injector.any_pair(chance)
     if pair is None:
         return None
-    names = pair[0].name, pair[1].name
-    link = injector.world.ether.link(*names)
+    link = injector.world.ether.link(*pair)
     link.loss, link.doubled = chance.random() * 0.4, chance.random() * 0.3
-    return lambda: injector.world.ether.restore(*names)
+    return lambda: injector.world.ether.restore(*pair)
 
 
 # -- disks
 
 
-@fault("slow-disk", (200, 10_000))
-def _slow_disk(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("slow-disk", (200, 10_000))
+def _slow_disk(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """Writes and syncs take up to half a second."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     writer = host.writer
     longest_ns = int(10 ** (1 + 1.7 * chance.random()) * MS)
     writer.delay_ns = longest_ns // 10, longest_ns
@@ -359,22 +311,16 @@ def _slow_disk(injector: Injector, chance: random.Random) -> Callable[[], object
     return undo
 
 
-@fault("stalled-disk", (100, 8_000))
-def _stalled_disk(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("stalled-disk", (100, 8_000))
+def _stalled_disk(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """No write completes for some time."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     host.writer.stall()
     return host.writer.resume
 
 
-@fault("io-error", (100, 4_000))
-def _io_error(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("io-error", (100, 4_000))
+def _io_error(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """The next write or sync fails once with EIO. The node must stop, and can be started again."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
     host.fail_next("sync" if chance.random() < 0.5 else "pwrite")
 
     def undo() -> None:
@@ -385,7 +331,7 @@ def _io_error(injector: Injector, chance: random.Random) -> Callable[[], object]
 
 
 @fault("full-disk", (100, 8_000))
-def _full_disk(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _full_disk(injector: Injector, chance: random.Random) -> Undo | None:
     """One disk or all disks are full, or a process cannot open more files. Work that can wait must wait."""
     hosts = [injector.any_host(chance)]
     free_bytes = int(chance.random() * 100_000)
@@ -409,7 +355,7 @@ def _full_disk(injector: Injector, chance: random.Random) -> Callable[[], object
 
 
 @fault("no-space", (100, 8_000))
-def _no_space(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _no_space(injector: Injector, chance: random.Random) -> Undo | None:
     """A disk is completely full: no file can grow by a single byte."""
     host = injector.any_host(chance)
     host.fill_disk(0)
@@ -422,24 +368,24 @@ def _no_space(injector: Injector, chance: random.Random) -> Callable[[], object]
 
 
 @fault("flip", (0, 10_000))
-def _flip(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _flip(injector: Injector, chance: random.Random) -> Undo | None:
     """One bit of the log or of a snapshot changes on the disk. A node must detect this, and never return the data."""
     host = injector.any_host(chance)
     return (lambda: None) if host.damage(chance, 1) else None
 
 
 @fault("stray-write", (0, 10_000))
-def _stray_write(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _stray_write(injector: Injector, chance: random.Random) -> Undo | None:
     """512 random bytes overwrite a part of the log or of a snapshot, as a misdirected write does."""
     host = injector.any_host(chance)
     return (lambda: None) if host.damage(chance, 512) else None
 
 
 @fault("wipe", (100, 8_000))
-def _wipe(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _wipe(injector: Injector, chance: random.Random) -> Undo | None:
     """A host permanently loses its disk, and the cluster rejects its old ID. Only a minority of nodes is affected."""
     host = injector.any_host(chance)
-    if chance.random() < 0.7 or not member_faults.may_be_lost(injector, host.id):
+    if chance.random() < 0.7 or not may_be_lost(injector, host.id):
         return None
     if not (host.up or host.gate.fallen):
         return None  # The node is about to stop.

@@ -7,23 +7,39 @@ shrinker to reduce a schedule to the necessary faults.
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from functools import partial, wraps
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
 from ...errors import RaftError
 from ...types import NodeId
 from ..checks.new_cluster import DataCopy
+from ..env.clock import MS, S
+from ..env.sampling import pick
 from ..world import Host, World
 
-__all__ = ["FAULTS", "MS", "Fault", "Injector", "S", "Way", "fault", "schedule"]
+__all__ = [
+    "FAULTS",
+    "Fault",
+    "Injector",
+    "Undo",
+    "Way",
+    "check_kinds",
+    "fault",
+    "node_fault",
+    "request",
+    "schedule",
+]
 
-S: Final = 1_000_000_000
-MS: Final = 1_000_000
+
+Undo: TypeAlias = Callable[[], object]
+"""A function that ends a fault."""
 
 Way: TypeAlias = tuple[str, str]
 """A direction between two hosts: the names of the source and the target."""
@@ -50,7 +66,7 @@ def schedule(
         at_ns += int(chance.random() ** 2 * 3 * S / rate_per_s) + 1
         if at_ns >= end_ns:
             break
-        kind = allowed[int(chance.random() * len(allowed))]
+        kind = pick(chance, allowed)
         shortest, longest = FAULTS[kind].lasts_ms
         for_ns = int((shortest + chance.random() ** 2 * (longest - shortest)) * MS)
         faults.append(Fault(kind, at_ns, for_ns, chance.getrandbits(48)))
@@ -74,15 +90,14 @@ class Injector:
         self.quiet = self.may_age_log = False
         self._cuts: Counter[Way] = Counter()
         self._holds: Counter[Way] = Counter()
-        self._undo: dict[int, Callable[[], object]] = {}
+        self._undo: dict[int, Undo] = {}
         self._number = 0
         self._starting: set[NodeId] = set()
 
     def begin(self, faults: Iterable[Fault]) -> None:
         """Schedule these faults, relative to the current time."""
-        now = self.world.loop.now_ns
         for fault in faults:
-            self.world.loop.call_at_ns(now + fault.at_ns, lambda fault=fault: self._strike(fault))  # type: ignore[misc]
+            self.world.loop.call_later_ns(fault.at_ns, partial(self._strike, fault))
 
     def _strike(self, fault: Fault) -> None:
         if self.quiet:
@@ -94,7 +109,7 @@ class Injector:
         self._number += 1
         number = self._number
         self._undo[number] = undo
-        self.world.loop.call_at_ns(self.world.loop.now_ns + fault.for_ns, lambda: self._end(number))
+        self.world.loop.call_later_ns(fault.for_ns, lambda: self._end(number))
 
     def _end(self, number: int) -> None:
         undo = self._undo.pop(number, None)
@@ -124,35 +139,39 @@ class Injector:
         """The hosts that are not permanently lost."""
         return [host for id, host in self.world.hosts.items() if id not in self.lost]
 
+    def running(self) -> list[Host]:
+        return [host for host in self.hosts() if host.up]
+
+    def leader(self) -> Host | None:
+        """The first node that believes that it is the leader."""
+        return next((host for host in self.hosts() if host.role == "leader"), None)
+
     def any_host(self, chance: random.Random) -> Host:
-        hosts = self.hosts()
-        return hosts[int(chance.random() * len(hosts))]
+        return pick(chance, self.hosts())
 
     def any_up(self, chance: random.Random) -> Host | None:
-        up = [host for host in self.hosts() if host.up]
-        # Prefer the leader: its faults have the greatest effect.
-        leaders = [host for host in up if host.role == "leader"]
-        if leaders and chance.random() < 0.4:
-            return leaders[0]
-        return up[int(chance.random() * len(up))] if up else None
+        up, leader = self.running(), self.leader()
+        if leader is not None and chance.random() < 0.4:
+            return leader  # Its faults have the greatest effect.
+        return pick(chance, up) if up else None
 
-    def any_pair(self, chance: random.Random) -> tuple[Host, Host] | None:
+    def any_pair(self, chance: random.Random) -> Way | None:
         hosts = self.hosts()
         if len(hosts) < 2:
             return None
         one = int(chance.random() * len(hosts))
         other = (one + 1 + int(chance.random() * (len(hosts) - 1))) % len(hosts)
-        return hosts[one], hosts[other]
+        return hosts[one].name, hosts[other].name
 
-    def start(self, host: Host) -> None:
-        """Start a node if it is down.
+    def start(self, *hosts: Host) -> None:
+        """Start these nodes if they are down.
 
-        If the node does not start with its damaged disk, its disk is repaired, and it is started again after a second.
+        If a node does not start with its damaged disk, its disk is repaired, and it is started again after a second.
         """
-        if host.up or host.id in self.lost or host.id in self._starting:
-            return
-        self._starting.add(host.id)
-        _ = self.world.task(self._start(host))
+        for host in hosts:
+            if not (host.up or host.id in self.lost or host.id in self._starting):
+                self._starting.add(host.id)
+                _ = self.world.task(self._start(host))
 
     async def _start(self, host: Host) -> None:
         try:
@@ -163,23 +182,23 @@ class Injector:
                     f"node {host.id} does not start, and its disk is sound: {error}"
                 ) from error
             host.repair()
-            self.world.loop.call_at_ns(self.world.loop.now_ns + S, lambda: self.start(host))
+            self.world.loop.call_later_ns(S, lambda: self.start(host))
         finally:
             self._starting.discard(host.id)
 
-    def cut(self, ways: Iterable[Way]) -> Callable[[], object]:
+    def cut(self, ways: Iterable[Way]) -> Undo:
         """Cut the network in these directions, and return a function that ends the cut.
 
         A direction opens when all faults that cut it have ended.
         """
         return _shut(list(ways), self._cuts, self.world.ether.cut, self.world.ether.heal)
 
-    def isolate(self, host: Host) -> Callable[[], object]:
+    def isolate(self, host: Host) -> Undo:
         """Cut the links between a host and all others, and return a function that ends the cut."""
         others = [other.name for other in self.hosts() if other is not host]
         return self.cut(way for other in others for way in ((host.name, other), (other, host.name)))
 
-    def hold(self, ways: Iterable[Way]) -> Callable[[], object]:
+    def hold(self, ways: Iterable[Way]) -> Undo:
         """Hold back messages in these directions, and return a function that ends this.
 
         The messages arrive when all faults that hold their direction have ended.
@@ -192,7 +211,7 @@ def _shut(
     count: Counter[Way],
     shut: Callable[[str, str], None],
     open_again: Callable[[str, str], None],
-) -> Callable[[], object]:
+) -> Undo:
     for way in ways:
         count[way] += 1
         shut(*way)
@@ -206,7 +225,8 @@ def _shut(
     return undo
 
 
-Strike: TypeAlias = Callable[[Injector, random.Random], Callable[[], object] | None]
+NodeStrike: TypeAlias = Callable[[Injector, Host, random.Random], Undo | None]
+Strike: TypeAlias = Callable[[Injector, random.Random], Undo | None]
 """A function that injects a fault, and returns the function that ends it. None: the fault is not possible now."""
 
 
@@ -224,7 +244,7 @@ class Kind:
 
 
 FAULTS: Final[dict[str, Kind]] = {}
-"""All kinds of faults, by name. The module `faults` registers them."""
+"""All kinds of faults, by name. The other modules of this package register them."""
 
 
 def fault(name: str, lasts_ms: tuple[int, int] = (0, 0), *, weight: int = 1) -> Callable[[Strike], Strike]:
@@ -233,3 +253,28 @@ def fault(name: str, lasts_ms: tuple[int, int] = (0, 0), *, weight: int = 1) -> 
         return strike
 
     return register
+
+
+def node_fault(name: str, lasts_ms: tuple[int, int] = (0, 0)) -> Callable[[NodeStrike], Strike]:
+    """Register a fault of one random running node, whose host the function receives."""
+
+    def register(strike: NodeStrike) -> Strike:
+        @wraps(strike)
+        def at_any_node(injector: Injector, chance: random.Random) -> Undo | None:
+            host = injector.any_up(chance)
+            return None if host is None else strike(injector, host, chance)
+
+        return fault(name, lasts_ms)(at_any_node)
+
+    return register
+
+
+def check_kinds(kinds: Iterable[str]) -> None:
+    """Raise ValueError if a kind of fault is unknown."""
+    if unknown := sorted(set(kinds) - set(FAULTS)):
+        raise ValueError(f"no such kind of fault: {', '.join(unknown)}; there are {', '.join(FAULTS)}")
+
+
+def request(host: Host, send: Callable[[], asyncio.Future[Any]]) -> None:
+    """Make a request inside the process of a node, and ignore its outcome."""
+    host.gate.enter(lambda: send().add_done_callback(lambda done: done.cancelled() or done.exception()))

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from ...aio.server.runtime import Runtime
 from ...core.roles import Leader
 from ...core.state import SNAPSHOTS_KNOWN
 from ...core.summary import SESSION_IDLE_NS
+from ..env.clock import MS
 from ..env.gate import Gate
 from ..world import Host, World
-from .injector import MS, Injector, fault
-from .operations import request_snapshot
+from .injector import Injector, Undo, fault, request
 
 __all__: list[str] = []
 
@@ -26,7 +24,7 @@ SLOW_COMMAND_NS: Final = 6 * MS
 
 
 @fault("depose", (1_000, 10_000), weight=2)
-def _depose(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _depose(injector: Injector, chance: random.Random) -> Undo | None:
     """One leader after the other is isolated, and must truncate its newest entries. Sessions may expire."""
     if len(injector.hosts()) < 3:
         return None
@@ -39,7 +37,7 @@ def _depose(injector: Injector, chance: random.Random) -> Callable[[], object] |
                 await world.sleep(0.3 * chance.random())
             if not injector.quiet and (leader := world.leader()) is not None:
                 heal = injector.isolate(leader)
-                leader.gate.enter(partial(_append_noop, leader.running._started()))
+                _append_noop(leader)
                 await world.sleep(0.5 * chance.random())  # Its clients append entries too.
                 _reset_connections(leader)
                 await world.sleep(0.5 * chance.random())
@@ -62,8 +60,9 @@ def _expire_sessions(leader: Host) -> None:
     role.epoch_ns += SESSION_IDLE_NS
 
 
-def _append_noop(runtime: Runtime) -> None:
-    runtime.guard(runtime._engine.keep_time)
+def _append_noop(leader: Host) -> None:
+    runtime = leader.running._started()
+    leader.gate.enter(lambda: runtime.guard(runtime._engine.keep_time))
 
 
 def _reset_connections(host: Host) -> None:
@@ -72,7 +71,7 @@ def _reset_connections(host: Host) -> None:
 
 
 @fault("slow-commands", (5_000, 30_000), weight=2)
-def _slow_commands(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _slow_commands(injector: Injector, chance: random.Random) -> Undo | None:
     """A command blocks a busy node while the leader compacts its log. Its next commands take milliseconds."""
     world = injector.world
     hosts = [host for host in injector.hosts() if host.up and host.machine is not None]
@@ -83,7 +82,7 @@ def _slow_commands(injector: Injector, chance: random.Random) -> Callable[[], ob
         if applier is not None and applier.calls.count >= BUSY_CALLS and not host.gate.paused:
             host.gate.on_command = partial(world.loop.spend, SLOW_COMMAND_NS)
             host.gate.pause()
-            world.loop.call_at_ns(world.loop.now_ns, partial(fall_behind, host, host.gate))
+            world.loop.call_later_ns(0, partial(fall_behind, host, host.gate))
 
     def fall_behind(host: Host, gate: Gate) -> None:
         _reset_connections(host)
@@ -102,14 +101,14 @@ async def _compact(world: World, chance: random.Random) -> None:
     """Let the leader take so many snapshots that it removes the entries which it has now."""
     for _ in range(SNAPSHOTS_KNOWN + 1):
         if (leader := world.leader()) is not None:
-            leader.gate.enter(partial(_append_noop, leader.running._started()))
+            _append_noop(leader)
         await world.sleep(0.5 * chance.random())
         if (leader := world.leader()) is not None:
-            request_snapshot(leader)
+            request(leader, leader.running.snapshot)
 
 
 @fault("bad-snapshot", (3_000, 30_000), weight=2)
-def _bad_snapshot(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _bad_snapshot(injector: Injector, chance: random.Random) -> Undo | None:
     """A node is isolated until it needs a snapshot. The leader's newest one is damaged, and nobody repairs it."""
     if len(injector.hosts()) < 3:
         return None

@@ -3,64 +3,50 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from functools import partial
 
 from ...core.configuration import Change, Configuration, Wanted
 from ...types import NodeId
-from ..world import Host
-from .injector import Injector, fault
+from ..env.sampling import pick
+from .injector import Injector, Undo, fault, request
 
-__all__ = ["configuration_of", "is_hopeless", "may_be_lost"]
+__all__ = ["is_hopeless", "may_be_lost"]
 
 TIMEOUT_S = 30
-
-
-def configuration_of(host: Host) -> Configuration:
-    """The configuration that a running node uses."""
-    runtime = host.running._runtime
-    assert runtime is not None, "a node that runs was started"
-    return runtime._engine.raft.configuration
 
 
 def may_be_lost(injector: Injector, id: NodeId) -> bool:
     """Whether a majority of the voters keeps its disks if this node loses its own, in every configuration that a node may use."""
     lost = injector.lost | {id}
     sets = [frozenset(injector.world.nodes)]
-    for host in injector.world.hosts.values():
-        if host.up and host.id not in injector.lost:
-            configuration = configuration_of(host)
-            sets += [configuration.voters, configuration.voters_old, configuration.outcome().voters]
+    for host in injector.running():
+        configuration = host.raft.configuration
+        sets += [configuration.voters, configuration.voters_old, configuration.outcome().voters]
     return all(2 * len(voters & lost) < len(voters) for voters in sets if voters)
 
 
 def is_hopeless(injector: Injector) -> bool:
     """Whether too many voters of the latest configuration have lost their disks, so that only an operator can help."""
-    up = [host for host in injector.hosts() if host.up]
-    configuration = max(map(configuration_of, up), key=lambda each: each.version)
+    configuration = max(
+        (host.raft.configuration for host in injector.running()), key=lambda each: each.version
+    )
     sets = configuration.voters, configuration.voters_old
     return any(2 * len(voters & injector.lost) >= len(voters) for voters in sets if voters)
 
 
 @fault("members", (50, 3_000), weight=5)
-def _members(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+def _members(injector: Injector, chance: random.Random) -> Undo | None:
     """Members are added, promoted, removed or replaced, sometimes several at once. The leader may lose power meanwhile."""
-    up = [host for host in injector.hosts() if host.up]
-    knowing = [host for host in up if configuration_of(host).voters]
+    knowing = [host for host in injector.running() if host.raft.configuration.voters]
     if not knowing:
         return None
     _revive(injector)
-    host = knowing[int(chance.random() * len(knowing))]
-    change = _drawn(injector, configuration_of(host), chance)
-    runtime = host.running._runtime
-    if change is None or runtime is None:
+    host = pick(chance, knowing)
+    change = _drawn(injector, host.raft.configuration, chance)
+    if change is None:
         return None
-
-    def ask() -> None:
-        asked = runtime.requests.change(change, TIMEOUT_S)
-        asked.add_done_callback(lambda asked: asked.cancelled() or asked.exception())
-
-    host.gate.enter(ask)
-    leader = next((host for host in up if host.role == "leader"), None)
+    request(host, partial(host.running._started().requests.change, change, TIMEOUT_S))
+    leader = injector.leader()
     if leader is None or chance.random() < 0.7:
         return lambda: None
     leader.lose_power_after(int(chance.random() * 10))
@@ -79,7 +65,7 @@ def _revive(injector: Injector) -> None:
         return  # A node that is down may have a later configuration.
     for id in sorted(injector.lost):
         host = injector.world.hosts[id]
-        if not host.gate.paused and all(configuration_of(other).member(id) is None for other in others):
+        if not host.gate.paused and all(other.raft.configuration.member(id) is None for other in others):
             if host.up:
                 host.kill()
             host.wipe()
@@ -92,7 +78,7 @@ def _drawn(injector: Injector, configuration: Configuration, chance: random.Rand
     """A random change, which may be invalid. None: after the change, too many voters would be nodes without their disks."""
 
     def one_of(ids: list[NodeId]) -> list[NodeId]:
-        return [ids[int(chance.random() * len(ids))]] if ids else []
+        return [pick(chance, ids)] if ids else []
 
     def new(ids: list[NodeId]) -> tuple[Wanted, ...]:
         voter = chance.random() < 0.8

@@ -7,7 +7,6 @@ only make the data directory, and `new_cluster` starts a cluster from it after t
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -17,12 +16,13 @@ from ...storage import rescue, restoring
 from ...storage.backup import BackupWriter, open_backup
 from ...trace.spec.rules import Violation, require
 from ..checks.new_cluster import DataCopy
-from ..env.clock import EPOCH_NS
+from ..env.clock import EPOCH_NS, S
 from ..env.disk import MemoryDisk
+from ..env.sampling import pick
 from ..world import PORT, Host, World
-from .injector import Injector, S, fault
+from .injector import Injector, Undo, node_fault, request
 
-__all__ = ["check_new_address", "request_snapshot"]
+__all__ = ["check_new_address"]
 
 BACKUP: Final = "backup"
 TIMEOUT_S: Final = 5.0
@@ -31,11 +31,10 @@ CLOCKS_NS: Final = (EPOCH_NS, 1_796_200_000 * S)
 """Times on the clock of an operator: a wrong one, and one from which the skipped indexes are computed."""
 
 
-@fault("restore")
-def _restore(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("restore")
+def _restore(injector: Injector, host: Host, chance: random.Random) -> Undo | None:
     """A backup is taken and restored. The new cluster must have the same state, and accept the old node IDs."""
-    host = injector.any_up(chance)
-    if host is None or injector.copies is None:
+    if injector.copies is None:
         return None
     _ = injector.world.task(_back_up_and_restore(host, injector.copies, chance))
     return lambda: None
@@ -54,54 +53,37 @@ async def _back_up_and_restore(host: Host, copies: dict[str, DataCopy], chance: 
         why = f"gives a backup up to {details.index}, but {commit_index} was committed before"
         require(details.index >= commit_index, "Restored State", details.node_id, why)
         plan = restoring.plan(backup, host.id, world.addresses[host.id])
-        restoring.restore(backup, plan, disk, chance, world.settings.segment_bytes, _any_time_ns(chance))
+        restoring.restore(backup, plan, disk, chance, world.settings.segment_bytes, pick(chance, CLOCKS_NS))
     copies["restore"] = DataCopy(host.id, disk, details.index, details.term, chance.getrandbits(48))
 
 
-@fault("recover")
-def _recover(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("recover")
+def _recover(injector: Injector, host: Host, chance: random.Random) -> Undo | None:
     """A cluster is recovered from a copy of one disk. It must have the same state, and accept the old node IDs."""
-    host = injector.any_up(chance)
-    if host is None or injector.copies is None:
+    if injector.copies is None:
         return None
     disk = host._sound_copy()
     try:
         rescue.look(disk, chance)
     except ConfigurationError:
         return None  # According to its disk, the node is not a member.
-    found = rescue.rescue(disk, chance, injector.world.settings.segment_bytes, _any_time_ns(chance))
+    found = rescue.rescue(disk, chance, injector.world.settings.segment_bytes, pick(chance, CLOCKS_NS))
     copy = DataCopy(host.id, disk, found.last_index, found.last_term, chance.getrandbits(48))
     injector.copies["recover"] = copy
     return lambda: None
 
 
-def _any_time_ns(chance: random.Random) -> int:
-    return CLOCKS_NS[int(chance.random() * len(CLOCKS_NS))]
-
-
-@fault("snapshot")
-def _snapshot(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("snapshot")
+def _snapshot(injector: Injector, host: Host, chance: random.Random) -> Undo:
     """A node is asked to take a snapshot now, so that its snapshots differ from those of the others."""
-    host = injector.any_up(chance)
-    if host is None:
-        return None
-    request_snapshot(host)
+    request(host, host.running.snapshot)
     return lambda: None
 
 
-def request_snapshot(host: Host) -> None:
-    """Ask a running node for a snapshot, and ignore the outcome."""
-    node = host.running
-    host.gate.enter(
-        lambda: node.snapshot().add_done_callback(lambda done: done.cancelled() or done.exception())
-    )
-
-
-@fault("move", (500, 15_000))
-def _move(injector: Injector, chance: random.Random) -> Callable[[], object] | None:
+@node_fault("move", (500, 15_000))
+def _move(injector: Injector, host: Host, chance: random.Random) -> Undo | None:
     """A node restarts at a new address, and later at its old one. The address that it has left is silent."""
-    host = injector.any_up(chance)
-    if host is None or injector.world.settings.transport != "tcp":
+    if injector.world.settings.transport != "tcp":
         return None
     if host.raft.cluster_id is None or host.raft.log.durable_index < host.raft.commit_index:
         return None  # Until the ID of the cluster is on its disk, a node needs its first list of addresses.

@@ -23,20 +23,19 @@ from ...machines.objects import Objects
 from ...objects import Change, Dict, Versioned
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
+from ..env.clock import CLOCK_ERROR, S
 from ..env.gate import Gate, spend_command_time
+from ..env.sampling import pick
 from ..world import Host, World
 
 __all__ = ["Call", "DictWorkload", "Past", "SlowObjects", "fits"]
 
-S: Final = 1_000_000_000
 
 KEYS: Final = ("a/1", "a/2", "b/1")
 PREFIXES: Final = ("", "a/")
 """The key prefixes that are watched."""
 
 TTLS_S: Final = (0.2, 2.0)
-CLOCK_ERROR: Final = 1.2
-"""The tolerance for a node's clock, which may be wrong by a tenth (fault `drift`), as a factor."""
 
 OVERDUE_S: Final = 30.0
 """The maximum time in seconds for which an expired key may still exist at the end of a run.
@@ -159,7 +158,7 @@ class DictWorkload:
             if self.world.loop.now_ns >= self._until_ns:
                 self._known_in_peace = self._known
                 return
-            if (host := self._any_host(chance)) is not None:
+            if (host := self.world.any_member(chance)) is not None:
                 call = self._call(chance)
                 self._calls.append(call)
                 gate = host.gate
@@ -174,19 +173,15 @@ class DictWorkload:
         host.gate.enter(lambda: begun.append(self.world.task(what())))
         return begun
 
-    def _any_host(self, chance: random.Random) -> Host | None:
-        up = [host for host in self.world.hosts.values() if host.is_member]
-        return up[int(chance.random() * len(up))] if up else None
-
     def _call(self, chance: random.Random) -> Call:
-        kind = KINDS[int(chance.random() * len(KINDS))]
-        key = KEYS[int(chance.random() * len(KEYS))]
+        kind = pick(chance, KINDS)
+        key = pick(chance, KEYS)
         value = None if kind in ("get", "delete") or chance.random() < 0.1 else f"{len(self._calls)}."
         if kind.startswith("put"):
             value = f"{len(self._calls)}."
         seen = self._seen.get(key)
         expected = (seen.revision if seen else 0) if kind == "put_if" else (seen.value if seen else None)
-        ttl_s = TTLS_S[int(chance.random() * 2)] if value is not None and chance.random() < 0.3 else 0
+        ttl_s = pick(chance, TTLS_S) if value is not None and chance.random() < 0.3 else 0
         return Call(kind, key, value, expected, ttl_s, self.world.loop.now_ns, self._known)
 
     def _handle(self, host: Host) -> Dict[str]:
@@ -199,7 +194,7 @@ class DictWorkload:
 
     async def _ask(self, host: Host, call: Call) -> None:
         try:
-            call.result = await _asked(self._handle(host), call)
+            call.result = await _send(self._handle(host), call)
         except NotAppended:
             call.status = "none"
         except RaftError:
@@ -222,7 +217,7 @@ class DictWorkload:
             await self.world.sleep(chance.random())
             # After the faults, use the leader: a follower may need longer than `patience_s` to catch up.
             leader = self.world.leader() if self.world.loop.now_ns >= self._until_ns else None
-            if (host := leader or self._any_host(chance)) is not None:
+            if (host := leader or self.world.any_member(chance)) is not None:
                 self._turns[prefix] += 1
                 watching = self._enter(host, partial(self._watch, host, prefix, self._turns[prefix]))
                 await self.world.sleep(STAY_S * chance.random())
@@ -292,21 +287,19 @@ class DictWorkload:
         assert not missed, f"a watch returns every change: not {missed[0]}"
 
 
-async def _asked(handle: Dict[str], call: Call) -> Any:
+def _send(handle: Dict[str], call: Call) -> Awaitable[Any]:
     key, value, expected, ttl_s = call.key, call.value, call.expected, call.ttl_s
-    asked: Awaitable[Any]
     match call.kind:
         case "get":
-            asked = handle.versioned(key)
+            return handle.versioned(key)
         case "put":
-            asked = handle.put(key, value or "", ttl_s=ttl_s)
+            return handle.put(key, value or "", ttl_s=ttl_s)
         case "put_if":
-            asked = handle.put_if(key, value or "", expected, ttl_s=ttl_s)
+            return handle.put_if(key, value or "", expected, ttl_s=ttl_s)
         case "swap":
-            asked = handle.swap(key, expected, value, ttl_s=ttl_s)
+            return handle.swap(key, expected, value, ttl_s=ttl_s)
         case "delete":
-            asked = handle.delete(key)
-    return await asked
+            return handle.delete(key)
 
 
 def _state(machine: Any) -> tuple[list[Item], dict[str, Item]]:

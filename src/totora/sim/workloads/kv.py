@@ -26,13 +26,14 @@ from ...session.requests import Err, Leased, Ok, Result, Stale, level_of
 from ...trace.history.linearizability import check_history
 from ...trace.history.operations import Operation, OperationKind, Status
 from ...types import Entry, NodeId
+from ..env.clock import CLOCK_ERROR, S
 from ..env.gate import Gate, spend_command_time
+from ..env.sampling import pick
 from ..world import Host, World
 from .key_value import Append, Command, CompareAndSet, Delete, Get, KeyValue, Put, Value
 
 __all__ = ["KvWorkload"]
 
-S: Final = 1_000_000_000
 
 STALE: Final = 0.3
 LEASED: Final = 0.7
@@ -40,9 +41,6 @@ LEASED: Final = 0.7
 
 Below STALE the get may be stale, below LEASED it may rely on a lease, and otherwise it is an ordinary linearizable read.
 """
-
-CLOCK_ERROR: Final = 1.2
-"""The tolerance for a node's clock, which may be wrong by a tenth (fault `drift`), as a factor."""
 
 KEYS: Final = 5
 """The number of keys that are in use at a time."""
@@ -234,17 +232,14 @@ class KvWorkload:
         """Choose a random node that runs and is a member, or the client process."""
         if self._remote is not None and self._chance.random() < REMOTE:
             return self._remote
-        up = [host for host in self.world.hosts.values() if host.is_member]
-        if not up:
-            return None
-        host = up[int(self._chance.random() * len(up))]
-        return host.running, host.gate
+        host = self.world.any_member(self._chance)
+        return None if host is None else (host.running, host.gate)
 
     def _question(self) -> _Question:
         while len(self._weights) < KEYS:
             self._fresh += 1
             self._weights[f"key {self._fresh}"] = 0
-        key = list(self._weights)[int(self._chance.random() * KEYS)]
+        key = pick(self._chance, list(self._weights))
         self._weigh(key, 1)
         self._values += 1
         value = f"{self._values}."
@@ -374,16 +369,9 @@ def _operation(call: _Call, number: int) -> Operation:
 
 def _after(question: _Question, result: Value | None) -> Value | None:
     """The value of the key after an operation, given the result of the state machine."""
-    match question:
-        case Get():
-            return result
-        case Put(_, value):
-            return value
-        case Append(_, suffix):
-            return ("" if result is None else str(result)) + suffix
-        case CompareAndSet(_, old, new):
-            return new if result == old else result
-        case Delete():
-            return None
-        case _:
-            assert_never(question)
+    machine = KeyValue()
+    if result is not None:
+        machine.apply(Put(question.key, result))
+    if not isinstance(question, Get):
+        machine.apply(question)
+    return machine.query(Get(question.key))

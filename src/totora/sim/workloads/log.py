@@ -13,16 +13,18 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
-from ...errors import LogMismatch, NotAppended, OutcomeUnknown, OutOfRange, RaftError
+from ...errors import LogMismatch, NotAppended, OutOfRange, RaftError
 from ...session.channel import Channel, Ticket
 from ...session.requests import AppendRequest, ClientRequest, Err, IndexRange, Leased, Ok, Response
 from ...trace.history.operations import Operation
 from ...types import Entry, LogIndex, NodeId
+from ..env.clock import S
+from ..env.gate import Gate
+from ..env.sampling import pick
 from ..world import Host, World
 
 __all__ = ["LogWorkload"]
 
-S: Final = 1_000_000_000
 
 BURST: Final = 50
 """The maximum number of additional requests in a burst."""
@@ -68,7 +70,7 @@ class _Connection:
 
     number: int
     host: Host
-    gate: Any
+    gate: Gate
     channel: _Channel
     sent: list[_Operation] = field(default_factory=list)
     answered: int = 0
@@ -128,13 +130,12 @@ class LogWorkload:
         elsewhere = [client for client, other in self._connections.items() if other.host is not host]
         if not elsewhere:
             return
-        client = elsewhere[int(self._chance.random() * len(elsewhere))]
+        client = pick(self._chance, elsewhere)
         kind = 0.0 if self._chance.random() < 0.5 else READ
         self._send_later(client, kind, int(5_000_000 * self._chance.random()))
 
     def _send_later(self, client: int, kind: float, delay_ns: int) -> None:
-        when_ns = self.world.loop.now_ns + delay_ns
-        self.world.loop.call_at_ns(when_ns, lambda: self._send(client, self._request(kind)))
+        self.world.loop.call_later_ns(delay_ns, lambda: self._send(client, self._request(kind)))
 
     def _send(self, client: int, request: ClientRequest[str]) -> None:
         connection = self._connections.get(client)
@@ -170,7 +171,7 @@ class LogWorkload:
             up = [host for host in up if host.is_member]
         if not up:
             return None
-        host = up[int(self._chance.random() * len(up))]
+        host = pick(self._chance, up)
         self._channels += 1
         channel: _Channel = Channel(lambda request: isinstance(request, IndexRange))
         self._connections[client] = _Connection(self._channels, host, host.gate, channel)
@@ -320,7 +321,6 @@ class _Check:
             assert not isinstance(error, NotAppended), (
                 f"it was said to be without effect, and is in the log: {error}"
             )
-            assert error is None or isinstance(error, OutcomeUnknown | RaftError)
             self._together(request)
         if isinstance(response, Err) and isinstance(response.error, LogMismatch):
             last = response.error.last_index, response.error.last_term

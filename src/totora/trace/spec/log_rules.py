@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from ...core.version_numbers import program_of
 from ..records import BatchRef, Place, Step, Wrote
 from .rules import Violation
-from .servers import Log, Message, Server, Stable, State, is_quorum, listed
+from .servers import Log, Message, Server, Stable, State, is_quorum, listed, voter_sets
 
 __all__ = ["believes", "commit", "matches", "verify", "write"]
 
@@ -57,7 +57,7 @@ def write(state: State, node: int, server: Server, record: Step, wrote: Wrote) -
         log = state.logs.extended(log, ref, node)
         stages.append(Stable(term, voted_for, log))
     if (term, voted_for) != (server.current_term, server.voted_for):
-        raise Violation("Persist", node, f"writes {_told(term, voted_for)}, but has another state")
+        raise Violation("Persist", node, f"writes term {term}, vote {voted_for}, but has another state")
     if stages:
         server.writes.append((wrote.token, stages))
     server.log = log
@@ -79,7 +79,7 @@ def _begin_anew(state: State, node: int, server: Server, record: Step, base: Pla
 def _reconfigure(node: int, server: Server, record: Step, log: Log, ref: BatchRef) -> None:
     """Check a configuration from a leader. It may change the voters (section 6) or other properties of the members."""
     before, old = log.voters
-    after = frozenset((ref.voters or ((), ()))[0]), frozenset((ref.voters or ((), ()))[1])
+    after = voter_sets(ref.voters or ((), ()))
     if after == (before, old):
         return
     allowed = after == (before, frozenset()) if old else after[1] == before
@@ -166,7 +166,7 @@ def verify(server: Server, record: Step) -> None:
 def believes(node: int, server: Server, record: Step) -> None:
     """Check that a node uses the latest configuration in its log, and after a truncation the previous one (thesis 4.1)."""
     if record.voters is not None and server.log.configured_at:
-        believed = frozenset(record.voters[0]), frozenset(record.voters[1])
+        believed = voter_sets(record.voters)
         if believed != server.log.voters:
             raise Violation(
                 "Configuration",
@@ -246,7 +246,3 @@ def _may_commit(state: State, node: int, server: Server, committed: Log, counted
         raise Violation(
             "Durability", node, f"commits {index}, which is on the disks of {sorted(holding)} only"
         )
-
-
-def _told(term: int, voted_for: int | None) -> str:
-    return f"term {term}, vote {voted_for}"

@@ -24,6 +24,7 @@ __all__ = [
     "is_quorum",
     "keep_promises",
     "listed",
+    "voter_sets",
 ]
 
 Message: TypeAlias = dict[str, Any]
@@ -107,7 +108,7 @@ class Logs:
         if known is None:
             voters, configured_at = log.voters, log.configured_at
             if ref.voters is not None:
-                voters, configured_at = (frozenset(ref.voters[0]), frozenset(ref.voters[1])), ref.last_index
+                voters, configured_at = voter_sets(ref.voters), ref.last_index
             known = self._by_end[ref.last_index, ref.term] = Log(log, ref, voters, configured_at)
         if known.before is not log or known.ref != ref:
             raise Violation("Log Matching", node, f"has {ref} after other entries than another node")
@@ -243,6 +244,10 @@ class State:
 def is_quorum(servers: set[int], log: Log) -> bool:
     """Whether `servers` contains a majority of each set of voters in the configuration of this log."""
     return all(2 * len(servers & voters) > len(voters) for voters in log.voters if voters)
+
+
+def voter_sets(voters: tuple[Iterable[int], Iterable[int]]) -> Voters:
+    return frozenset(voters[0]), frozenset(voters[1])
 
 
 def listed(voters: Voters) -> str:

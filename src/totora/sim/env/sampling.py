@@ -1,0 +1,21 @@
+"""Random choices that use only `random()`, whose results are the same in all versions of Python."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeVar
+
+from ...ports import Random
+
+__all__ = ["between", "pick"]
+
+T = TypeVar("T")
+
+
+def pick(chance: Random, items: Sequence[T]) -> T:
+    return items[int(chance.random() * len(items))]
+
+
+def between(chance: Random, low: int, high: int) -> int:
+    """An integer from `low` up to, but not including, `high`; or `low` if both are equal."""
+    return low + int((high - low) * chance.random())
