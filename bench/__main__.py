@@ -1,51 +1,64 @@
-"""Run all benchmarks, in about twenty minutes, and write the comparison into docs/performance.md.
+"""Run the benchmarks, write bench/results.json, and generate the figures of the documentation from it.
 
-Each benchmark is also a command of its own, for example `python -m bench.commit --help`.
+Each benchmark is also a command of its own, for example `python -m bench.compare --help`.
+Exits with 1 if one of them failed or missed its limit. The results of the others are kept.
 """
 
 from __future__ import annotations
 
-import argparse
-import shutil
+import math
 import sys
+import time
+from typing import Final
 
-from bench import (
-    calls,
-    catch_up,
-    clients,
-    commit,
-    compare,
-    counts,
-    edge,
-    failover,
-    lag,
-    large,
-    length,
-    marks,
-    simulation,
-    snapshot_cost,
-    snapshot_lag,
-    stability,
-)
+from bench.harness.folders import ROOT
+from bench.harness.options import argument_parser
+from bench.report import pages
+from bench.report.recording import new_results, run_case
+from bench.report.results import Results
+
+RESULTS: Final = ROOT / "bench/results.json"
+CASE_MAX_S: Final = 900.0
+
+CASES: Final = {
+    "compare": ("", "--rounds 1 --seconds 0.2"),
+    "etcd_api": ("", "--rounds 1 --seconds 0.3"),
+    "failover": ("--trials 3", "--trials 1"),
+    "handover": ("", "--trials 1"),
+    "connections": ("", "--clients 100 --rounds 1"),
+    "restart": ("--commands 0", "--commands 0 --writes 1000 --runs 1"),
+    "snapshot_cost": ("--runs 3", "--records 5000 --runs 1"),
+    "startup": ("--runs 5", "--runs 1"),
+    "simulation": ("--seeds 0:3 --seconds 100", "--seeds 0:1 --seconds 10"),
+    "operations": ("", "--items 1000,2000 --waiters 10 --calls 2"),
+    "join": ("--state-mb 100", "--state-mb 20"),
+}
+"""The arguments of each benchmark in a real run and in a trial run."""
+
+
+def run(is_trial: bool, limit_s: float) -> None:
+    deadline_s = time.monotonic() + limit_s
+    results = new_results(is_trial)
+    for name, (real, trial) in CASES.items():
+        arguments = ["-m", f"bench.{name}", *(trial if is_trial else real).split()]
+        results.cases[name] = case = run_case(arguments, min(CASE_MAX_S, deadline_s - time.monotonic()))
+        results.save(RESULTS)
+        print(f"{name:<14}{case.seconds:>5} s  {'; '.join(case.errors) or 'done'}", flush=True)
+
+
+def main() -> int:
+    parser = argument_parser(__doc__)
+    parser.add_argument("--trial", action="store_true", help="use tiny sizes, to check that everything runs")
+    parser.add_argument("--minutes", type=float, default=math.inf, help="stop measuring after this time")
+    parser.add_argument("--pages", action="store_true", help="only generate the pages from the result file")
+    options = parser.parse_args()
+    if not options.pages:
+        run(options.trial, options.minutes * 60)
+    results = Results.load(RESULTS)
+    for path, text in pages.generate(results).items():
+        path.write_text(text)
+    return int(not options.pages and any(case.errors for case in results.cases.values()))
+
 
 if __name__ == "__main__":
-    argparse.ArgumentParser(prog="python -m bench", description=__doc__).parse_args()
-    counts.main([])
-    if shutil.which("valgrind"):
-        edge.main([])
-    compare.main(["--page", "docs/performance.md"])
-    failover.main(["--trials", "10"])
-    large.main([])
-    calls.main([])
-    clients.main([])
-    commit.main(["--nodes", "1,3,5,7,9", "--in-flight", "1024", "--payload", "16", "--seconds", "1"])
-    lagged = lag.main(["--seconds", "2", "--then", "5"])
-    length.main([])
-    behind = catch_up.main(
-        ["--state-mb", "40", "--overwrites-mb", "120", "--snapshot-mib", "16", "--seconds", "2"]
-    )
-    snapshot_lag.main(["--state-mb", "50", "--runs", "1"])
-    snapshot_cost.main([])
-    marks.main(["--snapshot-mib", "16", "--rounds", "1", "--seconds", "2"])
-    simulation.main(["--seeds", "0:2"])
-    sys.exit(stability.main(["--minutes", "0.25"]) or lagged or behind)
+    sys.exit(main())

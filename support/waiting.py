@@ -35,10 +35,12 @@ async def eventually(what: str, condition: Callable[[], T | None]) -> T:
     return result
 
 
-def eventually_in_thread(what: str, condition: Callable[[], T | None]) -> T:
+def eventually_in_thread(
+    what: str, condition: Callable[[], T | None], timeout_s: float = HANG_S, every_s: float = LOOK_S
+) -> T:
     """Do the same as `eventually`, without an event loop."""
-    deadline = time.monotonic() + HANG_S
+    deadline = time.monotonic() + timeout_s
     while not (result := condition()):
         assert time.monotonic() < deadline, f"never: {what}"
-        time.sleep(LOOK_S)
+        time.sleep(every_s)
     return result

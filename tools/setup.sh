@@ -2,7 +2,7 @@
 # Make .venv with everything that is pinned, and the project in it, editable. `make` calls this; so may you.
 #   tools/setup.sh python     the environment and the pins; `python demo`: only those for `make demo`
 #   tools/setup.sh project    the project itself; needs no network
-#   tools/setup.sh bench      what `make bench` needs besides
+#   tools/setup.sh bench      what `make bench` needs besides; with Go or Rust, also the programs for its comparisons
 #   tools/setup.sh etcd       .venv-etcd, build/etcd-clients and build/kubernetes: clients of etcd's API, for tests/etcd/clients
 # PYTHON=... names the interpreter; without it the first of python3, python3.14 ... python3.11 that will do is taken.
 set -eu
@@ -53,6 +53,12 @@ bench)
     printf '%-9s %s\n' setup 'packages of requirements/bench.txt'
     $pip install --quiet --no-deps --require-hashes --only-binary :all: --no-binary pysyncobj \
         --requirement requirements/bench.txt
+    printf '%-9s %s\n' setup 'build/peers, programs for the comparisons'
+    go build -C support/etcd_clients -o "$PWD/build/etcd-clients" . &&
+        go build -C bench/systems/go -o "$PWD/build/peers/go-raft-node" . ||
+        echo 'note: etcd and the libraries for Go are not compared: they need Go 1.26 or newer' >&2
+    cargo build --quiet --release --manifest-path bench/systems/rust/Cargo.toml --target-dir build/peers ||
+        echo 'note: raft-rs is not compared: it needs Rust' >&2
     ;;
 etcd)
     # An environment of its own, because the clients need other versions of some packages than the project.

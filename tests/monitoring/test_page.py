@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from support.browser import Page, browser
 from support.waiting import eventually, run
 from tests.monitoring.cluster import cluster
-from tests.player.browser import Page, browser
 from totora.monitoring import Monitor
 
 pytestmark = pytest.mark.ci

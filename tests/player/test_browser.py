@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.player.browser import Page, browser
+from support.browser import Page, browser
 from tests.player.runs import HOSTILE, hostile_trace, trace_with_a_violation
 from totora.cli.commands.replay import failures_of
 from totora.player import Note, make_page

@@ -1,0 +1,75 @@
+"""Measure totora and other systems under the same loads.
+
+    python -m bench.compare [--rounds 3] [--seconds 1] [--only TEXT]
+
+The systems take turns in each round, each with a new cluster. Prints one JSON line for each round,
+system and load. Systems that are not installed are skipped, with a message.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import asdict
+
+from bench.harness import floor
+from bench.harness.folders import scratch
+from bench.harness.loads import Load, Session, System, is_installed
+from bench.harness.options import argument_parser
+from bench.harness.output import emit, reporting_failure
+from bench.systems.etcd import Etcd
+from bench.systems.libraries import LIBRARIES
+from bench.systems.pysyncobj import PySyncObj
+from bench.systems.totora import Totora
+
+__all__ = ["main"]
+
+SINGLE: Final = Load("node", 16, 1)
+BUSY: Final = Load("node", 16, 1024)
+CONCURRENT: Final = (Load("node", 16, 64), BUSY, Load("node", 256, 1024))
+DICTIONARY: Final = Load("dict", 256, 1024)
+CLIENT: Final = (Load("dict client", 256, 1), Load("dict client", 256, 64), Load("dict reads", 256, 64))
+
+PLAN: Final[list[tuple[System[Session], tuple[Load, ...]]]] = [
+    (Totora(), (SINGLE, *CONCURRENT, Load("node", 64 << 10, 64))),
+    *((library, (SINGLE, *CONCURRENT)) for library in LIBRARIES),
+    (Totora(5, name="five nodes"), (BUSY,)),
+    (Totora(transport="udp", name="JSON over UDP"), (BUSY,)),
+    (PySyncObj("nobatch"), (SINGLE,)),
+    (PySyncObj("tuned"), (*CONCURRENT, DICTIONARY)),
+    (Totora(objects=True), (DICTIONARY, *CLIENT)),
+    (Etcd(), CLIENT),
+]
+
+
+def measure(system: System[Session], loads: list[Load], seconds: float, parent: Path | None) -> None:
+    with reporting_failure(system.name), scratch(parent) as folder, system.start(folder) as session:
+        for load in loads:
+            emit(system=system.name, load=str(load), **asdict(session.measure(load, seconds)))
+
+
+def main() -> None:
+    parser = argument_parser(__doc__, folder=True)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
+    parser.add_argument("--only", default="", metavar="TEXT", help="only loads whose names contain this text")
+    options = parser.parse_args()
+    if options.rounds < 1 or options.seconds <= 0:
+        parser.error("--rounds and --seconds must be positive")
+    plan = [
+        (system, chosen)
+        for system, loads in PLAN
+        if (chosen := [load for load in loads if options.only in str(load)]) and is_installed(system)
+    ]
+    if not plan:
+        parser.error(f"--only: no load has {options.only!r} in its name")
+    for _ in range(options.rounds):
+        with scratch(options.folder) as folder:
+            emit(**asdict(floor.measure(options.seconds / 4, 3, folder)))
+        for system, loads in plan:
+            measure(system, loads, options.seconds, options.folder)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""Node processes, loads and resource usage, for all benchmarks."""

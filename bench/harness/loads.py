@@ -1,0 +1,127 @@
+"""The loads that are measured, the resulting figures, and the interface of the measured systems."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from itertools import cycle
+from pathlib import Path
+from typing import Final, Literal, Protocol, TypeAlias, TypeVar
+
+import msgspec
+
+from bench.harness.cluster import Worker
+from bench.harness.usage import Usage
+
+__all__ = ["FailoverSession", "Load", "Measurement", "Session", "System", "is_installed", "keys", "run_load"]
+
+Via: TypeAlias = Literal["node", "dict", "dict client", "dict reads"]
+
+REQUESTS: Final[dict[Via, str]] = {
+    "node": "append",
+    "dict": "dictionary put",
+    "dict client": "dictionary put from a client",
+    "dict reads": "dictionary get from a client",
+}
+"""A client is another process, connected over TCP. The other requests come from the leader's process."""
+
+WARM_UP_S: Final = 0.3
+KEYS: Final = 100_000
+
+
+def keys() -> Iterator[str]:
+    """Return an endless sequence of dictionary keys of 16 bytes, in no particular order."""
+    return cycle([f"{number * 7_919 % KEYS:016}" for number in range(KEYS)])
+
+
+class Load(msgspec.Struct, frozen=True):
+    """A closed loop with `in_flight` requests. Each response is followed by the next request."""
+
+    via: Via
+    payload_bytes: int
+    in_flight: int
+
+    def __str__(self) -> str:
+        size = f"{self.payload_bytes} B" if self.payload_bytes < 1024 else f"{self.payload_bytes >> 10} KiB"
+        return f"{REQUESTS[self.via]}, {size}, {self.in_flight:,} in flight"
+
+
+class Measurement(msgspec.Struct, frozen=True):
+    """The result of a load.
+
+    per_s: the number of entries or reads per second. cpu_us: the processor time of all nodes for each of them.
+    failed: the number of failed requests. memory_mib: the largest peak memory of a node process during the load.
+    """
+
+    per_s: float
+    p50_ms: float
+    p99_ms: float
+    cpu_us: float = 0.0
+    failed: int = 0
+    memory_mib: float = 0.0
+
+
+def run_load(driver: Worker, pids: list[int], load: Load, seconds: float) -> Measurement:
+    """Let a worker warm up and then run the load. pids: the processes of the nodes."""
+    fields = msgspec.structs.asdict(load)
+    driver.ask("load", seconds=min(seconds, WARM_UP_S), **fields)
+    usage = Usage(pids)
+    answer = driver.ask("load", seconds=seconds, **fields)
+    if not answer["commits"]:
+        raise RuntimeError(f"no request succeeded: {load}")
+    cpu_us = usage.cpu_us(answer["commits"])
+    return Measurement(
+        answer["commits_per_s"],
+        answer["p50_ms"],
+        answer["p99_ms"],
+        cpu_us,
+        answer["failures"],
+        usage.peak_mib,
+    )
+
+
+class Session(Protocol):
+    """A running cluster."""
+
+    def measure(self, load: Load, seconds: float) -> Measurement: ...
+
+
+class FailoverSession(Protocol):
+    """A running cluster whose leader can be killed and restarted once."""
+
+    def fail_over(self) -> float:
+        """Kill the leader with SIGKILL. Returns the milliseconds until another node has carried out a new request.
+
+        A request is new if it was sent after the kill, or if its entry has a later term.
+        """
+        ...
+
+    def restart(self) -> float:
+        """Write to a surviving node, and restart the killed one.
+
+        Returns the milliseconds from the start of the process until the node has answered a linearizable read of this data.
+        """
+        ...
+
+
+S_co = TypeVar("S_co", covariant=True)
+
+
+class System(Protocol[S_co]):
+    """A system that can be measured. missing: what is missing on this machine. Empty: nothing is missing."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def missing(self) -> str: ...
+
+    def start(self, folder: Path) -> AbstractContextManager[S_co]: ...
+
+
+def is_installed(system: System[object]) -> bool:
+    """Return whether the system can run here. If not, print on stderr what is missing."""
+    if system.missing:
+        print(f"without {system.name}: {system.missing}", file=sys.stderr)
+    return not system.missing

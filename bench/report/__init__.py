@@ -1,0 +1,1 @@
+"""The result file, and the tables of the documentation that are generated from it."""

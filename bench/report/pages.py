@@ -1,0 +1,25 @@
+"""Fills the parts of pages that are between `<!-- bench: NAME -->` and `<!-- end -->`."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+from bench.harness.folders import ROOT
+from bench.report.results import Results
+from bench.report.tables import BLOCKS
+
+__all__ = ["MARKED", "generate"]
+
+MARKED: Final = re.compile(r"<!-- bench: (\w+) -->\n.*?<!-- end -->", re.DOTALL)
+
+
+def generate(results: Results) -> dict[Path, str]:
+    """Return the text that each page with figures has for these results."""
+
+    def block(found: re.Match[str]) -> str:
+        return f"<!-- bench: {found[1]} -->\n\n{BLOCKS[found[1]](results)}\n\n<!-- end -->"
+
+    texts = {path: path.read_text() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))}
+    return {path: MARKED.sub(block, text) for path, text in texts.items() if MARKED.search(text)}

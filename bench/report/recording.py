@@ -1,0 +1,79 @@
+"""Records the output of a benchmark, and the machine and the commit on which it runs."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from importlib import metadata
+from pathlib import Path
+
+from bench.harness.folders import ROOT
+from bench.report.results import Case, Results
+
+__all__ = ["new_results", "run_case"]
+
+
+def run_case(arguments: list[str], timeout_s: float) -> Case:
+    """Run Python with these arguments. The lines that it prints before a failure or the timeout are kept."""
+    case, began_s = Case(" ".join(["python", *arguments])), time.monotonic()
+    with tempfile.TemporaryFile("w+") as output:
+        process = subprocess.Popen(
+            [sys.executable, *arguments], cwd=ROOT, stdout=output, start_new_session=True
+        )
+        try:
+            if code := process.wait(timeout_s):
+                case.errors.append(f"exit code {code}")
+        except subprocess.TimeoutExpired:
+            case.errors.append("timeout")
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)  # Its nodes must not disturb the next benchmark.
+            process.wait()
+        output.seek(0)
+        case.lines = [json.loads(line) for line in output if line.startswith("{") and line.endswith("}\n")]
+    case.errors += case.distinct("error")
+    case.seconds = round(time.monotonic() - began_s)
+    return case
+
+
+def new_results(is_trial: bool) -> Results:
+    commit = _output("git", "rev-parse", "--short", "HEAD") or "unknown"
+    if _output("git", "status", "--porcelain", "src", "support", "bench", ":!bench/results.json"):
+        commit += " with changes"
+    return Results(is_trial, commit, time.strftime("%Y-%m-%d"), _hardware(), _software())
+
+
+def _output(*command: str) -> str:
+    """Return the output of a command. Empty: it is not installed, or failed."""
+    try:
+        return subprocess.check_output(command, cwd=ROOT, text=True).strip()
+    except (OSError, subprocess.CalledProcessError):
+        return ""
+
+
+def _hardware() -> str:
+    processors = Path("/proc/cpuinfo").read_text()
+    model = re.search(r"model name\s*: (.+)", processors)
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
+    kind = "a virtual machine" if "hypervisor" in processors else "a machine"
+    cores = f"{len(os.sched_getaffinity(0))} cores ({model[1] if model else platform.machine()})"
+    return f"{kind} with {cores} and {memory_gib:.0f} GiB of memory"
+
+
+def _software() -> list[str]:
+    found = [f"Python {platform.python_version()}"]
+    for package in ("msgspec", "uvloop", "PySyncObj"):
+        with suppress(metadata.PackageNotFoundError):
+            found.append(f"{package} {metadata.version(package)}")
+    found += [
+        f"etcd {version}" for version in re.findall(r"etcd Version: (\S+)", _output("etcd", "--version"))
+    ]
+    return found

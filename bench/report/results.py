@@ -1,0 +1,99 @@
+"""The result file: all measurements of one run, with its commit and hardware."""
+
+from __future__ import annotations
+
+import math
+import re
+from pathlib import Path
+from statistics import median
+from typing import Any, Final
+
+import msgspec
+
+__all__ = ["Case", "Results", "Samples", "format_number"]
+
+MISSING: Final = "not measured"
+ROUNDS_MIN: Final = 3
+"""Fewer rounds say too little about the spread for a comparison."""
+
+
+def format_number(value: float) -> str:
+    """Format a number with three significant digits, and at most two decimals."""
+    digits = min(2, 2 - math.floor(math.log10(abs(value)))) if value else 0
+    return f"{round(value, digits):,.{max(0, digits)}f}"
+
+
+class Samples(tuple[float, ...]):
+    """The values of one figure in all rounds. As text: their median and their range."""
+
+    __slots__ = ()
+
+    @property
+    def median(self) -> str:
+        return format_number(median(self)) if self else MISSING
+
+    @property
+    def maximum(self) -> str:
+        return format_number(max(self)) if self else MISSING
+
+    def __str__(self) -> str:
+        if len(self) < 2:
+            return self.median
+        return f"{self.median} ({format_number(min(self))} to {format_number(max(self))})"
+
+    def ratio(self, other: Samples) -> str:
+        """Return the ratio of the medians, unless the ranges overlap."""
+        if not self or not other or not median(other):
+            return MISSING
+        if min(len(self), len(other)) < ROUNDS_MIN:
+            return "too few rounds"
+        if min(self) <= max(other) and min(other) <= max(self):
+            return "within the spread"
+        return format_number(median(self) / median(other))
+
+
+class Case(msgspec.Struct):
+    """The output of one benchmark. lines: the JSON objects that it printed."""
+
+    command: str = ""
+    seconds: int = 0
+    errors: list[str] = msgspec.field(default_factory=list)
+    lines: list[dict[str, Any]] = msgspec.field(default_factory=list)
+
+    def select(self, **where: object) -> list[dict[str, Any]]:
+        return [line for line in self.lines if where.items() <= line.items()]
+
+    def _values(self, field: str, where: dict[str, object]) -> list[Any]:
+        found = [line[field] for line in self.select(**where) if field in line]
+        return [value for each in found for value in (each if isinstance(each, list) else [each])]
+
+    def samples(self, field: str, **where: object) -> Samples:
+        """Return this field of all lines that have the given values. A list has a value for each round."""
+        return Samples(self._values(field, where))
+
+    def distinct(self, field: str, **where: object) -> list[Any]:
+        """Return the different values of this field, in the order of the lines."""
+        return list(dict.fromkeys(self._values(field, where)))
+
+
+class Results(msgspec.Struct):
+    """One run. is_trial: it used tiny sizes, so its figures mean nothing."""
+
+    is_trial: bool
+    commit: str
+    date: str
+    hardware: str
+    software: list[str]
+    cases: dict[str, Case] = msgspec.field(default_factory=dict)
+
+    def __getitem__(self, name: str) -> Case:
+        return self.cases.get(name, Case())
+
+    @staticmethod
+    def load(path: Path) -> Results:
+        return msgspec.json.decode(path.read_bytes(), type=Results)
+
+    def save(self, path: Path) -> None:
+        """Write the file, with one line for each measurement."""
+        text = msgspec.json.format(msgspec.json.encode(self)).decode()
+        path.write_text(re.sub(r"\n {10,}|\n {8}(?=})", " ", text) + "\n")

@@ -1,0 +1,235 @@
+"""Formats results as Markdown. Each function in BLOCKS gives one part of a page."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from bench.harness.loads import Load
+from bench.report.results import Case, Results, Samples, format_number
+
+__all__ = ["BLOCKS"]
+
+BUSY: Final = str(Load("node", 16, 1024))
+SINGLE: Final = str(Load("node", 16, 1))
+
+
+def _paragraph(results: Results, text: str) -> str:
+    warning = "**These figures are from a trial run with tiny sizes, and mean nothing.** "
+    return textwrap.fill(warning + text if results.is_trial else text, 100, break_on_hyphens=False)
+
+
+def _table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
+    first, *rest = (f"| {' | '.join(map(str, row))} |" for row in (header, *rows))
+    return "\n".join([first, "|---" * len(header) + "|", *rest]) if rest else "Not measured."
+
+
+def _columns(case: Case, key: str, columns: dict[str, str], **where: object) -> str:
+    """Return a table with a row for each value of `key`. columns: their titles, by field."""
+    rows = [
+        [value, *(case.samples(field, **where, **{key: value}) for field in columns)]
+        for value in case.distinct(key, **where)
+    ]
+    return _table([key, *columns.values()], rows)
+
+
+def _comparison(case: Case, *systems: str) -> str:
+    rows = [
+        [load, system, theirs, case.samples("per_s", system="totora", load=load).ratio(theirs)]
+        for load in case.distinct("load")
+        for system in systems
+        if (theirs := case.samples("per_s", system=system, load=load))
+    ]
+    return _table(["load", "system", "its requests/s", "totora's rate divided by it"], rows)
+
+
+def headline(results: Results) -> str:
+    rate = results["compare"].samples("per_s", system="totora", load=BUSY).median
+    latency = results["compare"].samples("p50_ms", system="totora", load=SINGLE).median
+    failover = results["failover"].samples("failover_ms", system="totora").median
+    return _paragraph(
+        results,
+        f"**Figures.** Three nodes together on {results.hardware}, every write synced to disk: "
+        f"{rate} small writes per second with 1,024 in flight, {latency} ms for a single write, and "
+        f"{failover} ms until a new leader answers after `kill -9`. If a host loses power, this takes "
+        "1 to 2 s. [Performance](docs/performance.md) has all figures, their spread and comparisons.",
+    )
+
+
+def machine(results: Results) -> str:
+    return _paragraph(
+        results,
+        f"Commit {results.commit} was measured on {results.date}, on {results.hardware}, with "
+        f"{', '.join(results.software)}. A round trip on loopback and one `fdatasync`, the minimum for "
+        f"a durable write, took {results['compare'].samples('floor_us')} µs.",
+    )
+
+
+def throughput(results: Results) -> str:
+    columns = {
+        "per_s": "requests/s",
+        "p50_ms": "p50, ms",
+        "p99_ms": "p99, ms",
+        "cpu_us": "processor time, µs",
+        "memory_mib": "memory, MiB",
+    }
+    return _columns(results["compare"], "load", columns, system="totora")
+
+
+def variants(results: Results) -> str:
+    case = results["compare"]
+    usual = case.samples("per_s", system="totora", load=BUSY)
+    rates = {name: case.samples("per_s", system=name, load=BUSY) for name in ("five nodes", "JSON over UDP")}
+    rows = [[name, rate, rate.ratio(usual)] for name, rate in rates.items()]
+    return _table([BUSY, "requests/s", "relative to three nodes over TCP"], rows)
+
+
+def libraries(results: Results) -> str:
+    return _comparison(results["compare"], "raft-rs", "etcd's raft", "hashicorp/raft", "PySyncObj")
+
+
+def own_clients(results: Results) -> str:
+    return _comparison(results["compare"], "etcd")
+
+
+def etcd_api(results: Results) -> str:
+    case = results["etcd_api"]
+
+    def row(field: str, load: str) -> list[object]:
+        own, theirs = (case.samples(field, system=name, load=load) for name in ("totora", "etcd"))
+        return [load, own, theirs, own.ratio(theirs)]
+
+    return "\n\n".join(
+        _table([title, "totora", "etcd", "ratio"], [row(field, load) for load in case.distinct("load")])
+        for field, title in (("per_s", "requests per second"), ("per_cpu_s", "requests per processor second"))
+    )
+
+
+def failover(results: Results) -> str:
+    return _columns(
+        results["failover"], "system", {"failover_ms": "failover, ms", "restart_ms": "restart, ms"}
+    )
+
+
+def restart(results: Results) -> str:
+    columns = {"process_ms": "process, ms", "node_ms": "node alone, ms", "peak_mib": "memory, MiB"}
+    return _columns(results["restart"], "start", columns)
+
+
+def snapshots(results: Results) -> str:
+    case = results["snapshot_cost"]
+    titles = {
+        "encoding_ms": "one encoding with msgspec, for comparison",
+        "longest_ms": "the longest step of the event loop",
+        "loop_ms": "all work on the event loop",
+        "total_ms": "all threads, with verification, checksums and compression",
+    }
+    header = [f"a snapshot of {case.samples('records').median} records", "processor time, ms"]
+    return _table(header, [[title, case.samples(field)] for field, title in titles.items()])
+
+
+def others(results: Results) -> str:
+    block_s = results["handover"].samples("block_s").median
+    state_mb = results["join"].samples("state_mb").median
+    figures = [
+        (f"a leader that keeps blocking for {block_s} s hands over, s", "handover", "handover_s"),
+        (f"a new node has fetched a state of {state_mb} MB, s", "join", "applied_s"),
+        ("memory of a node for an idle client, KiB", "connections", "kib_each"),
+        ("simulated seconds per processor second, with faults and checks", "simulation", "times_real"),
+        *(
+            (f"processor time of `{command}`, ms", "startup", command)
+            for command in ("python", "import totora", "from totora import Node", "totora --help")
+        ),
+    ]
+    rows = [[title, results[name].samples(field), f"`bench.{name}`"] for title, name, field in figures]
+    return _table(["figure", "result", "`python -m`"], rows)
+
+
+def operations(results: Results) -> str:
+    case = results["operations"]
+    if not (sizes := case.distinct("items")):
+        return "Not measured."
+    small, large, waiters = min(sizes), max(sizes), max(case.samples("waiters"), default=0)
+
+    def cost(name: str, items: int, waiters: float) -> Samples:
+        return case.samples("cpu_us", operation=name, items=items, waiters=waiters)
+
+    def row(name: str) -> list[object]:
+        alone = cost(name, large, 0)
+        worst = [
+            case.samples(field, operation=name, items=large).maximum for field in ("step_ms", "grown_mib")
+        ]
+        return [
+            f"`{name}`",
+            alone,
+            alone.ratio(cost(name, small, 0)),
+            cost(name, large, waiters).ratio(alone),
+            *worst,
+        ]
+
+    header = [
+        f"{large:,} items",
+        "processor time, µs",
+        f"relative to {small:,} items",
+        f"factor with {waiters:,} waiters",
+        "longest step, ms",
+        "more memory, MiB",
+    ]
+    return _table(header, map(row, case.distinct("operation")))
+
+
+def bulk_operations(results: Results) -> str:
+    case = results["operations"]
+    rows = [
+        [
+            f"`{name}`",
+            f"{items:,}",
+            *(case.samples(field, bulk=name, items=items) for field in ("cpu_s", "step_ms", "grown_mib")),
+        ]
+        for name in case.distinct("bulk")
+        for items in case.distinct("items", bulk=name)
+    ]
+    return _table(["operation", "items", "processor time, s", "longest step, ms", "more memory, MiB"], rows)
+
+
+def states(results: Results) -> str:
+    case = results["operations"]
+    large = max(case.distinct("items"), default=0)
+
+    def row(name: str) -> list[object]:
+        memory = case.samples("state_mib", object=name, items=large)
+        steps = [line for line in case.select(object=name, items=large) if "step_ms" in line]
+        worst = max(steps, key=lambda line: line["step_ms"])
+        return [
+            f"`{name}`",
+            memory,
+            format_number(worst["step_ms"]),
+            f"`{worst.get('bulk') or worst['operation']}`",
+        ]
+
+    names = [name for name in case.distinct("object") if case.samples("step_ms", object=name, items=large)]
+    return _table(
+        [f"{large:,} items", "memory, MiB", "longest step of the event loop, ms", "in"], map(row, names)
+    )
+
+
+BLOCKS: Final[dict[str, Callable[[Results], str]]] = {
+    block.__name__: block
+    for block in (
+        headline,
+        machine,
+        throughput,
+        variants,
+        libraries,
+        own_clients,
+        etcd_api,
+        failover,
+        restart,
+        snapshots,
+        others,
+        operations,
+        bulk_operations,
+        states,
+    )
+}

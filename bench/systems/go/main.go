@@ -1,0 +1,41 @@
+// One of three nodes of a Raft library for Go. It reads commands from stdin and writes answers to
+// stdout, each as one line of JSON.
+//
+//	go-raft-node etcd|hashicorp ID DIRECTORY ADDRESS...
+package main
+
+import (
+	"encoding/json"
+	"os"
+	"strconv"
+)
+
+type node interface {
+	isLeader() bool
+	propose(data []byte) error
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func main() {
+	start := map[string]func(int, string, []string) node{"etcd": startEtcd, "hashicorp": startHashicorp}
+	check(os.MkdirAll(os.Args[3], 0o755))
+	running := start[os.Args[1]](must(strconv.Atoi(os.Args[2])), os.Args[3], os.Args[4:])
+	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	for c := (command{}); in.Decode(&c) == nil; {
+		if c.Do == "status" {
+			check(out.Encode(map[string]bool{"leader": running.isLeader()}))
+		} else {
+			check(out.Encode(load(c, running.propose)))
+		}
+	}
+}

@@ -1,0 +1,88 @@
+"""Measures totora: from the leader's process, and from a client process over TCP."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from bench.harness.cluster import Cluster, running
+from bench.harness.loads import Load, Measurement, run_load
+
+__all__ = ["Totora"]
+
+SETTINGS: Final = {"snapshot_bytes": 64 << 20}
+"""The log is compacted whenever it has grown by this size, as in a service that runs for a long time."""
+
+BEFORE_KILL_S: Final = 0.3
+"""How long the surviving nodes receive requests before the leader is killed."""
+
+
+class Totora:
+    """A cluster with data on disk and default settings, except for the transport and snapshots.
+
+    objects: whether the nodes have a replicated dictionary instead of a log.
+    """
+
+    missing = ""
+
+    def __init__(
+        self, nodes: int = 3, transport: str = "tcp", *, objects: bool = False, name: str = "totora"
+    ) -> None:
+        self.nodes = nodes
+        self.transport = transport
+        self.objects = objects
+        self.name = name
+
+    @contextmanager
+    def start(self, folder: Path) -> Generator[_Session]:
+        with running(
+            self.nodes,
+            folder,
+            transport=self.transport,
+            objects=self.objects,
+            settings=SETTINGS,
+        ) as cluster:
+            yield _Session(cluster)
+
+
+class _Session:
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self._leader = cluster.leader()
+        self._pids = cluster.processes.pids
+
+    def measure(self, load: Load, seconds: float) -> Measurement:
+        if load.via in ("node", "dict"):
+            return run_load(self._leader, self._pids, load, seconds)
+        client = self.cluster.client(self._leader.id)
+        try:
+            client.answer()
+            return run_load(client, self._pids, load, seconds)
+        finally:
+            client.stop()
+
+    def fail_over(self) -> float:
+        term = self._leader.ask("status")["term"]
+        survivors = [worker for worker in self.cluster.workers.values() if worker is not self._leader]
+        for survivor in survivors:
+            survivor.send("first_of_term", term=term)
+        time.sleep(BEFORE_KILL_S)
+        killed_ns = time.monotonic_ns()
+        self._leader.kill()
+        first_ns = min(int(survivor.answer()["at_ns"]) for survivor in survivors)
+        self._leader.stop()
+        return (first_ns - killed_ns) / 1e6
+
+    def restart(self) -> float:
+        killed = self._leader
+        survivor = next(worker for worker in self.cluster.workers.values() if worker is not killed)
+        newest = survivor.ask("first_of_term", term=0)["index"]
+        began_ns = time.monotonic_ns()
+        restarted = self.cluster.start(killed.id)
+        restarted.send("first_read", index=newest)
+        restarted.answer()
+        read_ns = int(restarted.answer()["at_ns"])
+        return (read_ns - began_ns) / 1e6
