@@ -23,6 +23,7 @@ from totora.etcd.wire.gateway_json import plain
 from totora.etcd.wire.health import HealthCheckRequest
 from totora.etcd.wire.protobuf import decode, encode
 from totora.http import buffers
+from totora.machines.steps import finish
 
 ALL = {"key": b"\0", "range_end": b"\0"}
 
@@ -173,8 +174,8 @@ def test_large_revision_needs_little_more_memory_than_its_response():
     changes = store.events(store.delete_range.direct(encode(kv.DeleteRangeRequest(**ALL))).revision - 1)
     tracemalloc.start()
     try:
-        [(part, size_bytes)] = events.split(changes, prev_kv=True)
-        [response] = events.responses(store.feed, b"", part, prev_kv=True, may_fragment=False)
+        [(part, size_bytes)] = finish(events.split(changes, prev_kv=True))
+        [response] = finish(events.responses(store.feed, b"", part, prev_kv=True, may_fragment=False))
         assert tracemalloc.get_traced_memory()[1] < 3 * len(response) <= 3 * size_bytes
     finally:
         tracemalloc.stop()

@@ -5,10 +5,11 @@ One revision can delete all keys. So nothing is kept for each event, and nothing
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from io import BytesIO
 from typing import Final
 
+from ...machines.steps import Steps
 from ..store import Change
 from ..store.feed import Feed
 from ..store.watching import EVENTS_TAG
@@ -27,8 +28,9 @@ _FRAGMENT: Final = b"\x38\x01"
 """Marks a WatchResponse as a fragment."""
 
 
-def split(changes: Sequence[Change], *, prev_kv: bool) -> Iterator[tuple[Sequence[Change], int]]:
+def split(changes: Sequence[Change], *, prev_kv: bool) -> Steps[list[tuple[Sequence[Change], int]]]:
     """The changes of each response, and about its size. Clients rely on getting a revision as a whole."""
+    parts: list[tuple[Sequence[Change], int]] = []
     begin = size_bytes = revision = 0
     boundary = boundary_bytes = 0  # Where the current revision begins.
     for index, change in enumerate(changes):
@@ -38,16 +40,19 @@ def split(changes: Sequence[Change], *, prev_kv: bool) -> Iterator[tuple[Sequenc
         if prev_kv and change.previous is not None:
             size_bytes += len(change.previous.data)
         if size_bytes > MESSAGE_BYTES and begin < boundary:
-            yield changes[begin:boundary], boundary_bytes
+            parts.append((changes[begin:boundary], boundary_bytes))
             begin, size_bytes = boundary, size_bytes - boundary_bytes
+        yield 1
     if changes:
-        yield changes[begin:], size_bytes
+        parts.append((changes[begin:] if begin else changes, size_bytes))
+    return parts
 
 
 def responses(
     feed: Feed, start: bytes, changes: Sequence[Change], *, prev_kv: bool, may_fragment: bool
-) -> Iterator[bytes]:
+) -> Steps[list[bytes]]:
     """One encoded response, or the fragments of a large revision. start: the header and the ID of the watch."""
+    fragments: list[bytes] = []
     out, size_bytes = BytesIO(), 0
     out.write(start)
     for change in changes:
@@ -55,8 +60,9 @@ def responses(
         head = EVENTS_TAG + varint(len(event))
         if may_fragment and size_bytes and size_bytes + len(head) + len(event) > REQUEST_BYTES_MAX:
             out.write(_FRAGMENT)
-            yield out.getvalue()
+            fragments.append(out.getvalue())
             out, size_bytes = BytesIO(), 0
             out.write(start)
         size_bytes += out.write(head) + out.write(event)
-    yield out.getvalue()
+        yield 1 + (len(event) >> 12)
+    return [*fragments, out.getvalue()]

@@ -10,9 +10,12 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
+from ...machines.steps import Steps, Unfinished, advance, portions
 from ..store import Change, Store
 from ..store.feed import Feed
 from ..store.ranges import bounds
@@ -32,7 +35,7 @@ MATCHES_MAX: Final = 20_000
 """Maximum number of events that are sent when they happen. The watches with further ones read the history."""
 
 SLICE_S: Final = 0.005
-"""How long watches read the history before the event loop does other work."""
+"""How long changes are sent to watches before the event loop does other work."""
 
 PORTION: Final = 1_000
 """Number of changes that a watch reads from the history, and of watches that are notified, before others get their turn."""
@@ -90,10 +93,54 @@ class Watch:
         kind = FilterType.NODELETE if change.is_deletion else FilterType.NOPUT
         return change.revision >= self.next_revision and kind not in self.filters
 
-    def select(self, changes: Iterable[Change]) -> list[Change]:
+    def select(self, changes: Iterable[Change]) -> Steps[list[Change]]:
         """The changes that are in the range, and wanted."""
         begin, end = bounds(self.key, self.end)
-        return [change for change in changes if begin <= change.name < end and self.wants(change)]
+        found: list[Change] = []
+        for portion in portions(changes):
+            found += [change for change in portion if begin <= change.name < end and self.wants(change)]
+            yield len(portion)
+        return found
+
+    @property
+    def is_open(self) -> bool:
+        """False once it is cancelled, or its client has gone."""
+        return self.stream.watches.get(self.id) is self
+
+
+class _Worker:
+    """Runs the steps of a function in slices on the event loop, one call at a time."""
+
+    def __init__(self, work: Callable[[], Steps[None]]) -> None:
+        self._work = work
+        self._loop = asyncio.get_running_loop()
+        self._next: asyncio.Handle | None = None
+        self._is_running = False
+
+    def start(self, *, at_once: bool = False) -> None:
+        """Call the function, unless its last call is unfinished."""
+        if self._next is not None or self._is_running:
+            return
+        if at_once:
+            self._slice(self._work())
+        else:
+            self._next = self._loop.call_soon(self._slice, self._work())
+
+    def close(self) -> None:
+        if self._next is not None:
+            self._next.cancel()
+
+    def _slice(self, steps: Steps[None]) -> None:
+        self._next, self._is_running = None, True
+        until_s = self._loop.time() + SLICE_S
+        try:
+            while self._next is None:
+                with suppress(Unfinished):
+                    return advance(steps)
+                if self._loop.time() >= until_s:
+                    self._next = self._loop.call_soon(self._slice, steps)
+        finally:
+            self._is_running = False
 
 
 class WatchStream:
@@ -144,8 +191,9 @@ class WatchStream:
                 self._last_id += 1
             id = self._last_id
             self._last_id += 1
-        watch = self.watches[id] = Watch(id, self, request, request.start_revision or watches.revision + 1)
-        self._reply(WatchResponse(watch_id=id, created=True))
+        latest = watches.latest
+        watch = self.watches[id] = Watch(id, self, request, request.start_revision or latest + 1)
+        self.send(watches.headed(encode(WatchResponse(watch_id=id, created=True)), latest))
         watches.add(watch)
 
     def _refusal_of(self, request: WatchCreateRequest) -> str:
@@ -178,11 +226,19 @@ class WatchStream:
     def report_progress(self) -> None:
         """Answer a request for progress, once all watches are up to date."""
         if self.wants_progress:
-            self._watches.deliver()
-            if not self.lagging:
-                self.wants_progress = False
-                if all(map(self._watches.has_begun, self.watches.values())):
-                    self._reply(WatchResponse(watch_id=-1))
+            self._watches.after_delivery(self._send_progress)
+
+    def _send_progress(self) -> None:
+        watches = self._watches
+        if not self.wants_progress or self.lagging:
+            return
+        if all(map(watches.has_begun, self.watches.values())):
+            self.wants_progress = False
+            self._reply(WatchResponse(watch_id=-1))
+        elif watches.revision < watches.latest:  # A watch may have begun during the delivery.
+            self.report_progress()
+        else:
+            self.wants_progress = False
 
     def drained(self) -> None:
         """The client has read enough to get more."""
@@ -194,12 +250,13 @@ class WatchStream:
         for watch in self.watches.values():
             self._watches.remove(watch)
         self.watches.clear()
+        self.wants_progress = False
 
 
 class Watches:
     """All watches on one node.
 
-    revision_bytes_max: a watch is cancelled if its events of one revision are larger, because they are encoded at once.
+    revision_bytes_max: a watch is cancelled if its events of one revision are larger, because they are sent at once.
     """
 
     def __init__(self, store: Store, headers: Headers, revision_bytes_max: int) -> None:
@@ -209,10 +266,12 @@ class Watches:
         self._ranges = RangeIndex[Watch]()
         self._due: OrderedDict[Watch, None] = OrderedDict()
         """Lagging watches whose clients may have room."""
-        self._reading: asyncio.Handle | None = None
+        self._delivery, self._reading = _Worker(self._deliver), _Worker(self._read_history)
+        self._waiting: dict[Callable[[], None], None] = {}
+        """See `after_delivery`."""
         self._is_scheduled = False
         self.revision = store.revision
-        """Changes up to this revision were sent to all watches that are up to date."""
+        """Changes up to this revision were sent, or are being sent, to all watches that are up to date."""
         self.count = self.keys_bytes = 0
         self._stop_listening = store.add_listener(self._changed)
         self._timer: asyncio.Handle = self._loop.call_later(NOTIFY_S, self._notify)
@@ -230,11 +289,17 @@ class Watches:
         """Stop reporting."""
         self._stop_listening()
         self._timer.cancel()
-        self._due.clear()
+        self._delivery.close()
+        self._reading.close()
 
-    def headed(self, response: bytes) -> bytes:
-        """Put the header in front of an encoded response."""
-        return self._headers.field(self.revision) + response
+    @property
+    def latest(self) -> int:
+        """The revision of the store."""
+        return self._store.revision
+
+    def headed(self, response: bytes, revision: int = 0) -> bytes:
+        """Put the header in front of an encoded response. revision: by default `self.revision`."""
+        return self._headers.field(revision or self.revision) + response
 
     # -- the watches, by what they watch
 
@@ -305,43 +370,68 @@ class Watches:
     def deliver(self) -> None:
         """Send new changes to the watches that are up to date."""
         self._is_scheduled = False
-        feed = self._store.feed
-        if feed.revision == self.revision:
-            return
+        if self.count or self._waiting:
+            self._delivery.start(at_once=True)
+        else:
+            self.revision = self._store.revision
+
+    def after_delivery(self, call: Callable[[], None]) -> None:
+        """Call a function when the watches that are up to date have all changes, at least those made so far."""
+        self._waiting[call] = None
+        self.deliver()
+
+    def _deliver(self) -> Steps[None]:
+        while self._waiting or self._store.revision != self.revision:
+            waiting, self._waiting = self._waiting, {}
+            yield from self._send_new(self._store.feed)
+            for call in waiting:
+                call()
+
+    def _send_new(self, feed: Feed) -> Steps[None]:
         former, self.revision = self.revision, feed.revision
-        if not self.count:
+        if former == self.revision:
             return
         if former + 1 < feed.compacted:
             # A snapshot has replaced the state, and skipped changes.
             for watch in self._all_current():
                 self._lag(watch, former + 1)
             return
-        for watch, changes in self._match(feed, former).items():
-            if unsent := self._send(watch, changes, feed, self.revision):
+        for watch, changes in (yield from self._match(feed, former)).items():
+            if unsent := (yield from self._send(watch, changes, feed, self.revision)):
                 self._lag(watch, unsent.revision)
 
-    def _match(self, feed: Feed, after: int) -> dict[Watch, list[Change]]:
+    def _match(self, feed: Feed, after: int) -> Steps[dict[Watch, list[Change]]]:
         """The changes after a revision, for each watch that remains up to date."""
         found: dict[Watch, list[Change]] = {}
         count = 0
         for change in feed.events(after):
-            for watch in [each for each in self._following(change.key) if each.wants(change)]:
+            watches = [each for each in self._following(change.key) if each.wants(change)]
+            for watch in watches:
                 found.setdefault(watch, []).append(change)
                 count += 1
                 if count > MATCHES_MAX:
                     self._lag(watch, found.pop(watch)[0].revision)
+            yield 1 + len(watches)
         return found
 
-    def _send(self, watch: Watch, changes: list[Change], feed: Feed, until: int) -> _Unsent | None:
-        """Send the changes up to revision `until` while there is room. None: all are sent."""
-        for part, size_bytes in split(changes, prev_kv=watch.previous):
-            if size_bytes > self._revision_bytes_max or not watch.stream.has_room(size_bytes):
+    def _send(self, watch: Watch, changes: list[Change], feed: Feed, until: int) -> Steps[_Unsent | None]:
+        """Send the changes up to revision `until` while there is room. None: all are sent, or the watch has ended."""
+        stream = watch.stream
+        for part, size_bytes in (yield from split(changes, prev_kv=watch.previous)):
+            encoded: list[bytes] = []
+            if watch.is_open and size_bytes <= self._revision_bytes_max and stream.has_room(size_bytes):
+                # Some clients continue after the revision in the header.
+                header = self._headers.field(until if part[-1] is changes[-1] else part[-1].revision)
+                start = header + encode(WatchResponse(watch_id=watch.id))
+                encoded = yield from responses(
+                    feed, start, part, prev_kv=watch.previous, may_fragment=watch.fragment
+                )
+            if not watch.is_open:
+                break
+            if not encoded or not stream.has_room(size_bytes):  # Others may have taken the room meanwhile.
                 return _Unsent(part[0].revision, size_bytes)
-            # Some clients continue after the revision in the header.
-            header = self._headers.field(until if part[-1] is changes[-1] else part[-1].revision)
-            start = header + encode(WatchResponse(watch_id=watch.id))
-            for response in responses(feed, start, part, prev_kv=watch.previous, may_fragment=watch.fragment):
-                watch.stream.send(response)
+            for response in encoded:  # No other response may come between fragments.
+                stream.send(response)
             watch.was_silent = False
         return None
 
@@ -350,29 +440,26 @@ class Watches:
     def schedule(self, watch: Watch) -> None:
         """Send a lagging watch the history, until it is up to date or there is no room."""
         self._due[watch] = None
-        if self._reading is None:
-            self._reading = self._loop.call_soon(self._read_history)
+        self._reading.start()
 
-    def _read_history(self) -> None:
-        self._reading = self._loop.call_soon(self._read_history) if self._due else None
-        self.deliver()
-        feed = self._store.feed
-        until_s = self._loop.time() + SLICE_S
+    def _read_history(self) -> Steps[None]:
         while self._due:
             watch, _ = self._due.popitem(last=False)
             if watch.stream.has_room(0):
-                self._catch_up(watch, feed)
-            if self._loop.time() >= until_s:
-                return
+                yield from self._catch_up(watch, self._store.feed)
+            yield 1
 
-    def _catch_up(self, watch: Watch, feed: Feed) -> None:
+    def _catch_up(self, watch: Watch, feed: Feed) -> Steps[None]:
         """Send a watch the next part of the history."""
         if watch.next_revision < feed.compacted:
             watch.stream.cancel(watch, feed.compacted)
             return
         changes = feed.events(watch.next_revision - 1, PORTION)
         until = changes[-1].revision if changes else feed.revision
-        unsent = self._send(watch, watch.select(changes), feed, until)
+        unsent = yield from self._send(watch, (yield from watch.select(changes)), feed, until)
+        self._due.pop(watch, None)  # `drained` may have added it again.
+        if not watch.is_open:
+            return
         if unsent and unsent.size_bytes > self._revision_bytes_max:
             watch.stream.cancel(watch, unsent.revision + 1, _TOO_LARGE)
         elif unsent:
@@ -394,8 +481,8 @@ class Watches:
 
     def _notify(self) -> None:
         """Tell watches without changes that there were none, so that they can continue from this revision later."""
-        self.deliver()
-        self._notify_each(iter([watch for watch in self._all_current() if watch.notify]))
+        watches = iter([watch for watch in self._all_current() if watch.notify])
+        self.after_delivery(partial(self._notify_each, watches))
 
     def _notify_each(self, watches: Iterator[Watch]) -> None:
         """Notify a portion of the watches, and the others after other work of the event loop."""
@@ -405,6 +492,6 @@ class Watches:
                 watch.stream.send(self.headed(encode(WatchResponse(watch_id=watch.id))))
             watch.was_silent = True
         if portion:
-            self._timer = self._loop.call_soon(self._notify_each, watches)
+            self._timer = self._loop.call_soon(self.after_delivery, partial(self._notify_each, watches))
         else:
             self._timer = self._loop.call_later(NOTIFY_S, self._notify)
