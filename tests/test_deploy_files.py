@@ -78,10 +78,7 @@ def test_the_unit_is_that_of_the_page() -> None:
 def test_alerts_and_dashboard_use_existing_metrics(name: str) -> None:
     text = (DEPLOY / name).read_text()
     json.loads(text) if name.endswith("json") else documents(name)
-    used = set(re.findall(r"\btotora_[a-z_]+", text)) - {
-        "totora_event_loop_lag_seconds_bucket",
-        "totora_event_loop_lag_seconds",
-    }
+    used = set(re.findall(r"\btotora_[a-z_]+", text))
     known = set(re.findall(r"^# HELP (\w+)", metrics(), re.MULTILINE))
     # These have no samples on a single node that has just started.
     known |= {
@@ -98,3 +95,50 @@ def test_promtool_accepts_metrics_and_alerts(tmp_path: Path) -> None:
     assert promtool is not None, "promtool is on the PATH: .ci/run installs Debian's package prometheus"
     subprocess.run([promtool, "check", "rules", DEPLOY / "alerts.yaml"], check=True)
     subprocess.run([promtool, "check", "metrics"], input=metrics().encode(), check=True)
+
+
+RUNNING = {"up": "1x30", "totora_up": "1x30", "totora_term": "1x30", "totora_has_leader": "1x30"}
+VANISHED = dict.fromkeys(RUNNING, "1x4 stale")
+KILLED = VANISHED | {"up": "1x4 0x25"}
+STOPPED_IN_SERVICE = VANISHED | {"up": "1x30", "totora_up": "1x4 0x25"}
+SLOW_WRITES = {f'totora_write_duration_seconds_bucket le="{bound}"': "0+9x30" for bound in ("1", "+Inf")}
+SITUATIONS = [
+    (None, "shop", [RUNNING] * 3),
+    (None, "postgres", [{"up": "0x30"}]),
+    ("ClusterDown", "totora", [{"up": "0x30"}]),
+    *(("ClusterDown", "shop", [node] * 3) for node in (KILLED, VANISHED, STOPPED_IN_SERVICE)),
+    *(("NodeDown", "shop", [RUNNING, RUNNING, node]) for node in (KILLED, STOPPED_IN_SERVICE)),
+    ("NoLeader", "shop", [RUNNING | {"totora_has_leader": "0x30"}]),
+    ("DirectoryLost", "shop", [RUNNING | {"totora_directory_lost": "1x30"}]),
+    ("MemberBehind", "shop", [RUNNING | {"totora_peer_missing_entries": "20000x30"}]),
+    ("Diverged", "shop", [RUNNING | {"totora_diverged": "1x30"}]),
+    ("SlowExecution", "shop", [RUNNING | {"totora_unapplied_entries": "20000x30"}]),
+    ("SlowDisk", "shop", [RUNNING | SLOW_WRITES]),
+    ("SlowEventLoop", "shop", [RUNNING | {'totora_slow part="event_loop"': "1x30"}]),
+    ("ManyElections", "shop", [RUNNING | {"totora_leader_changes_total": "0+1x30"}]),
+    ("RequestsRefused", "shop", [RUNNING | {'totora_failed_requests_total error="Overloaded"': "0+1x30"}]),
+]
+"""The only alert that fires, the job, and the values of each node by minute, in promtool's notation."""
+
+
+def rule_test(alert, job, nodes):
+    series = []
+    for id, node in enumerate(nodes):
+        for metric, values in node.items():
+            name, _, label = metric.partition(" ")
+            series.append({"series": f'{name}{{job="{job}",instance="{id}",{label}}}', "values": values})
+    check = {
+        "expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
+        "eval_time": "25m",
+        "exp_samples": [{"labels": f'{{alertname="Totora{alert}"}}', "value": 1}] if alert else [],
+    }
+    return {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
+
+
+@pytest.mark.ci
+def test_each_alert_fires_in_its_situation(tmp_path):
+    rules = documents("alerts.yaml")[0]["groups"][0]["rules"]
+    assert {rule["alert"] for rule in rules} == {f"Totora{alert}" for alert, _, _ in SITUATIONS if alert}
+    tests = {"rule_files": [str(DEPLOY / "alerts.yaml")], "tests": [rule_test(*each) for each in SITUATIONS]}
+    (tmp_path / "tests.json").write_text(json.dumps(tests))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "tests.json"], check=True)
