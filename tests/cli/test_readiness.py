@@ -33,6 +33,14 @@ def test_a_node_becomes_ready_and_stops(tmp_path: Path) -> None:
     )
 
 
+def test_a_node_is_live_during_discovery(tmp_path):
+    node, http = map(format_address, free_addresses(2).values())
+    discovery = "--discover", node, "--advertise", node, "--expect", "3"
+    with started("node", "--id", "1", *discovery, "--data", tmp_path, "--http", http):
+        assert totora("health", http, "--live", "--wait", "60").code == 0
+        assert "the node is starting: " in totora("health", http).failed()
+
+
 def test_a_loopback_address_needs_no_certificates(tmp_path: Path) -> None:
     """A browser on the host can open the page, although the node has certificates. The check works with and without them."""
     authority = Authority(tmp_path / "authority")

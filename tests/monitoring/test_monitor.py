@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -186,5 +187,40 @@ def test_it_is_an_asgi_application() -> None:
                 }
                 await app({**scope, "root_path": "", "server": ("x", 80), "scheme": "http"}, receive, send)
             assert [message["status"] for message in sent if "status" in message] == [200, 200, 200]
+
+    run(scenario())
+
+
+def test_the_collector_and_the_routes_work_in_each_phase_of_a_node_in_a_thread(caplog):
+    node, registry = Node(1, free_addresses(1), entry_type=str), CollectorRegistry(auto_describe=True)
+    registry.register(monitor := Monitor(node))
+
+    def observed():
+        paths = "/livez", "/readyz", "/status", "/cluster", "/metrics"
+        codes = {asyncio.run(monitor.answer("GET", path, {})).status for path in paths}
+        return registry.get_sample_value("totora_up"), codes
+
+    assert observed() == (0, {503})
+    with node:
+        node.wait(node.propose, "hello")
+        assert observed() == (1, {200})
+        assert registry.get_sample_value("totora_event_loop_lag_seconds_count") is not None
+        node.metric_sources["broken"] = list[Any]().pop
+        assert registry.get_sample_value("totora_up") == 0
+        assert "IndexError" in caplog.text
+    assert observed() == (0, {503})
+
+
+def test_the_first_request_gets_history_problems_and_addresses():
+    async def scenario():
+        async with cluster(3) as [(node, counter), _, (stopped, _)]:
+            await counter.add()
+            host, port = stopped.address
+            await stopped.stop()
+            await eventually("a record", lambda: any(each.entries_per_s for each in node.history()))
+            state = json.loads((await Monitor(node).answer("GET", "/cluster", {})).body)
+            assert any(each["write_s"] for each in state["history"])
+            assert state["addresses"]["3"] == f"{host}:{port}"
+            assert "node 3: connection refused" in state["problems"]
 
     run(scenario())

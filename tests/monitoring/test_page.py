@@ -32,18 +32,19 @@ def test_the_page_shows_a_failover(tmp_path: Path) -> None:
                         await asyncio.to_thread(page.run, "document.querySelectorAll('#nodes tr').length")
                         == 3
                     )
-                    # This host cannot reach the leader, but another node can.
-                    without = "{...history.at(-1), nodes: history.at(-1).nodes.filter(node => node.role !== 'leader')}"
-                    said = await asyncio.to_thread(page.run, f"(show({without}), {title})")
-                    assert said == f"Node {leader} is the leader, but does not answer"
                     assert "<b>x</b>: <img src=x>" in await asyncio.to_thread(page.text, "events")
+                    _, stopped_port = members[leader - 1][0].address
                     await members[leader - 1][0].stop()
                     await asyncio.to_thread(
                         page.wait,
                         f"{title}.endsWith('is the leader') && {title} !== 'Node {leader} is the leader'",
                     )
-                    await asyncio.to_thread(page.wait, "document.querySelectorAll('#problems li').length > 0")
+                    await asyncio.to_thread(
+                        page.wait, f"$('problems').textContent.includes(':{stopped_port}')"
+                    )
                     shown = await asyncio.to_thread(page.text, "nodes")
                     assert "no answer" in shown
+                    assert f":{stopped_port}" in shown
+                    assert "max." in await asyncio.to_thread(page.text, "plots")
 
     run(scenario())

@@ -9,6 +9,7 @@ from totora.aio.server.delays import CALL_NAMES_MAX
 from totora.config import Settings
 from totora.core import versions
 from totora.core.messages import HealthReport
+from totora.sim import Cluster
 from totora.sim.world import World
 
 
@@ -156,3 +157,22 @@ def test_names_of_slow_calls_are_limited():
         assert not node.status().slow
 
     World(1).run(scenario)
+
+
+def test_slow_calls_are_named_in_every_role():
+    class Machine:
+        def apply(self, command: int | str) -> None:
+            if command == "slow":
+                cluster.world.loop.spend(200_000_000)
+
+        def query(self, query: float) -> None:
+            self.apply("slow")
+
+    with Cluster(3, machine=Machine) as cluster:
+        cluster.start().settle()
+        cluster.call(lambda node: asyncio.gather(*map(node.apply, [1, "slow", 2, "slow", 3])))
+        for id in 1, 2, 3:
+            cluster.query(0.5, at=id)
+            assert samples(cluster.host(id), "totora_slow_calls") == {"str": 2, "float": 1}
+            assert f"node {id} took 0.20 s to execute str" in cluster.status(id).slow
+        assert len(logged(cluster.world, "slow_call")) == 6

@@ -112,7 +112,7 @@ class BootstrapRunner:
         self._asking: dict[Address, _Asking] = {}
         self._accepted: dict[Accepted, None] = {}
         self._round: asyncio.Future[None] | None = None
-        self._told = "it looks for the others"
+        self.why_waiting = "it looks for the others"
         self._closed = False
 
     async def run(self) -> None:
@@ -193,9 +193,9 @@ class BootstrapRunner:
 
     def _tell(self, why: str) -> bool:
         """Log the state if it has changed. Returns whether it has."""
-        if why == self._told:
+        if why == self.why_waiting:
             return False
-        self._told = why
+        self.why_waiting = why
         self._log("info", "waiting", why=why)
         return True
 
@@ -305,7 +305,7 @@ class BootstrapRunner:
                 encode_presence(refusal or self._founding.present(version, hello.node_id, hello.store_id))
             )
         elif hello.role == "client":
-            why = "".join(c if c.isprintable() else "?" for c in self._told[:WHY_CHARS_MAX])
+            why = "".join(c if c.isprintable() else "?" for c in self.why_waiting[:WHY_CHARS_MAX])
             end.write(encode_handshake(Refusal("list", f"its cluster has not begun: {why}")))
         else:
             # Who wants a link has begun already. This node is about to hear of it, and answers then, when it is called again.

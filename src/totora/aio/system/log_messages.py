@@ -28,6 +28,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "peer_rolled_back": "found that node {peer} runs with an old copy of its data directory: {why}",
     "stream_failed": "closed the connection to {peer} because of an unexpected error",
     "http_failed": "an unexpected error ended the request {method} '{path}'",
+    "metrics_failed": "an unexpected error prevented the collection of metrics",
     "http_closed": "disconnected an HTTP client: {cause}",
     "http_refused": "refused an HTTP connection: {cause}",
     "http_paused": "accepts no HTTP connections for now: {cause}",

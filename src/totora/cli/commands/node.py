@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import signal
 from collections.abc import Callable, Generator
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any, Final, Literal, TypeAlias
 
@@ -43,8 +43,8 @@ __all__ = ["node", "serve"]
 STORE_RULES: Final = 3
 """The first rules of `core.versions.RULES` that include the store for etcd's API."""
 
-_Server: TypeAlias = Callable[[Node[Any]], AbstractAsyncContextManager[object]]
-"""Opens an additional port of a running node."""
+_Server: TypeAlias = AbstractAsyncContextManager[object]
+"""Opens an additional port of a node."""
 
 
 def _node_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -146,7 +146,7 @@ def _served_objects(
     etcd_name: str | None,
     etcd_quota_bytes: int | None,
     etcd_token_ttl: float | None,
-) -> tuple[list[Handle], list[_Server]]:
+) -> tuple[list[Handle], _Server]:
     """The objects of `totora serve`, and the server for etcd's API if there is one."""
     from ...etcd.api import QUOTA_BYTES, Etcd  # Only this command needs it.
 
@@ -156,7 +156,7 @@ def _served_objects(
     if etcd is None:
         if etcd_advertise or etcd_name or etcd_token_ttl:
             raise click.UsageError("--etcd-advertise, --etcd-name and --etcd-token-ttl need --etcd HOST:PORT")
-        return objects, []
+        return objects, nullcontext()
     server = store.listen(
         etcd.address,
         tls=etcd.context(security),
@@ -165,11 +165,13 @@ def _served_objects(
         name=etcd_name,
         token_ttl_s=etcd_token_ttl,
     )
-    return objects, [lambda _: server]
+    return objects, server
 
 
-def _monitor(security: Security, http: Listener) -> _Server:
+def _monitor(security: Security, http: Listener | None) -> Callable[[Node[Any]], _Server]:
     """The server for metrics, health checks and the live page."""
+    if http is None:
+        return nullcontext
     from ...monitoring import Monitor
 
     tls, allowed = http.context(security), security.insecure_plaintext
@@ -219,12 +221,12 @@ def _run_node(
         bind = bind or members.listens_at()
     require_encryption(addresses if bind is None else [*addresses, bind], security, udp=transport == "udp")
     raise_limit()
-    servers = [] if http is None else [_monitor(security, http)]
+    monitor = _monitor(security, http)
+    etcd_server: _Server = nullcontext()
     contents: dict[str, Any] = {"entry_type": str}
     if context.command.name == "serve":
-        objects, etcd_servers = _served_objects(security, **etcd_options)
+        objects, etcd_server = _served_objects(security, **etcd_options)
         contents = {"objects": objects}
-        servers += etcd_servers
 
     async def running() -> None:
         node: Node[Any] = Node(
@@ -238,9 +240,8 @@ def _run_node(
             insecure_plaintext=security.insecure_plaintext,
             settings=Settings(transport=transport, priority=priority, snapshot_bytes=snapshot_bytes),
         )
-        async with node, AsyncExitStack() as stack:
-            for server in servers:
-                await stack.enter_async_context(server(node))
+        # Liveness probes need an answer while the node looks for the others or opens its log.
+        async with monitor(node), node, etcd_server:
             cause = await node.stopped()
             if isinstance(cause, RaftError | OSError):
                 raise cause
