@@ -1,15 +1,32 @@
-"""`LoopClock`: monotonic time, and callbacks of one event loop."""
+"""`LoopClock`: monotonic time that includes the sleep of the host, and callbacks of one event loop."""
 
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
 from collections.abc import Callable
-from typing import Any, Protocol, cast
+from functools import partial
+from typing import Any, Final, Protocol, cast
 
 from ...ports import Timer
 
 __all__ = ["LoopClock"]
+
+SLEEP_CHECK_NS: Final = 1_000_000_000
+"""The timers of an event loop stand still while the host sleeps. Ours are at most this late afterwards."""
+
+SLEEP_MIN_NS: Final = 100_000_000
+
+
+def _time_source() -> Callable[[], int]:
+    """A monotonic clock that runs while the host sleeps, which `time.monotonic` does not on Linux and macOS."""
+    if sys.platform == "linux":
+        return partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
+    elif sys.platform == "darwin":
+        return partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC_RAW)
+    else:
+        return time.monotonic_ns
 
 
 class _CallSoon(Protocol):
@@ -22,30 +39,59 @@ class LoopClock:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         # Not methods: these are called at each step of a commit.
-        self.now_ns: Callable[[], int] = time.monotonic_ns
+        self.now_ns: Callable[[], int] = _time_source()
         self.call_soon: _CallSoon = cast(Any, loop.call_soon)
+        self._distant: dict[_Timer, int] = {}
+        """The times of the timers that may be due after the next check for sleep."""
+        self._is_checking = False
 
     def wall_ns(self) -> int:
         return time.time_ns()
 
     def call_at(self, when_ns: int, callback: Callable[[], None]) -> Timer:
-        timer = _Timer(self._loop, callback)
-        delay_s = max(0, when_ns - time.monotonic_ns()) / 1e9
-        timer.handle = self._loop.call_later(delay_s, timer.due)
+        timer = _Timer(self._loop, callback, self._distant)
+        delay_ns = when_ns - self.now_ns()
+        timer.start(delay_ns)
+        if delay_ns > SLEEP_CHECK_NS:
+            self._distant[timer] = when_ns
+            if not self._is_checking:
+                self._check_sleep(self._slept_ns())
         return timer
+
+    def _slept_ns(self) -> int:
+        return self.now_ns() - time.monotonic_ns()
+
+    def _check_sleep(self, before_ns: int) -> None:
+        """Set the distant timers again if the host has slept, and repeat this while there are any."""
+        if (slept_ns := self._slept_ns()) - before_ns > SLEEP_MIN_NS:
+            before_ns = slept_ns
+            for timer, when_ns in self._distant.items():
+                timer.handle.cancel()
+                timer.start(when_ns - self.now_ns())
+        self._is_checking = bool(self._distant)
+        if self._is_checking:
+            self._loop.call_later(SLEEP_CHECK_NS / 1e9, self._check_sleep, before_ns)
 
 
 class _Timer:
-    __slots__ = ("_callback", "_loop", "handle")
+    __slots__ = ("_callback", "_distant", "_loop", "handle")
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, callback: Callable[[], None], distant: dict[_Timer, int]
+    ) -> None:
         self._loop = loop
         self._callback = callback
+        self._distant = distant
         self.handle: asyncio.Handle
 
-    def due(self) -> None:
+    def start(self, delay_ns: int) -> None:
+        self.handle = self._loop.call_later(max(0, delay_ns) / 1e9, self._due)
+
+    def _due(self) -> None:
+        self._distant.pop(self, None)
         # A loop may run timers before the sockets that became ready in the same turn: let those go first.
         self.handle = self._loop.call_soon(self._callback)
 
     def cancel(self) -> None:
+        self._distant.pop(self, None)
         self.handle.cancel()
