@@ -60,7 +60,7 @@ QUERIES = {
     "Set.size": (),
 }
 WAITING = {"Barriers.wait": ("a", 2), "Held.ended": (), "Lock.acquire": (), "Queue.take": ()}
-ITERATORS = {"Dict.items", "Etcd.items"}
+ITERATORS = {"Dict.items", "Etcd.items", "Locks.items", "Queue.items"}
 OTHERS = {
     *("Dict.watch", "Election.observe", "Etcd.listen", "Etcd.watch"),
     *("Held.check", "Held.end", "Held.lose", "Held.renewed"),
@@ -165,7 +165,8 @@ def test_options_reach_every_request(caller, monkeypatch):
             await call
         assert sent, name
         for _, options in sent:
-            assert 300 < options["timeout_s"] <= 400, name
+            # The request of an acquisition outlives its caller.
+            assert 300 < options["timeout_s"] <= (660 if ".try_" in name else 400), name
             assert options.get("read") == read, name
 
     async def scenario():

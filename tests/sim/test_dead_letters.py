@@ -182,7 +182,7 @@ def test_an_upgrade_node_by_node(monkeypatch: pytest.MonkeyPatch) -> None:
         call(cluster, lambda: fail(jobs))
         assert [id for id, _, _ in call(cluster, lambda: listed(jobs))] == [1]
         cluster.settle()
-        assert required(cluster) == {2}
+        assert required(cluster) == {4}
         monkeypatch.setattr(versions, "RULES", 1)
         cluster.stop(2)
         with pytest.raises(ConfigurationError, match="upgrade totora here"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ..machines.builtin.barriers import Barriers as Machine
+from .acquiring import Acquisition
 from .holding import TTL_S, Keeper, ttl_ns_of
 from .requests import Options, ReadyMade, waits
 
@@ -35,13 +36,14 @@ class Barriers(ReadyMade[Machine]):
             await barriers.wait("loaded", 1)    # 1 process: it continues at once
         """
         ttl_ns = ttl_ns_of(ttl_s)
-        got = await self._keeper.get(
-            lambda patience_s: self.machine.arrive.using(timeout_s=patience_s)(name, size, ttl_ns),
-            self.machine.is_through,
-            ttl_ns,
-            options.get("timeout_s") if timeout_s is None else timeout_s,
+        got = await Acquisition(
+            keeper=self._keeper,
             what=f"the place at barrier {name!r}",
-            again=False,
-        )
+            ttl_ns=ttl_ns,
+            request=lambda timeout_s: self.machine.arrive.using(timeout_s=timeout_s)(name, size, ttl_ns),
+            result_of=self.machine.is_through,
+            retries=False,
+            is_reversible=False,  # A late arrival could open the barrier.
+        ).run(options.get("timeout_s") if timeout_s is None else timeout_s)
         assert got is not None, "it was waited for"
         await got[0].release()

@@ -9,6 +9,7 @@ from totora.machines.builtin.barriers import Barriers
 from totora.machines.builtin.leases import Leases
 from totora.machines.builtin.locks import Locks
 from totora.machines.builtin.queues import Queue
+from totora.objects.acquiring import Acquisition
 from totora.objects.holding import Held, Keeper
 
 __all__ = ["BUGS"]
@@ -35,7 +36,7 @@ BUGS: Final = (
         "sign_of_life_not_heard",
         "A lease lasts for as long as its owner is heard of.",
         "Gray and Cheriton 1989",
-        [(Leases.keep.function, "self._deadlines.put(lease, self.log_age_ns + ttl_ns)", "pass")],
+        [(Leases._renew, "self._deadlines.put(lease, self.log_age_ns + self.ttls[lease])", "pass")],
         tests=["test_a_lease_ends_when_its_owner_was_not_heard_of_for_so_long"],
         workload="holding",
     ),
@@ -44,11 +45,7 @@ BUGS: Final = (
         "Who holds a lease counts it from before it asked.",
         "Gray and Cheriton 1989",
         [
-            (
-                Keeper._get,
-                "self._hold(clock, lease, ttl_ns, since_ns, what)",
-                "self._hold(clock, lease, ttl_ns, clock.now_ns(), what)",
-            ),
+            (Acquisition._attempt, "since_ns, self.what)", "clock.now_ns(), self.what)"),
             (Keeper._renew, "held.renewed(now_ns)", "held.renewed(held._clock.now_ns())"),
         ],
         tests=["test_lease_counts_from_the_request"],
@@ -66,7 +63,7 @@ BUGS: Final = (
         "last_one_first",
         "A lock goes to whoever came first, so that tokens rise.",
         "fencing tokens",
-        [(Locks.lease_ended, "next(iter(room.waiting))", "next(reversed(room.waiting))")],
+        [(Locks.lease_ended, "self._queues[name].popleft()", "room.waiting.popitem()")],
         tests=["test_a_lock_goes_to_whoever_came_first"],
         workload="holding",
     ),
@@ -82,7 +79,7 @@ BUGS: Final = (
         "job_given_to_all_who_wait",
         "A job is given to one worker at a time.",
         "design/holding.md",
-        [(Queue._deal, "del jobs[job], self.workers[lease]", "del self.workers[lease]")],
+        [(Queue._deal, "jobs.popleft()", "next(iter(jobs._items.items()))")],
         tests=["test_jobs_go_out_in_their_order_to_those_who_came_first"],
         workload="holding",
     ),
@@ -90,7 +87,7 @@ BUGS: Final = (
         "job_dies_with_its_worker",
         "A job ends by being done alone.",
         "design/holding.md",
-        [(Queue.lease_ended, "self.returned[job] = None", "del self.jobs[job]")],
+        [(Queue.lease_ended, "self._returned.append(job, None)", "self.pop(job)")],
         tests=["test_a_job_whose_worker_is_gone_is_the_next"],
         workload="holding",
     ),

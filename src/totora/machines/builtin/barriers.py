@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from ...errors import NotYet
 from ..replicated import command, query
+from ..waiting import not_yet, wake
 from .leases import LeaseHolder
 
 __all__ = ["Barriers", "Gate"]
@@ -55,6 +55,7 @@ class Barriers(LeaseHolder):
         for other in gate.arrived:
             self.waiting.pop(other, None)
             self.through[other] = None
+            wake(self, other)
         return lease, True
 
     def lease_ended(self, lease: int) -> None:
@@ -63,6 +64,7 @@ class Barriers(LeaseHolder):
         if name is not None:
             gate = self.gates[name]
             del gate.arrived[lease]
+            wake(self, lease)
             if not gate.arrived:
                 del self.gates[name]
 
@@ -71,5 +73,5 @@ class Barriers(LeaseHolder):
         """Returns True if the barrier has opened, and False if the lease has ended. Raises NotYet while processes are missing."""
         if lease in self.waiting:
             gate = self.gates[self.waiting[lease]]
-            raise NotYet(f"{len(gate.arrived)} of {gate.size} are there")
+            raise not_yet(self, f"{len(gate.arrived)} of {gate.size} are there", key=lease)
         return lease in self.through

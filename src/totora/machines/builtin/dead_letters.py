@@ -5,22 +5,19 @@ Dead letters are a separate object because release 55eaf35 of totora does not kn
 
 from __future__ import annotations
 
-from heapq import nsmallest
 from typing import Final
 
 import msgspec
 
+from ..containers.pages import page_of
+from ..containers.sorted_keys import SortedKeys
 from ..replicated import Replicated, command, query
 from .queues import Job, Queue
 
-__all__ = ["DEAD_LETTERS_RULES", "PAGE_MAX", "DeadLetter", "DeadLetters"]
+__all__ = ["DEAD_LETTERS_RULES", "DeadLetter", "DeadLetters"]
 
 DEAD_LETTERS_RULES: Final = 2
 """The first rules of `core.versions.RULES` that include dead letters."""
-
-PAGE_MAX: Final = 256
-PAGE_BYTES_MAX: Final = 1 << 20
-"""A page ends with the dead letter that reaches one of these limits."""
 
 
 class DeadLetter(msgspec.Struct, frozen=True, array_like=True):
@@ -51,6 +48,9 @@ class DeadLetters(Replicated):
         queue.dead_letters = self
         super().__init__(name)
 
+    def prepare(self) -> None:
+        self._ids = SortedKeys(self.letters)
+
     @command
     def take(self, ttl_ns: int, deliveries_max: int, wait: bool = True) -> tuple[int, Job | None]:
         """Take a job like `Queue.take`. If the lease ends before the job is done, and the job was delivered `deliveries_max`
@@ -73,7 +73,7 @@ class DeadLetters(Replicated):
     @command
     def requeue(self, id: int) -> bool:
         """Put the job at the end of the queue, with no deliveries. Returns whether it was a dead letter."""
-        letter = self.letters.pop(id, None)
+        letter = self._pop(id)
         if letter is None:
             return False
         self.queue.add(Job(id, letter.value))
@@ -82,7 +82,12 @@ class DeadLetters(Replicated):
     @command
     def remove(self, id: int) -> bool:
         """Delete the job. Returns whether it was a dead letter."""
-        return self.letters.pop(id, None) is not None
+        return self._pop(id) is not None
+
+    def _pop(self, id: int) -> DeadLetter | None:
+        if id in self.letters:
+            self._ids.remove(id)
+        return self.letters.pop(id, None)
 
     def ended(self, lease: int, job: int | None) -> bool:
         """Handle the end of a lease. If its job has reached the maximum number of deliveries, make it a dead letter and return
@@ -97,20 +102,15 @@ class DeadLetters(Replicated):
         return True
 
     def _set_aside(self, id: int, reason: str) -> None:
-        job = self.queue.jobs.pop(id)
+        job = self.queue.pop(id)
+        self._ids.add(id)
         self.letters[id] = DeadLetter(id, job.value, job.deliveries, reason)
 
     @query
     def page(self, after: int) -> list[DeadLetter]:
         """The next dead letters whose job ID is higher than `after`, ordered by ID. An empty list: there are no more."""
-        found: list[DeadLetter] = []
-        size_bytes = 0
-        for id in nsmallest(PAGE_MAX, (id for id in self.letters if id > after)):
-            found.append(self.letters[id])
-            size_bytes += len(self.letters[id].value)
-            if size_bytes >= PAGE_BYTES_MAX:
-                break
-        return found
+        letters = (self.letters[id] for id in self._ids.after(after))
+        return list(page_of(letters, lambda letter: len(letter.value) + len(letter.reason)))
 
     @query
     def count(self) -> int:

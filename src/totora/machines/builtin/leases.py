@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 from ..containers.deadlines import Deadlines
 from ..replicated import Replicated, command
+from ..steps import Steps, in_steps
 
 __all__ = ["LEASES", "LeaseHolder", "Leases"]
 
@@ -56,10 +57,12 @@ class Leases(Replicated):
     def prepare(self) -> None:
         self._deadlines = Deadlines(self.ends)
 
-    def pass_time(self, age_ns: int) -> None:
+    @in_steps
+    def pass_time(self, age_ns: int) -> Steps[None]:
         super().pass_time(age_ns)
         for lease in self._deadlines.take_due(age_ns):
-            self._tell(lease)
+            self._ended(lease)
+            yield 1
 
     def next_deadline(self) -> int | None:
         return self._deadlines.earliest()
@@ -83,22 +86,26 @@ class Leases(Replicated):
         if lease not in self.ttls:
             return False
         self._deadlines.drop(lease)
-        self._tell(lease)
+        self._ended(lease)
         return True
 
     @command
-    def keep(self, leases: list[int]) -> list[int]:
+    @in_steps
+    def keep(self, leases: list[int]) -> Steps[list[int]]:
         """Renew leases. Returns those that had already ended."""
         over: list[int] = []
         for lease in leases:
-            ttl_ns = self.ttls.get(lease)
-            if ttl_ns is None:
-                over.append(lease)
+            if lease in self.ttls:
+                self._renew(lease)
             else:
-                self._deadlines.put(lease, self.log_age_ns + ttl_ns)
+                over.append(lease)
+            yield 1
         return over
 
-    def _tell(self, lease: int) -> None:
+    def _renew(self, lease: int) -> None:
+        self._deadlines.put(lease, self.log_age_ns + self.ttls[lease])
+
+    def _ended(self, lease: int) -> None:
         del self.ttls[lease]
         for holder in self.holders:
             holder.lease_ended(lease)

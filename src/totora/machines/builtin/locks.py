@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import msgspec
 
-from ...errors import NotYet
+from ..containers.fifo import Fifo
+from ..containers.pages import page_of
+from ..containers.sorted_keys import SortedKeys
 from ..replicated import command, query
+from ..waiting import not_yet, wake
 from .leases import LeaseHolder
 
 __all__ = ["Holder", "Locks", "Room"]
@@ -49,6 +52,10 @@ class Locks(LeaseHolder):
     rooms: dict[str, Room]
     names: dict[int, str]
 
+    def prepare(self) -> None:
+        self._queues = {name: Fifo(room.waiting) for name, room in self.rooms.items() if room.waiting}
+        self._tokens = SortedKeys(lease for room in self.rooms.values() for lease in room.inside)
+
     @command
     def enter(
         self, name: str, ttl_ns: int, limit: int = 1, note: str = "", wait: bool = True
@@ -70,19 +77,36 @@ class Locks(LeaseHolder):
         lease = self.leases.grant(ttl_ns)
         self.rooms[name] = room
         self.names[lease] = name
-        (room.inside if is_free else room.waiting)[lease] = note
+        if is_free:
+            self._admit(name, lease, note)
+        else:
+            if not room.waiting:
+                self._queues[name] = Fifo(room.waiting)
+            self._queues[name].append(lease, note)
         return lease, is_free
+
+    def _admit(self, name: str, lease: int, note: str) -> None:
+        self.rooms[name].inside[lease] = note
+        self._tokens.add(lease)
+        wake(self, lease)
+        wake(self, name)
 
     def lease_ended(self, lease: int) -> None:
         name = self.names.pop(lease, None)
         if name is None:
             return
         room = self.rooms[name]
-        room.inside.pop(lease, None)
-        room.waiting.pop(lease, None)
+        if lease in room.inside:
+            del room.inside[lease]
+            self._tokens.remove(lease)
+            wake(self, name)
+        else:
+            self._queues[name].discard(lease)
+            wake(self, lease)
         while room.waiting and len(room.inside) < room.limit:
-            first = next(iter(room.waiting))
-            room.inside[first] = room.waiting.pop(first)
+            self._admit(name, *self._queues[name].popleft())
+        if not room.waiting:
+            self._queues.pop(name, None)
         if not room.inside:
             del self.rooms[name]
 
@@ -91,7 +115,7 @@ class Locks(LeaseHolder):
         """Returns True if the process holds the lock, and False if the lease has ended. Raises NotYet while the process waits."""
         name = self.names.get(lease)
         if name is not None and lease in self.rooms[name].waiting:
-            raise NotYet(f"{name!r} is held by others")
+            raise not_yet(self, f"{name!r} is held by others", key=lease)
         return name is not None
 
     @query
@@ -107,8 +131,15 @@ class Locks(LeaseHolder):
         """
         holders = self._holders(name)
         if [holder.token for holder in holders] == known:
-            raise NotYet(f"{name!r} is held by the same")
+            raise not_yet(self, f"the holders of {name!r} have not changed", key=name)
         return holders
+
+    @query
+    def page(self, after: int) -> tuple[tuple[str, Holder], ...]:
+        """The next holders of any lock whose token is higher than `after`, each with the name of its lock."""
+        named = ((self.names[lease], lease) for lease in self._tokens.after(after))
+        holders = ((name, Holder(lease, self.rooms[name].inside[lease])) for name, lease in named)
+        return tuple(page_of(holders, lambda item: len(item[0]) + len(item[1].note)))
 
     def _holders(self, name: str) -> list[Holder]:
         room = self.rooms.get(name)

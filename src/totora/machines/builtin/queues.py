@@ -4,17 +4,17 @@ any new one.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import msgspec
 
-from ...errors import NotYet
 from ...wire.value_forms import Form
+from ..containers.fifo import Fifo
+from ..containers.pages import page_of
+from ..containers.sorted_keys import SortedKeys
 from ..replicated import command, query
+from ..waiting import not_yet, wake
 from .leases import LeaseHolder
-
-if TYPE_CHECKING:
-    from .dead_letters import DeadLetters
 
 __all__ = ["Job", "Jobs", "Queue"]
 
@@ -41,11 +41,20 @@ class Jobs(msgspec.Struct, frozen=True, array_like=True):
     taken: int
 
 
+class Extension(Protocol):
+    """An object of a later release that adds to the behaviour of a queue."""
+
+    def ended(self, lease: int, job: int | None) -> bool:
+        """Handle the end of a lease, and return whether its job was affected. job: None if it had none."""
+        ...
+
+
 class Queue(LeaseHolder):
     """A job queue whose values are bytes. `totora.objects.Queue` converts them to and from a type. A job stays in the queue until
     a worker calls `done`, or it becomes a dead letter.
 
     dead_letters: the object that gets jobs which failed too often; None: such jobs are delivered again without limit.
+    claims: the object that undoes deliveries which no worker received; None: all deliveries count.
     jobs: all jobs by ID.
     ready: the new jobs.
     returned: the jobs that a worker has given back or failed to finish. They are delivered first.
@@ -65,8 +74,13 @@ class Queue(LeaseHolder):
     last: int
 
     def __init__(self, name: str | None = None) -> None:
-        self.dead_letters: DeadLetters | None = None
+        self.dead_letters: Extension | None = None
+        self.claims: Extension | None = None
         super().__init__(name)
+
+    def prepare(self) -> None:
+        self._ready, self._returned, self._workers = Fifo(self.ready), Fifo(self.returned), Fifo(self.workers)
+        self._ids = SortedKeys(self.jobs)
 
     @command
     def put(self, value: bytes) -> int:
@@ -78,8 +92,14 @@ class Queue(LeaseHolder):
     def add(self, job: Job) -> None:
         """Add a job with an existing ID at the end of the queue."""
         self.jobs[job.id] = job
-        self.ready[job.id] = None
+        self._ids.add(job.id)
+        self._ready.append(job.id, None)
         self._deal()
+
+    def pop(self, id: int) -> Job:
+        """Remove and return a job that neither waits nor is taken."""
+        self._ids.remove(id)
+        return self.jobs.pop(id)
 
     @command
     def take(self, ttl_ns: int, wait: bool = True) -> tuple[int, Job | None]:
@@ -90,7 +110,7 @@ class Queue(LeaseHolder):
         if not wait and not self.ready and not self.returned:
             return 0, None
         lease = self.leases.grant(ttl_ns)
-        self.workers[lease] = None
+        self._workers.append(lease, None)
         self._deal()
         return lease, self._job_of(lease)
 
@@ -102,7 +122,7 @@ class Queue(LeaseHolder):
         job = self.taken.pop(lease, None)
         if job is None:
             return False
-        del self.jobs[job]
+        self.pop(job)
         return self.leases.end.direct(lease)
 
     def skip_numbers(self, next_number: int) -> None:
@@ -110,20 +130,23 @@ class Queue(LeaseHolder):
         self.last = max(self.last, next_number - 1)
 
     def lease_ended(self, lease: int) -> None:
-        self.workers.pop(lease, None)
+        if lease in self.workers:
+            self._workers.discard(lease)
+            wake(self, lease)
         job = self.taken.pop(lease, None)
-        if self.dead_letters is not None and self.dead_letters.ended(lease, job):
+        is_undone = self.claims is not None and self.claims.ended(lease, job)
+        if self.dead_letters is not None and self.dead_letters.ended(lease, None if is_undone else job):
             return
         if job is not None:
-            self.returned[job] = None
+            self._returned.append(job, None)
             self._deal()
 
     def _deal(self) -> None:
         """Give jobs to waiting workers, in the order in which the workers arrived."""
-        while self.workers and (jobs := self.returned or self.ready):
-            job, lease = next(iter(jobs)), next(iter(self.workers))
-            del jobs[job], self.workers[lease]
+        while self.workers and (jobs := self._returned or self._ready):
+            (job, _), (lease, _) = jobs.popleft(), self._workers.popleft()
             self.taken[lease] = job
+            wake(self, lease)
             known = self.jobs[job]
             self.jobs[job] = Job(job, known.value, known.deliveries + 1)
 
@@ -135,8 +158,13 @@ class Queue(LeaseHolder):
     def job_of(self, lease: int) -> Job | None:
         """The job of a lease; None: the lease has ended. Raises NotYet while there is no job for it."""
         if lease in self.workers:
-            raise NotYet("there is no job")
+            raise not_yet(self, "there is no job", key=lease)
         return self._job_of(lease)
+
+    @query
+    def page(self, after: int) -> tuple[Job, ...]:
+        """The next jobs whose ID is higher than `after`, ordered by ID. They wait or are taken."""
+        return tuple(page_of((self.jobs[id] for id in self._ids.after(after)), lambda job: len(job.value)))
 
     @query
     def count(self) -> Jobs:

@@ -1,0 +1,46 @@
+"""`Fifo`: takes the items of a dictionary from its front in constant time.
+
+`next(iter(items))` passes the slots of all deleted items, so it makes draining a dictionary quadratic.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, Generic, Self, TypeVar
+
+__all__ = ["Fifo"]
+
+V = TypeVar("V")
+
+OUTDATED_MAX: Final = 64
+"""The order is rebuilt when it has more discarded keys than the number of items plus this number."""
+
+
+class Fifo(Generic[V]):
+    """A first-in, first-out queue. items: part of the caller's state, which is changed in place."""
+
+    def __init__(self, items: dict[int, V]) -> None:
+        self._items = items
+        self._order = deque(items)
+
+    def __reduce__(self) -> tuple[type[Self], tuple[dict[int, V]]]:
+        """Copy and compare only the items."""
+        return type(self), (self._items,)
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def append(self, key: int, value: V) -> None:
+        self._items[key] = value
+        self._order.append(key)
+
+    def popleft(self) -> tuple[int, V]:
+        while (key := self._order.popleft()) not in self._items:
+            pass
+        return key, self._items.pop(key)
+
+    def discard(self, key: int) -> None:
+        """Remove a key if it exists. It must not be appended again."""
+        self._items.pop(key, None)
+        if len(self._order) > 2 * len(self._items) + OUTDATED_MAX:
+            self._order = deque(self._items)

@@ -1,0 +1,25 @@
+"""The limits of a page, for queries that read a collection in parts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from typing import Final, TypeVar
+
+__all__ = ["PAGE_BYTES_MAX", "PAGE_MAX", "page_of"]
+
+T = TypeVar("T")
+
+PAGE_MAX: Final = 1_024
+PAGE_BYTES_MAX: Final = 1 << 20
+"""A page ends with the item that reaches one of these limits."""
+
+
+def page_of(items: Iterable[T], size: Callable[[T], int]) -> Iterator[T]:
+    """The first items, up to the limits of a page."""
+    size_bytes = 0
+    for item in islice(items, PAGE_MAX):
+        yield item
+        size_bytes += size(item)
+        if size_bytes >= PAGE_BYTES_MAX:
+            return

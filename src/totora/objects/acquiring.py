@@ -1,0 +1,144 @@
+"""`Acquisition`: gets a lock, a job or the like, and gives it back if its caller is gone by then."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from ..aio.api.futures import new_future, settle
+from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
+from ..machines.replicated import Call
+from ..ports import Clock
+from ..types import FAR_NS
+from .holding import OUTAGE_S, PAUSE_NS, Held, Keeper, alarm, pause
+
+__all__ = ["Acquisition"]
+
+UNDO_NS: Final = 250_000_000
+"""A caller that gives up waits this long for the end of its lease, because its process may exit next."""
+
+CLAIM_NS: Final = 1_000_000_000
+"""The minimum time for a claim. It may exceed the caller's timeout."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Acquisition:
+    """The requests of one call of `acquire`, `take` or the like. The last argument of each function is its timeout.
+
+    what: the name of the lock or the like, for messages.
+    request: sends the command that returns a lease, and a result that is false if the caller must wait.
+    result_of: the query that waits for the result of a lease. A false one means that the lease has ended.
+    claim: confirms such a result, and returns whether the lease is still valid; None: not needed.
+    decline: ends a lease whose caller is gone. Default: `Leases.end`.
+    retries: whether to try again if the cluster does not answer, or the lease is lost while it waits.
+    is_reversible: whether the end of the lease undoes the request. Then the request may outlive its caller.
+    """
+
+    keeper: Keeper
+    what: str
+    ttl_ns: int
+    request: Callable[[float], Awaitable[tuple[int, Any]]]
+    result_of: Call[[int], Any]
+    claim: Callable[[int, float], Awaitable[bool]] | None = None
+    decline: Callable[[int, float], Awaitable[bool]] | None = None
+    retries: bool
+    is_reversible: bool = True
+
+    async def run(self, timeout_s: float | None) -> tuple[Held, Any] | None:
+        """Returns the lease and the result; None: it is not available, and `request` does not wait for it.
+
+        timeout_s: the maximum time to wait; None: no limit.
+
+        Raises NotYet after the timeout, and the errors of `request`.
+        """
+        clock = self.keeper.replica.caller.clock
+        deadline_ns = FAR_NS if timeout_s is None else clock.now_ns() + round(timeout_s * 1e9)
+        while True:
+            try:
+                return await self._attempt(clock, deadline_ns)
+            except (NotAppended, OutcomeUnknown, LeaseLost):
+                if not self.retries or deadline_ns - clock.now_ns() <= PAUSE_NS:
+                    raise
+            await pause(clock)
+
+    async def _attempt(self, clock: Clock, deadline_ns: int) -> tuple[Held, Any] | None:
+        since_ns = clock.now_ns()
+        until_ns = deadline_ns if self.retries else min(deadline_ns, since_ns + self.ttl_ns)
+        timeout_s = self._long_timeout_s if self.is_reversible else (until_ns - since_ns) / 1e9
+        sent = asyncio.ensure_future(self.request(timeout_s))
+        try:
+            await _wait(clock, sent, until_ns if self.is_reversible else FAR_NS)
+            if not sent.done():
+                await self.result_of.using(timeout_s=0)(0)  # Its error says why there is no answer.
+                raise Unavailable(f"the request for {self.what} got no answer in time")
+            lease, result = sent.result()
+            if not lease:
+                return None
+            held = self.keeper.hold(clock, lease, self.ttl_ns, since_ns, self.what)
+            return held, await self._result(clock, held, result, deadline_ns)
+        except BaseException as error:  # Also GeneratorExit, if nobody awaits this call.
+            if not sent.get_loop().is_closed():
+                undone = sent.get_loop().create_task(self._undo(sent))
+                if isinstance(error, NotYet | asyncio.CancelledError):
+                    await _wait(clock, undone, clock.now_ns() + UNDO_NS)
+            raise
+
+    @property
+    def _long_timeout_s(self) -> float:
+        return self.ttl_ns / 1e9 + OUTAGE_S
+
+    async def _result(self, clock: Clock, held: Held, result: Any, deadline_ns: int) -> Any:
+        """Wait for the result, unless the request has returned it. Raises LeaseLost."""
+        try:
+            result = result or await self._wait_in_queue(clock, held, deadline_ns)
+            if not result:
+                held.lose()
+            held.check()
+        except BaseException:
+            self.keeper.forget(held)
+            raise
+        return result
+
+    async def _wait_in_queue(self, clock: Clock, held: Held, deadline_ns: int) -> Any:
+        result = await _repeat(
+            clock,
+            held,
+            deadline_ns,
+            lambda lease, timeout_s: self.result_of.using(timeout_s=timeout_s)(lease),
+        )
+        if not result or self.claim is None:
+            return result
+        is_claimed = await _repeat(clock, held, max(deadline_ns, clock.now_ns() + CLAIM_NS), self.claim)
+        return result if is_claimed else None
+
+    async def _undo(self, sent: asyncio.Future[tuple[int, Any]]) -> None:
+        """End the lease that a request returns. If that fails, the lease expires."""
+        with suppress(Exception):  # A request that failed has no lease.
+            lease, _ = await sent
+            if lease:
+                await (self.decline or self.keeper.end)(lease, self._long_timeout_s)
+
+
+async def _repeat(
+    clock: Clock, held: Held, deadline_ns: int, send: Callable[[int, float], Awaitable[Any]]
+) -> Any:
+    """Send a request for a lease until it has an answer; None: the lease was lost."""
+    while held.is_held:
+        try:
+            return await send(held.token, min(held.ttl_ns, deadline_ns - clock.now_ns()) / 1e9)
+        except (NotYet, NotAppended) as error:
+            if deadline_ns - clock.now_ns() <= PAUSE_NS:
+                raise
+            if isinstance(error, NotAppended):
+                await pause(clock)
+    return None
+
+
+async def _wait(clock: Clock, future: asyncio.Future[Any], until_ns: int) -> None:
+    """Wait until the future is done or the time is reached. The future is never cancelled."""
+    over: asyncio.Future[None] = new_future() if until_ns == FAR_NS else alarm(clock, until_ns)
+    future.add_done_callback(lambda _: settle(over, None))
+    await over

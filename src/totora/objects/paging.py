@@ -1,0 +1,47 @@
+"""Reads numbered items, such as jobs and holders, page by page."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Final, TypeVar
+
+from ..errors import InvalidRequest, VersionTooNew
+from ..machines.replicated import Replicated
+from .requests import Stream
+
+__all__ = ["known", "pages"]
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+PAGES_RULES: Final = 4
+"""The rules of the first release that has pages of jobs and holders."""
+
+
+def pages(
+    replica: Replicated,
+    page: Callable[[int], Awaitable[Sequence[T]]],
+    number: Callable[[T], int],
+    convert: Callable[[T], R],
+    rules: int = PAGES_RULES,
+) -> Stream[R]:
+    """Iterate over all items. page: the query for the items after a number."""
+    after = 0
+
+    async def read() -> Iterable[R] | None:
+        nonlocal after
+        items = await known(page(after), rules)
+        if not items:
+            return None
+        after = number(items[-1])
+        return map(convert, items)
+
+    return Stream(read, replica)
+
+
+async def known(answer: Awaitable[R], rules: int) -> R:
+    """The result of a query that releases before these rules do not know."""
+    try:
+        return await answer
+    except InvalidRequest as error:
+        raise VersionTooNew(1, "a node runs an older totora", rules) from error
