@@ -12,6 +12,8 @@ import pytest
 from totora.config import Settings
 from totora.errors import LeaseLost, NotYet
 from totora.machines.builtin.locks import Locks as LocksMachine
+from totora.machines.containers import pages
+from totora.machines.objects import Objects
 from totora.objects import Barriers, Held, Jobs, Locks, Queue, Task
 from totora.sim import Cluster
 from totora.sim.cluster import Pending
@@ -474,3 +476,29 @@ def test_more_leases_than_fit_into_one_entry_are_renewed():
         held = cluster.call(acquire_all)
         cluster.advance(2 * TTL_S)
         assert sum(each.is_held for each in held) == 150
+
+
+def test_long_leases_are_not_renewed_with_short_ones(cluster):
+    locks = cluster.attach(Locks())
+    cluster.call(lambda _: asyncio.gather(*(locks.lock(str(n), ttl_s=1_000).acquire() for n in range(20))))
+    short = cluster.call(lambda _: locks.lock("short", ttl_s=1).acquire())
+    cluster.advance(2)
+    renewed = [lease for command in cluster.values(1) for lease in getattr(command, "leases", ())]
+    assert renewed.count(short.token) >= 8
+    assert renewed.count(1) <= 1
+
+
+def test_jobs_and_holders_are_read_in_pages(monkeypatch):
+    monkeypatch.setattr(pages, "PAGE_MAX", 2)
+    with Cluster(1, machine=lambda: Objects([Locks(), Queue(str)])) as cluster:
+        locks, jobs = cluster.start().attach(Locks()), cluster.attach(Queue(str))
+
+        async def work(_):
+            held = [await locks.lock(name).acquire() for name in "edcba"]
+            await asyncio.gather(*map(jobs.put, "edcba"), held[0].release())
+            await (await jobs.take()).done()
+            await jobs.take()
+            assert [item async for item in jobs.items()] == list(enumerate("dcba", 2))
+            assert [(each.token, name) async for name, each in locks.items()] == list(enumerate("dcba", 2))
+
+        cluster.call(work)

@@ -68,7 +68,7 @@ class Stale(msgspec.Struct, frozen=True):
 
     A node answers without a round trip if it has confirmed its state with the leader within this time, and asks the leader
     otherwise. After a longer partition the read fails with Unavailable. Time is measured with the monotonic clock, which may stop
-    while the host is suspended.
+    while a virtual machine is paused.
     """
 
     max_age_s: float

@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.machines.builtin.barriers import Barriers
+from totora.machines.builtin.claims import Claims
 from totora.machines.builtin.leases import Leases
 from totora.machines.builtin.locks import Locks
 from totora.machines.builtin.queues import Queue
@@ -105,6 +106,39 @@ BUGS: Final = (
         "design/holding.md",
         [(Barriers.arrive.function, "if len(gate.arrived) < size:", "if len(gate.arrived) < size - 1:")],
         tests=["test_a_barrier_opens_for_those_who_are_there"],
+        workload="holding",
+    ),
+    Bug(
+        "next_holder_not_woken",
+        "A query that has an answer is woken.",
+        "design/waiting.md",
+        [(Locks._admit, "wake(self, lease)", "pass")],
+        violates=["a query that has an answer is woken"],
+        tests=["test_no_parked_query_has_an_answer"],
+        workload="holding",
+    ),
+    Bug(
+        "request_ends_with_its_caller",
+        "A caller that gave up holds nothing.",
+        "design/holding.md",
+        [
+            (
+                Acquisition._attempt,
+                "self.request(timeout_s)",
+                "self.request(min(timeout_s, (until_ns - since_ns) / 1e9))",
+            )
+        ],
+        violates=["a caller that gave up holds nothing"],
+        tests=["test_late_result_is_given_back"],
+        workload="holding",
+    ),
+    Bug(
+        "unclaimed_delivery_counts",
+        "A delivery to a dead worker does not count.",
+        "design/holding.md",
+        [(Claims.take.function, "self.unclaimed[lease] = None", "pass")],
+        violates=["a delivery to a dead worker does not count"],
+        tests=["test_dead_workers_use_no_deliveries"],
         workload="holding",
     ),
 )

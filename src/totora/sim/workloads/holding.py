@@ -1,7 +1,8 @@
 """A simulated workload for locks, queues and barriers. Each client is part of a node's process and dies with it.
 
 During the run, the workload checks what clients hold according to their own clocks. No client may hold what another one still
-holds, or what any replica knows to have ended, and tokens must increase. At the end of the run, it checks that no job is lost,
+holds, or what any replica knows to have ended, and tokens must increase. Clients also give up, after which they must hold
+nothing, and no delivery may count that cannot have reached a worker. At the end of the run, it checks that no job is lost,
 and that nothing is held by clients that have died.
 """
 
@@ -11,11 +12,14 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from ...aio.node import Node
-from ...errors import NodeStopped, RaftError
+from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, RaftError
 from ...machines.builtin.barriers import Barriers as BarriersMachine
+from ...machines.builtin.claims import Claims
 from ...machines.builtin.dead_letters import DeadLetters
 from ...machines.builtin.leases import LEASES, Leases
 from ...machines.builtin.locks import Locks as LocksMachine
@@ -32,7 +36,7 @@ from .dictionary import SlowObjects
 __all__ = ["HoldingWorkload"]
 
 TTLS_S: Final = (0.8, 2.0)
-PATIENCE_S: Final = 5.0
+TIMEOUT_S: Final = 5.0
 """The maximum time in seconds that a client waits for a lock, job or barrier."""
 
 WORK_MAX_S: Final = 8.0
@@ -49,8 +53,11 @@ COMPANY: Final = 3
 
 DELIVERIES_MAX: Final = 4
 
+GIVE_UP_S: Final = 0.1
+"""The maximum time in seconds after which an impatient client gives up. It is shorter than all other timeouts."""
+
 WATCH_S: Final = 0.05
-OBJECTS: Final = ("Locks", "Queue", "Barriers", "Queue.dead_letters")
+OBJECTS: Final = ("Locks", "Queue", "Barriers", "Queue.dead_letters", "Queue.claims")
 
 LOOK_S: Final = 0.2
 """The interval in seconds at which a client checks for a crash of its node."""
@@ -67,14 +74,71 @@ class _Message:
     query = wait = apply
 
 
-class _Process:
-    """One incarnation of a client, inside a node's process."""
+class _Deliveries:
+    """Compares the deliveries that the queue counts with the responses that can have delivered a job."""
 
-    def __init__(self, node: Node[Any, Any, Any, Any], gate: Gate, ttl_s: float) -> None:
-        self.node, self.gate = node, gate
+    def __init__(self) -> None:
+        self._unexplained = 0
+        self._latest: Counter[int] = Counter()
+
+    def sent(self, command: Any, outcome: asyncio.Future[Any]) -> None:
+        name = type(command).__name__
+        if name.endswith((".take", ".claim")):
+            self._unexplained -= 1
+            outcome.add_done_callback(partial(self._answered, name))
+
+    def _answered(self, name: str, outcome: asyncio.Future[Any]) -> None:
+        if not outcome.cancelled() and outcome.exception() is None:
+            result = outcome.result()
+            self._unexplained += not (result[1] if name.endswith(".claims.take") else result)
+
+    def received(self, id: int, deliveries: int) -> None:
+        self._unexplained += max(1, deliveries - self._latest[id])  # A requeued job begins at 1 again.
+        self._latest[id] = deliveries
+        assert self._unexplained <= 0, f"a delivery to a dead worker does not count: job {id}"
+
+
+class _Process:
+    """One incarnation of a client, inside a node's process. It is the `Caller` of its objects.
+
+    failures: the number of commands that failed for another reason than an impatient caller.
+    """
+
+    def __init__(
+        self, node: Node[Any, Any, Any, Any], gate: Gate, ttl_s: float, deliveries: _Deliveries
+    ) -> None:
+        self.node, self.gate, self._deliveries = node, gate, deliveries
+        self.clock, self.query, self.wait = node.clock, node.query, node.wait
+        self.failures = 0
         self.locks, self.barriers = Locks(), Barriers()
         self.jobs = Queue(str, ttl_s=ttl_s, deliveries_max=DELIVERIES_MAX)
-        Objects([self.locks, self.jobs, self.barriers]).bind(node)
+        Objects([self.locks, self.jobs, self.barriers]).bind(self)
+
+    def apply(self, command: Any, /, *, timeout_s: float | None = None) -> asyncio.Future[Any]:
+        outcome = self.node.apply(command, timeout_s=timeout_s)
+        self._deliveries.sent(command, outcome)
+        if timeout_s is None or timeout_s > GIVE_UP_S:
+            outcome.add_done_callback(self._count_failure)
+        return outcome
+
+    def _count_failure(self, outcome: asyncio.Future[Any]) -> None:
+        self.failures += not outcome.cancelled() and outcome.exception() is not None
+
+    async def impatiently(self, acquire: Any, chance: random.Random) -> Any:
+        """Call `acquire` or `take` with a short timeout, or cancel it soon. None: it gave up."""
+        seconds = GIVE_UP_S * chance.random() ** 4
+        with suppress(NotYet, NotAppended, OutcomeUnknown, TimeoutError):
+            if chance.random() < 0.5:
+                return await acquire(timeout_s=seconds)
+            async with asyncio.timeout(None) as limit:
+                timer = self.clock.call_at(
+                    self.clock.now_ns() + round(seconds * 1e9), partial(limit.reschedule, 0)
+                )
+                try:
+                    return await acquire()
+                finally:
+                    timer.cancel()
+        return None
 
     async def sleep(self, seconds: float) -> None:
         """Sleep for this many seconds of the node's clock. While the node is paused, this does not return."""
@@ -85,7 +149,7 @@ class _Process:
 class HoldingWorkload:
     """Clients that use locks, queues and barriers. counts: the number of operations by outcome."""
 
-    patience_s: float = 3 * PATIENCE_S
+    patience_s: float = 3 * TIMEOUT_S
     history: Sequence[Operation] = ()
 
     def __init__(self, world: World, *, clients: int = 6) -> None:
@@ -98,7 +162,8 @@ class HoldingWorkload:
         self._put: set[int] = set()
         self._done: set[int] = set()
         self._perhaps_done: set[int] = set()
-        self._arrived = self._passed = 0
+        self._arrived = self._passed = self._attempts = 0
+        self._deliveries = _Deliveries()
         objects = self.machine()
         self.entry_type: Any = objects.signature.command
         objects.bind(_Message())
@@ -126,7 +191,7 @@ class HoldingWorkload:
             up = [host for host in self.world.hosts.values() if host.is_member]
             if up:
                 host = up[int(chance.random() * len(up))]
-                process = _Process(host.running, host.gate, _any_of(TTLS_S, chance))
+                process = _Process(host.running, host.gate, _any_of(TTLS_S, chance), self._deliveries)
                 lives: list[asyncio.Task[None]] = []
                 host.gate.enter(lambda: lives.append(self.world.task(self._live(process, chance))))  # noqa: B023
                 while not host.gate.fallen and not (lives and lives[0].done()):
@@ -136,6 +201,7 @@ class HoldingWorkload:
         works = (
             self._hold,
             self._hold,
+            self._give_up,
             self._put_job,
             self._do_job,
             self._do_job,
@@ -156,15 +222,29 @@ class HoldingWorkload:
     async def _hold(self, process: _Process, chance: random.Random) -> None:
         name = _any_of(tuple(ROOMS), chance)
         room = process.locks.semaphore(name, ROOMS[name], ttl_s=_any_of(TTLS_S, chance))
-        async with await room.acquire(timeout_s=PATIENCE_S) as held:
+        async with await room.acquire(timeout_s=TIMEOUT_S) as held:
             self._has(process, name, held, ROOMS[name])
             await process.sleep(WORK_MAX_S * chance.random() ** 3)
+
+    async def _give_up(self, process: _Process, chance: random.Random) -> None:
+        self._attempts += 1
+        lock, failures = process.locks.lock(f"attempt {self._attempts}", ttl_s=max(TTLS_S)), process.failures
+        if (held := await process.impatiently(lock.acquire, chance)) is not None:
+            await held.release()
+        for _ in range(2):  # Commands keep their order. These follow the request, and then its release.
+            await process.sleep(WATCH_S)
+            await process.locks.machine.leases.keep([])
+        assert not await lock.holders() or process.failures > failures, (
+            f"a caller that gave up holds nothing: {lock.name}"
+        )
 
     async def _put_job(self, process: _Process, chance: random.Random) -> None:
         self._put.add(await process.jobs.put("job"))
 
     async def _do_job(self, process: _Process, chance: random.Random) -> None:
-        task = await process.jobs.take(timeout_s=PATIENCE_S)
+        task = await process.impatiently(process.jobs.take, chance) if chance.random() < 0.3 else None
+        task = task or await process.jobs.take(timeout_s=TIMEOUT_S)
+        self._deliveries.received(task.id, task.deliveries)
         self._has(process, f"job {task.id}", task.held, 1)
         assert task.id not in self._done, f"a finished job is not done again: {task.id}"
         async with task:
@@ -192,7 +272,7 @@ class HoldingWorkload:
 
     async def _meet(self, process: _Process, chance: random.Random) -> None:
         self._arrived += 1
-        await process.barriers.wait("barrier", COMPANY, timeout_s=PATIENCE_S, ttl_s=_any_of(TTLS_S, chance))
+        await process.barriers.wait("barrier", COMPANY, timeout_s=TIMEOUT_S, ttl_s=_any_of(TTLS_S, chance))
         self._passed += 1
         assert self._passed <= self._arrived // COMPANY * COMPANY, (
             "no participant passes the barrier before all have arrived"
@@ -240,12 +320,20 @@ class HoldingWorkload:
             machine = host.machine
             assert isinstance(machine, Objects), "each node has a machine"
             states.add(b"".join(machine.snapshot()))
-            locks, jobs, barriers, letters = (machine.objects[name] for name in OBJECTS)
+            locks, jobs, barriers, letters, claims = (machine.objects[name] for name in OBJECTS)
             assert isinstance(locks, LocksMachine)
             assert isinstance(jobs, QueueMachine)
             assert isinstance(barriers, BarriersMachine)
             assert isinstance(letters, DeadLetters)
-            held = [*locks.rooms, *jobs.taken, *jobs.workers, *barriers.gates, *letters.limits]
+            assert isinstance(claims, Claims)
+            held = [
+                *locks.rooms,
+                *jobs.taken,
+                *jobs.workers,
+                *barriers.gates,
+                *letters.limits,
+                *claims.unclaimed,
+            ]
             assert not held, f"a stopped client holds nothing: node {host.id}"
             kept = jobs.jobs.keys() | letters.letters.keys()
             assert self._put <= kept | self._perhaps_done, f"no job is lost: node {host.id}"

@@ -1,0 +1,131 @@
+"""Tests that the ready-made machines wake every query that gets an answer, and that their work is bounded."""
+
+import random
+from functools import partial
+
+import pytest
+
+from totora import Compacted, NotYet
+from totora.machines import Barriers, Dictionary, Locks, Objects, Queue, idle_prefixes
+from totora.machines.builtin import dictionary
+from totora.machines.builtin.dead_letters import DeadLetters
+from totora.machines.builtin.leases import Leases
+from totora.machines.containers.fifo import OUTDATED_MAX, Fifo
+from totora.machines.steps import STEP_ITEMS, Unfinished, advance, steps_of
+from totora.machines.waiters import topic_of
+
+
+def topic_for(ask):
+    """What the query waits for; None: it has an answer."""
+    try:
+        ask()
+    except NotYet as refusal:
+        return topic_of(refusal)
+    return None
+
+
+def test_no_parked_query_has_an_answer():
+    chance, parked = random.Random(1), {}
+    machine = Objects([locks := Locks(), jobs := Queue(), barriers := Barriers()])
+    saved = list(machine.snapshot())
+
+    def park(method, *arguments):
+        ask = partial(method.direct, *arguments)
+        if (topic := topic_for(ask)) is not None:
+            parked[ask] = None
+            topic.waiters.add(topic, partial(parked.pop, ask))
+
+    actions = [
+        lambda name: park(locks.is_inside, locks.enter.direct(name, chance.randrange(1, 60))[0]),
+        lambda name: park(locks.next_holders, name, [each.token for each in locks.holders.direct(name)]),
+        lambda name: park(barriers.is_through, barriers.arrive.direct(name, 3, 40)[0]),
+        lambda _: park(jobs.job_of, jobs.take.direct(20)[0]),
+        lambda _: chance.random() < 0.3 and jobs.put.direct(b""),
+        lambda _: jobs.done.direct(next(iter(jobs.taken), 0)),
+        lambda _: locks.leases.end.direct(locks.leases.last - chance.randrange(8)),
+        lambda _: chance.random() < 0.03 and machine.restore(iter(saved)),
+    ]
+    checked = 0
+    for age_ns in range(2_000):
+        machine.pass_time(age_ns)
+        chance.choice(actions)(chance.choice("ab"))
+        assert all(map(topic_for, parked))
+        checked += len(parked)
+    assert checked > 2_000
+
+
+@pytest.mark.parametrize("size_bytes", [2_000, 1 << 20])
+def test_watches_skip_only_other_keys(monkeypatch, size_bytes):
+    monkeypatch.setattr(dictionary, "CHANGES_MAX", 8)
+    monkeypatch.setattr(idle_prefixes, "SIZE_BYTES_MAX", size_bytes)
+    chance, table, keys, beyond_history = random.Random(1), Dictionary(), [], 0
+    for _ in range(4_000):
+        keys += chance.choices(["a", "ab", "b", "other"], [1, 1, 1, 30])
+        table.put.direct(keys[-1], b"")
+        prefix, after = chance.choice(["", "a", "ab", "b"]), max(0, len(keys) - chance.randrange(20))
+        is_in_history = after >= len(keys) - len(table.changes)
+        try:
+            _, found = table.changes_since.direct(after, prefix)
+        except NotYet:
+            found = ()
+        except Compacted:
+            assert not is_in_history
+            continue
+        assert [each.key for each in found] == [key for key in keys[after:] if key.startswith(prefix)]
+        assert len(table._idle._prefixes) * idle_prefixes.PREFIX_BYTES <= size_bytes
+        beyond_history += not is_in_history
+    assert beyond_history > 100
+
+
+def test_unused_prefixes_are_forgotten():
+    table = Dictionary()
+    for n in range(10):
+        table.pass_time(n * idle_prefixes.UNUSED_NS)
+        topic_for(partial(table.changes_since.direct, 0, str(n)))
+    assert list(table._idle._prefixes) == list(table.__totora__.waiters._prefixes) == ["9"]
+
+
+class Counting(dict):
+    """Counts iterations. Even the first step of one passes the slots of all deleted items."""
+
+    iterations = 0
+
+    def __iter__(self):
+        self.iterations += 1
+        return super().__iter__()
+
+
+def test_draining_and_paging_scan_nothing():
+    Objects([locks := Locks(), jobs := Queue(), letters := DeadLetters(jobs)])
+    tables = [Counting() for _ in range(6)]
+    locks.enter.direct("x", 1)
+    jobs.jobs, jobs.ready, jobs.returned, jobs.workers, letters.letters, locks.rooms["x"].waiting = tables
+    jobs.prepare()
+    for _ in range(100):
+        jobs.put.direct(b"")
+        locks.enter.direct("x", 1)
+    for n in range(100):
+        assert jobs.page.direct(0)[0].id == locks.page.direct(0)[0][1].token == n + 1
+        locks.leases.end.direct(n + 1)
+        jobs.leases.end.direct(jobs.take.direct(1)[0])
+        letters.reject.direct(jobs.take.direct(1)[0], "")
+        assert [each.id for each in letters.page.direct(n)] == [n + 1]
+    assert max(each.iterations for each in tables) == 1
+
+
+def test_discarded_keys_cost_no_memory():
+    fifo = Fifo({0: "first"})
+    for key in range(1, 1_000):
+        fifo.append(key, "")
+        fifo.discard(key)
+    assert len(fifo._order) <= OUTDATED_MAX + 2
+    assert fifo.popleft() == (0, "first")
+
+
+def test_leases_expire_in_steps():
+    locks = Locks()
+    for n in range(2 * STEP_ITEMS):
+        locks.enter.direct(str(n), 1)
+    with pytest.raises(Unfinished):
+        advance(steps_of(Leases.pass_time)(locks.leases, 1))
+    assert len(locks.rooms) == STEP_ITEMS

@@ -1,0 +1,162 @@
+"""Tests that waiting queries are repeated when their key changes, and only then."""
+
+import asyncio
+import pickle
+
+import pytest
+
+from totora import NotYet, Replicated, Settings, command, not_yet, query, wake
+from totora.machines.builtin import dictionary
+from totora.machines.objects import Objects
+from totora.objects import Barriers, Dict, Locks, Queue
+from totora.sim import Cluster
+from totora.sim.checks.waiting import WOKEN, check_parked
+
+
+class Flags(Replicated):
+    names: dict[str, None]
+
+    @command
+    def add(self, name: str, wakes: bool = True) -> None:
+        self.names[name] = None
+        if wakes:
+            wake(self, name)
+
+    @query
+    def until(self, name: str, by: str) -> bool:
+        if name in self.names:
+            return True
+        topics = {"key": {"key": name}, "prefix": {"prefix": name[:2]}, "object": {}, "list": {"key": []}}
+        raise NotYet("not set") if by == "plain" else not_yet(self, "not set", **topics[by])
+
+
+def all_objects():
+    return [Flags(), Dict(str), Locks(), Queue(str, ttl_s=600), Barriers()]
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(1, machine=lambda: Objects(all_objects())) as cluster:
+        cluster.start().leader()
+        yield cluster
+
+
+@pytest.fixture
+def asked(monkeypatch):
+    """The queries that state machines have executed."""
+    queries, original = [], Objects.query
+    monkeypatch.setattr(Objects, "query", lambda self, query: queries.append(query) or original(self, query))
+    return queries
+
+
+def wait_for_flag(cluster, by, *, at=1, timeout_s=1_000):
+    flags = cluster.attach(Flags())
+    waiting = cluster.spawn(lambda _: flags.until.using(timeout_s=timeout_s)("a/1", by), at=at)
+    cluster.advance(0.1)
+    return flags, waiting
+
+
+@pytest.mark.parametrize(
+    ("by", "repeats"),
+    [("key", [0, 0, 0]), ("prefix", [0, 0, 1]), ("object", [0, 1, 1]), ("plain", [1, 1, 1])],
+)
+def test_query_is_repeated_for_its_topic(cluster, asked, by, repeats):
+    flags, waiting = wait_for_flag(cluster, by)
+    table = cluster.attach(Dict(str))
+    changes = lambda _: table.put("a/1", ""), lambda _: flags.add("b/1"), lambda _: flags.add("a/2")
+    for change, count in zip(changes, repeats, strict=True):
+        asked.clear()
+        cluster.call(change)
+        assert len(asked) == count
+    cluster.call(lambda _: flags.add("a/1"))
+    assert waiting.result(within=0.1)
+
+
+def test_writes_repeat_no_unrelated_queries(cluster, asked):
+    _, table, locks, jobs, barriers = map(cluster.attach, all_objects())
+    lock = locks.lock("busy", ttl_s=600)
+    held = cluster.call(lambda _: lock.acquire())
+
+    async def observe():
+        async for _ in locks.election("leader").observe():
+            pass
+
+    for n in range(10):
+        cluster.spawn(lambda _, n=n: anext(table.watch(f"{n}/")))
+        cluster.spawn(lambda _: lock.acquire())
+        cluster.spawn(lambda _: jobs.take())
+        cluster.spawn(lambda _: barriers.wait("all", 99, ttl_s=600))
+        cluster.spawn(lambda _: observe())
+    cluster.advance(0.1)
+    for change, count in (
+        (lambda _: table.put("other", ""), 0),
+        (lambda _: locks.lock("other").acquire(), 0),
+        (lambda _: table.put("3/key", ""), 1),
+        (lambda _: held.release(), 1),
+        (lambda _: jobs.put("job"), 1),
+    ):
+        asked.clear()
+        cluster.call(change)
+        cluster.advance(0.05)
+        assert len(asked) == count
+
+
+@pytest.mark.parametrize("by", ["key", "prefix", "object", "plain"])
+def test_timeout_leaves_nothing_behind(cluster, by):
+    _, waiting = wait_for_flag(cluster, by, timeout_s=1)
+    with pytest.raises(NotYet, match="not set") as raised:
+        waiting.result(within=1)
+    assert vars(pickle.loads(pickle.dumps(raised.value))) == {}  # noqa: S301
+    waiters = cluster.machine(1).objects["Flags"].__totora__.waiters
+    assert not any(value for name, value in vars(waiters).items() if name != "name")
+    assert cluster.world.hosts[1].running._applier.calls.count == 0
+
+
+def test_unhashable_key_fails_the_query(cluster):
+    flags = cluster.attach(Flags())
+
+    async def ask(_):
+        with pytest.raises(TypeError, match="unhashable"):
+            await flags.until("a", "list")
+
+    cluster.call(ask)
+
+
+def test_missed_wake_fails_the_simulation():
+    def forget_to_wake():
+        with Cluster(1, machine=Flags) as cluster:
+            cluster.start().leader()
+            flags, waiting = wait_for_flag(cluster, "key", timeout_s=1)
+            cluster.call(lambda _: flags.add("a/1", wakes=False))
+            with pytest.raises(AssertionError, match=WOKEN):
+                check_parked(cluster.world.hosts[1].running._started())
+            waiting.result()
+
+    with pytest.raises(AssertionError, match="Flags did not call wake"):
+        forget_to_wake()
+
+
+def test_snapshot_wakes_queries():
+    settings = Settings(segment_bytes=64 << 10, snapshot_bytes=2_000)
+    with Cluster(3, machine=Flags, settings=settings) as cluster:
+        leader = cluster.start().leader()
+        late = min(cluster.others(leader))
+        flags, waiting = wait_for_flag(cluster, "key", at=late)
+        cluster.partition({late}, cluster.others(late)).advance(10)
+        for name in ["a/1", *["x" * 10_000] * 30]:
+            cluster.call(lambda _, name=name: flags.add(name), at=leader)
+        cluster.advance(1)
+        assert cluster.status(leader).first_index > cluster.status(late).last_index + 1
+        cluster.heal()
+        assert waiting.result(within=30)
+
+
+def test_idle_watches_survive_mass_expiry(cluster, monkeypatch):
+    monkeypatch.setattr(dictionary, "CHANGES_MAX", 16)
+    table = cluster.attach(Dict(str))
+    watches = [cluster.spawn(lambda _: anext(table.watch("config/"))) for _ in range(2)]
+    cluster.advance(0.1)
+    cluster.call(lambda _: asyncio.gather(*(table.put(f"session/{n}", "", ttl_s=1) for n in range(100))))
+    cluster.advance(2)
+    assert cluster.call(lambda _: table.put("config/color", "red")) == 201
+    assert [each.result(within=0.1).value for each in watches] == ["red", "red"]
