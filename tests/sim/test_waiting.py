@@ -6,6 +6,8 @@ import pickle
 import pytest
 
 from totora import NotYet, Replicated, Settings, command, not_yet, query, wake
+from totora.aio.server.calls import Calls
+from totora.etcd import Etcd
 from totora.machines.builtin import dictionary
 from totora.machines.objects import Objects
 from totora.objects import Barriers, Dict, Locks, Queue
@@ -31,7 +33,7 @@ class Flags(Replicated):
 
 
 def all_objects():
-    return [Flags(), Dict(str), Locks(), Queue(str, ttl_s=600), Barriers()]
+    return [Flags(), Dict(str), Locks(), Queue(str, ttl_s=600), Barriers(), Etcd()]
 
 
 @pytest.fixture
@@ -44,8 +46,8 @@ def cluster():
 @pytest.fixture
 def asked(monkeypatch):
     """The queries that state machines have executed."""
-    queries, original = [], Objects.query
-    monkeypatch.setattr(Objects, "query", lambda self, query: queries.append(query) or original(self, query))
+    queries, original = [], Calls.ask
+    monkeypatch.setattr(Calls, "ask", lambda self, query: queries.append(query) or original(self, query))
     return queries
 
 
@@ -73,9 +75,11 @@ def test_query_is_repeated_for_its_topic(cluster, asked, by, repeats):
 
 
 def test_writes_repeat_no_unrelated_queries(cluster, asked):
-    _, table, locks, jobs, barriers = map(cluster.attach, all_objects())
+    _, table, locks, jobs, barriers, etcd = map(cluster.attach, all_objects())
     lock = locks.lock("busy", ttl_s=600)
     held = cluster.call(lambda _: lock.acquire())
+    cluster.call(lambda _: etcd.put("4/key", ""))
+    cluster.advance(0.1)
 
     async def observe():
         async for _ in locks.election("leader").observe():
@@ -83,6 +87,7 @@ def test_writes_repeat_no_unrelated_queries(cluster, asked):
 
     for n in range(10):
         cluster.spawn(lambda _, n=n: anext(table.watch(f"{n}/")))
+        cluster.spawn(lambda _, n=n: anext(etcd.watch(f"{n}/")))
         cluster.spawn(lambda _: lock.acquire())
         cluster.spawn(lambda _: jobs.take())
         cluster.spawn(lambda _: barriers.wait("all", 99, ttl_s=600))
@@ -92,6 +97,9 @@ def test_writes_repeat_no_unrelated_queries(cluster, asked):
         (lambda _: table.put("other", ""), 0),
         (lambda _: locks.lock("other").acquire(), 0),
         (lambda _: table.put("3/key", ""), 1),
+        (lambda _: etcd.put("other", ""), 0),
+        (lambda _: etcd.put("3/key", ""), 1),
+        (lambda _: etcd.delete("4/key"), 1),
         (lambda _: held.release(), 1),
         (lambda _: jobs.put("job"), 1),
     ):
@@ -160,3 +168,12 @@ def test_idle_watches_survive_mass_expiry(cluster, monkeypatch):
     cluster.advance(2)
     assert cluster.call(lambda _: table.put("config/color", "red")) == 201
     assert [each.result(within=0.1).value for each in watches] == ["red", "red"]
+
+
+def test_idle_etcd_watch_survives_compaction(cluster):
+    etcd = cluster.attach(Etcd())
+    watch = cluster.spawn(lambda _: anext(etcd.watch(b"a\xff")))
+    cluster.advance(0.1)
+    cluster.call(lambda _: asyncio.gather(*(etcd.put("b", "") for _ in range(9)), etcd.compact(10)))
+    cluster.call(lambda _: etcd.put(b"a\xff\xff", "new"))
+    assert watch.result(within=0.1).kv.value == b"new"

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from typing import Final
 
-__all__ = ["END", "Ranges", "bounds"]
+__all__ = ["END", "Ranges", "bounds", "prefix_of"]
 
 END: Final = "\u0100"
 """The end of a range without end. It is greater than any key, because keys are text in the encoding Latin-1."""
@@ -18,6 +18,14 @@ def bounds(key: bytes, range_end: bytes) -> tuple[str, str]:
     if not range_end:
         return begin, begin + "\0"
     return begin, END if range_end == b"\0" else range_end.decode("latin-1")
+
+
+def prefix_of(begin: str, end: str) -> str | None:
+    """The prefix that exactly the keys of a range have; None: there is none."""
+    if (begin, end) == ("\0", END):
+        return ""
+    head = begin.rstrip("\xff")
+    return begin if end == (head[:-1] + chr(ord(head[-1]) + 1) if head else END) else None
 
 
 class Ranges:

@@ -7,6 +7,7 @@ from typing import Protocol
 import msgspec
 
 from ...machines import Buckets
+from ...machines.own import Own
 from .rights import Access, Rights
 from .versions import Version
 
@@ -28,6 +29,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc
 class StoreState(Protocol):
     """See `Store`."""
 
+    __totora__: Own
     latest: int
     oldest: int
     live: Buckets[Version]

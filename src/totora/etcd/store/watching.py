@@ -10,8 +10,10 @@ from ...errors import NotYet
 from ...machines.steps import Steps
 from ..wire.kv import Event, WatchCreateRequest, WatchResponse
 from ..wire.protobuf import decode, encode, varint
-from .answers import Answer
+from .answers import Answer, revision_compacted
 from .history import Change
+from .keys import Keys
+from .ranges import bounds, prefix_of
 
 __all__ = ["EVENTS_TAG", "ChangesRequest", "Cursor", "next_changes"]
 
@@ -54,10 +56,31 @@ class Cursor:
         return events
 
 
-def next_changes(
-    changes: Iterable[Change], request: ChangesRequest, encode_event: Callable[[Change], bytes]
-) -> Steps[Answer]:
+def next_changes(keys: Keys, request: ChangesRequest) -> Steps[Answer]:
     """The first changes in the range of a request, and the last complete revision. Raises NotYet if there are none."""
+    feed, history, idle = keys.feed, keys.history, keys.idle
+    after, prefix = request.start_revision - 1, prefix_of(*bounds(request.key, request.range_end))
+    start = 1 + (after if prefix is None else idle.skip(prefix, after, feed.revision))
+    if start < feed.compacted:
+        raise revision_compacted()
+    answer = yield from _search(history.since(start, request.first_number), request, feed.event)
+    if answer is not None:
+        return answer
+    why = "nothing has changed in this range"
+    if prefix is None:
+        raise NotYet(why)
+    first = next(history.since(start, 0), None)
+    if first is None or request.first_number <= first.version.number:  # The search has omitted nothing.
+        idle.add(prefix, after)
+        if request.start_revision >= max(feed.compacted, feed.revision - PORTION):
+            raise idle.not_yet(prefix, why)
+    return Answer(feed.revision, b"")  # From here the watch can also continue at another node.
+
+
+def _search(
+    changes: Iterable[Change], request: ChangesRequest, encode_event: Callable[[Change], bytes]
+) -> Steps[Answer | None]:
+    """The answer for the first portion of the changes; None: these are all, and none is in the range."""
     key, end = request.key, request.range_end
     out = BytesIO()
     seen = revision = number = 0
@@ -72,6 +95,6 @@ def next_changes(
             event = encode_event(change)
             out.write(EVENTS_TAG + varint(len(event)) + event)
     if not out.tell() and seen < PORTION:
-        raise NotYet("nothing has changed in this range")
+        return None
     out.write(encode(_ChangesResponse(next_number=number + 1)))
     return Answer(revision, out.getvalue())
