@@ -37,6 +37,7 @@ class LocksWorkload(Workload):
 
     def bulk_operations(self) -> list[Operation]:
         return [
+            Operation("Locks.items", lambda _: drain(self.locks.items())),
             Operation("Locks: all leases expire", self._expire, self._shorten_ttls),
         ]
 
@@ -120,6 +121,7 @@ class QueueWorkload(Workload):
 
     def bulk_operations(self) -> list[Operation]:
         return [
+            Operation("Queue.items", lambda _: drain(self.jobs.items())),
             Operation("DeadLetters: iteration", lambda _: drain(self.jobs.dead_letters)),
         ]
 

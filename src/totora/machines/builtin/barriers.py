@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from ..replicated import command, query
+from ..steps import Steps, in_steps
 from ..waiting import not_yet, wake
 from .leases import LeaseHolder
 
@@ -35,7 +36,8 @@ class Barriers(LeaseHolder):
     through: dict[int, None]
 
     @command
-    def arrive(self, name: str, size: int, ttl_ns: int) -> tuple[int, bool]:
+    @in_steps
+    def arrive(self, name: str, size: int, ttl_ns: int) -> Steps[tuple[int, bool]]:
         """Arrive at a barrier. Returns a lease, and whether the barrier is now open.
 
         Raises ValueError for an invalid size or TTL, and if processes already wait with another size.
@@ -56,6 +58,7 @@ class Barriers(LeaseHolder):
             self.waiting.pop(other, None)
             self.through[other] = None
             wake(self, other)
+            yield 1
         return lease, True
 
     def lease_ended(self, lease: int) -> None:
