@@ -1,5 +1,6 @@
 """Watches from Python read large revisions in pages."""
 
+from contextlib import suppress
 from random import Random
 
 import pytest
@@ -36,5 +37,7 @@ def test_pages_contain_each_event_once(limit, seed, monkeypatch):
             assert len(page) <= 3
     assert events == expected != []
     monkeypatch.undo()
+    with suppress(NotYet):  # A cursor within a revision first moves to its end.
+        assert not cursor.advance(store.watch.direct(encode(cursor.request)))
     with pytest.raises(NotYet):
         store.watch.direct(encode(cursor.request))
