@@ -138,7 +138,7 @@ def test_lost_unsynced_writes_of_a_killed_process() -> None:
     for operation in range(14):
         with Cluster(1, seed=operation) as cluster:
             cluster.start(1).propose("kept")
-            cluster.host(1).gate.armed = operation
+            cluster.host(1).gate.crash_after = operation
             with contextlib.suppress(RaftError):
                 while True:
                     cluster.propose("x", at=1, within=1)
@@ -444,4 +444,4 @@ def cut_off(cluster: Cluster, node: int) -> None:
     """Its links break, and do not come up again."""
     cluster.partition({node})
     for other in cluster.others(node):
-        cluster.world.ether.reset(cluster.host(node).name, cluster.host(other).name)
+        cluster.world.network.reset(cluster.host(node).name, cluster.host(other).name)

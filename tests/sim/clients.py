@@ -25,7 +25,7 @@ def client_elsewhere(world: World, *ids: NodeId) -> Client[str]:
     gate = Gate()
     ports = replace(
         world.hosts[1]._ports(gate),
-        network=world.ether.port("elsewhere", gate),
+        network=world.network.port("elsewhere", gate),
         clock=VirtualClock(world.loop, gate),
     )
     nodes = {id: world.addresses[id] for id in ids or world.nodes}

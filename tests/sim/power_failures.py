@@ -35,11 +35,11 @@ def restless(world: World, acknowledge: Callable[[int], None] = lambda index: No
         elif kind == 1:
             host.kill()
         elif kind == 2:
-            host.gate.armed = int(chance.random() * 40)
+            host.gate.crash_after = int(chance.random() * 40)
         elif kind == 3:
             world.isolate(host.id)
         elif kind == 4:
-            world.ether.reset(host.name, "host-1" if host.id != 1 else "host-2")
+            world.network.reset(host.name, "host-1" if host.id != 1 else "host-2")
         else:
             world.heal()
 
@@ -56,7 +56,7 @@ def restless(world: World, acknowledge: Callable[[int], None] = lambda index: No
                 await disturb()
         world.heal()
         for host in world.hosts.values():
-            host.gate.armed = None
+            host.gate.crash_after = None
             if not host.up:
                 await host.start()
         await world.elected()

@@ -225,7 +225,7 @@ def test_what_a_node_that_dies_was_asked_is_unknown_or_never_began() -> None:
         cluster.pause(other)
         never = cluster.spawn(lambda node: node.propose("y"), at=other)
         cluster.kill(other)
-        with pytest.raises(Unavailable, match="before it took it up"):
+        with pytest.raises(Unavailable, match="before it received the request"):
             never.result()
         survivor = min(cluster.running)
         stopping = cluster.spawn(lambda node: node.propose("no majority"), at=survivor)
@@ -368,7 +368,7 @@ def test_other_commands_than_those_of_others_are_named(monkeypatch: pytest.Monke
             cluster.apply(Append("x", suffix))
         cluster.settle()
 
-    diverges(KeyValue, script, "carries out Append")
+    diverges(KeyValue, script, "executes Append")
 
 
 class Shape:
@@ -511,12 +511,12 @@ MISUSE: dict[str, tuple[Callable[[Cluster], object], str]] = {
     "is down": (lambda c: c.kill(1).kill(1), "node 1 does not run: start it first"),
     "is down, so has no log": (lambda c: c.kill(1).log(1), "node 1 does not run"),
     "is down, so takes no request": (lambda c: c.kill(1).propose("x", at=1), "node 1 does not run"),
-    "which": (lambda c: c.pause(), "which node"),
-    "both sides": (lambda c: c.partition({1, 2}, {2, 3}), "on one side"),
+    "which": (lambda c: c.pause(), "no node was given"),
+    "both sides": (lambda c: c.partition({1, 2}, {2, 3}), "only one group"),
     "itself": (lambda c: c.cut(1, 1), "no link from node 1 to itself"),
-    "back in time": (lambda c: c.advance(-1), "time goes forward"),
-    "no time": (lambda c: c.advance(float("nan")), "time goes forward"),
-    "for ever": (lambda c: c.advance(float("inf")), "not for ever"),
+    "back in time": (lambda c: c.advance(-1), "not negative"),
+    "no time": (lambda c: c.advance(float("nan")), "not negative"),
+    "for ever": (lambda c: c.advance(float("inf")), "must be finite"),
     "no such fault": (
         lambda c: c.chaos(1, faults=("fire",)),
         r"no faults \['fire'\]: choose from ",
@@ -529,7 +529,7 @@ MISUSE: dict[str, tuple[Callable[[Cluster], object], str]] = {
     ),
     "nothing to await": (
         lambda c: c.call(address_of),
-        "asked with what can be awaited, such as node.propose",
+        "must return an awaitable, such as node.propose",
     ),
 }
 
@@ -549,7 +549,7 @@ def test_a_callback_cannot_let_time_pass() -> None:
 
     with Cluster(1, seed=1) as cluster:
         cluster.start()
-        with pytest.raises(ScriptError, match="time passes already"):
+        with pytest.raises(ScriptError, match="already running"):
             cluster.call(lambda node: inside(cluster))
 
 

@@ -64,7 +64,7 @@ def test_of_a_wiped_machine_that_is_down_nothing_is_started() -> None:
         cluster.start().leader()
         cluster.wipe(3).settle()
         assert cluster.running == {1, 2}
-        with pytest.raises(ScriptError, match="which node"):
+        with pytest.raises(ScriptError, match="no node was given"):
             cluster.wipe()
 
 
@@ -75,7 +75,7 @@ def test_power_is_lost_during_a_clean_stop() -> None:
             cluster.start().propose("kept")
             host = cluster.host(1)
             host.lose_power_after(after)
-            cluster._play(host.stop())
+            cluster._run(host.stop())
             assert cluster.role(1) == "down"
-            host.spare()
+            host.cancel_crashes()
             assert cluster.start().settle().values(1) == ["kept"]

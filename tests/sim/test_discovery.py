@@ -276,12 +276,12 @@ def test_whatever_happens_while_they_look_there_is_one_cluster(seed: int) -> Non
             await world.sleep(chance.random() * 0.6)
             world.heal()
             for id, host in world.hosts.items():
-                if host.gate.fallen:
+                if host.gate.crashed:
                     tasks |= named.start(id)
             await world.sleep(0.001)
         for id, host in world.hosts.items():
-            host.spare_power()
-            if host.gate.fallen:
+            host.cancel_power_loss()
+            if host.gate.crashed:
                 tasks |= named.start(id)
         await asyncio.wait(tasks.values())
         leader = await world.elected()
@@ -304,13 +304,13 @@ def test_whatever_disks_are_lost_meanwhile_there_is_no_second_cluster(seed: int)
         for _ in range(8):
             await world.sleep(chance.random() * 0.3)
             host = world.hosts[1 + int(chance.random() * 3)]
-            if host.gate.fallen or chance.random() < 0.3:
+            if host.gate.crashed or chance.random() < 0.3:
                 await world.sleep(chance.random())
                 continue
             host.lose_power_after(int(chance.random() * 6))
             await world.sleep(chance.random() * 0.5)
             for id, host in world.hosts.items():
-                if host.gate.fallen:
+                if host.gate.crashed:
                     if chance.random() < 0.5:
                         host.wipe()
                     tasks |= named.start(id)
@@ -319,7 +319,7 @@ def test_whatever_disks_are_lost_meanwhile_there_is_no_second_cluster(seed: int)
             assert len(begun) <= 1, "two lists are begun by directories that exist at the same time"
             lists |= begun
         for host in world.hosts.values():
-            host.spare_power()
+            host.cancel_power_loss()
         await world.sleep(20)
         leaders = {host.id for host in world.hosts.values() if host.role == "leader"}
         assert len(leaders) <= 1

@@ -57,7 +57,7 @@ def seconds_to_join(prepare: Callable[[World, Host], None]) -> float:
 def slow_lines(world: World, new: Host, delay_s: float, bytes_per_s: float) -> None:
     for other in world.hosts.values():
         for way in ((other.name, new.name), (new.name, other.name)):
-            world.ether.set_distance(*way, round(delay_s * 1e9), round(bytes_per_s))
+            world.network.set_distance(*way, round(delay_s * 1e9), round(bytes_per_s))
 
 
 def test_a_node_joins_over_a_slow_line() -> None:

@@ -63,11 +63,11 @@ def test_a_follower_asks_the_leader_alone() -> None:
         for host in world.hosts.values():
             if host not in (leader, follower):
                 host.kill()
-        world.ether.hold(leader.name, follower.name)
+        world.network.hold(leader.name, follower.name)
         asked = follower.running.index_range(entry.index, entry.index, read=Leased())
         await world.sleep(0.05)
         assert not asked.done()
-        world.ether.release(leader.name, follower.name)
+        world.network.release(leader.name, follower.name)
         assert [each.value for each in await asked] == ["x"]
         await world.stop_all()
 

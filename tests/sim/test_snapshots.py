@@ -124,7 +124,7 @@ def test_a_transfer_goes_on_where_it_was_cut() -> None:
             return send(peer, message)
 
         def cut() -> None:
-            world.ether.reset(leader.name, away.name)
+            world.network.reset(leader.name, away.name)
 
         runtime.send = counted
         await away.start()
@@ -367,7 +367,7 @@ def test_calls_across_an_installation_get_an_outcome() -> None:
         world.isolate(away.id)
         for host in world.hosts.values():
             if host is not away:
-                world.ether.reset(host.name, away.name)
+                world.network.reset(host.name, away.name)
         await fill(world, 100)
         await settled_but(world, away)
         query = away.running.query(Get("key 0"), timeout_s=60)

@@ -330,7 +330,7 @@ def digest(seed: int) -> str:
     """Return a digest of all bytes that nodes sent over streams and of their logs, in a run with faults of all kinds."""
     world = World(seed)
     seen = hashlib.sha256()
-    world.ether.tap = lambda end, data: seen.update(data)
+    world.network.tap = lambda end, data: seen.update(data)
     chance = world.fork()
 
     async def scenario(world: World) -> None:

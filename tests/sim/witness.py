@@ -84,7 +84,7 @@ class Witness:
         self._dialled_from: dict[int, str] = {}
         self._cache: dict[NodeId, tuple[int, Kept]] = {}
         self.seen: Counter[str] = Counter()
-        world.ether.tap = self._tap
+        world.network.tap = self._tap
 
     # -- network traffic
 

@@ -15,8 +15,8 @@ import pytest
 from support.waiting import HANG_S
 from tests.levels import by_level
 from tests.programs import Program
-from totora.testing.maelstrom_clients import _understood
-from totora.testing.maelstrom_cluster import Broken, Weather, halves, isolated, ring
+from totora.testing.maelstrom_clients import _interpret
+from totora.testing.maelstrom_cluster import NetworkFaults, ProtocolViolation, halves, isolated, ring
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation, load_history
 
@@ -73,7 +73,7 @@ def test_a_planted_fault_turns_it_red(program: str, tmp_path: Path) -> None:
     ("program", "says"),
     [
         ("import sys; sys.exit(7)", "ended by itself, with exit code 7"),
-        ("print('hello', flush=True); input()", "sent what is no message"),
+        ("print('hello', flush=True); input()", "sent an invalid message"),
         ('print(\'{"src":"n9","dest":"c1","body":{}}\', flush=True); input()', "its src is 'n9'"),
         ("print('x' * 3_000_000, flush=True); input()", "sent a line that is too long"),
     ],
@@ -84,9 +84,9 @@ def test_a_program_that_breaks_the_contract_is_named(program: str, says: str, tm
     )
     assert (code, told) == (2, "")
     (line,) = complaints.splitlines()
-    assert line.startswith("the program broke the contract: n1 ")
+    assert line.startswith("the program violated the protocol: n1 ")
     assert says in line
-    assert line.endswith(f"what it told is in {tmp_path / 'out'}")
+    assert line.endswith(f"its logs are in {tmp_path / 'out'}")
 
 
 def test_bad_usage_is_refused(tmp_path: Path) -> None:
@@ -119,7 +119,7 @@ def test_a_cut_into_halves_leaves_each_half_whole() -> None:
 @pytest.mark.parametrize("distribution", ["constant", "uniform", "exponential"])
 def test_latency_has_its_mean(distribution: Any) -> None:
     chance = random.Random(1)
-    delays = [Weather(0.01, distribution).delay_s(chance) for _ in range(20_000)]
+    delays = [NetworkFaults(0.01, distribution).delay_s(chance) for _ in range(20_000)]
     assert sum(delays) / len(delays) == pytest.approx(0.01, rel=0.05)
     assert min(delays) >= 0
 
@@ -153,7 +153,7 @@ def error(code: object) -> dict[str, Any]:
 )
 def test_what_an_answer_means(body: dict[str, Any], reply: dict[str, Any], what: str, status: str) -> None:
     """A definite error is a failure, a comparison that failed an observation, all else unknown."""
-    said, fields = _understood("n1", body, reply)
+    said, fields = _interpret("n1", body, reply)
     assert (said, fields["status"]) == (what, status)
     operation = Operation(client=0, key="1", call_ns=1, return_ns=2, **fields)
     assert operation.mismatch == (body is CAS and what == "refused")
@@ -163,5 +163,5 @@ def test_what_an_answer_means(body: dict[str, Any], reply: dict[str, Any], what:
 
 @pytest.mark.parametrize("reply", [{"type": "write_ok"}, {"type": "error"}, error("11"), error(True)])
 def test_an_answer_that_is_none_is_the_programs_fault(reply: dict[str, Any]) -> None:
-    with pytest.raises(Broken, match="n1 answered read"):
-        _understood("n1", READ, reply)
+    with pytest.raises(ProtocolViolation, match="n1 answered read"):
+        _interpret("n1", READ, reply)

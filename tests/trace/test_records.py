@@ -125,12 +125,12 @@ ENTRIES = {"type": "AppendEntries", "term": 1, "prev_log_index": 0, "prev_log_te
         (HEADER, "a second header"),
         (started("[[2,3,1,2,9]]"), "a log begins at 1, not at 2"),
         (started("[[1,1,1,2,9],[3,3,1,2,9]]"), "after 1 comes 2, not BatchRef"),
-        (started("[[1,0,1,2,9]]"), "no batch is so"),
+        (started("[[1,0,1,2,9]]"), "invalid batch"),
         (started("[[1,1,1,2]]"), "length 5"),
         (started(term=-1), "not negative: -1"),
         (step(last_index=-1), "not negative: -1"),
         (step(wrote={"token": 1, "truncate_after": -1}), "not negative: -1"),
-        (step(wrote={"token": 1, "batches": [[3, 2, 1, 2, 9]]}), "no batch is so"),
+        (step(wrote={"token": 1, "batches": [[3, 2, 1, 2, 9]]}), "invalid batch"),
         (step(event="persisted"), "persisted needs a token"),
         (step(event="read_requested"), "read_requested needs a key"),
         (step(message={"type": "RequestVote"}), "a message belongs to received, not to tick"),
@@ -154,7 +154,7 @@ def test_what_cannot_be_so_is_refused_with_its_line(line: str, why: str) -> None
 
 @pytest.mark.parametrize("header", ['{"type":"header","voters":[]}', '{"type":"header","voters":[1,1]}'])
 def test_a_header_names_each_voter_once(header: str) -> None:
-    with pytest.raises(ValueError, match="line 1: voters are"):
+    with pytest.raises(ValueError, match="line 1: voters must"):
         check_trace([header])
 
 

@@ -396,7 +396,7 @@ def test_a_leader_of_an_earlier_term_need_not_hold_what_was_committed_since() ->
         old = cluster.start().leader()
         voter, late = sorted(cluster.settle().others(old))
         for id in (old, voter):
-            back = cluster.world.ether.link(cluster.host(id).name, cluster.host(late).name)
+            back = cluster.world.network.link(cluster.host(id).name, cluster.host(late).name)
             back.delay_ns = 200_000_000, 200_000_000
         cluster.spawn(lambda node: node.transfer(late), at=old)
         cluster.expect(lambda: cluster.role(late) == "candidate", "it asks for votes", within=60)

@@ -37,21 +37,15 @@ class Corruption:
     def __init__(self) -> None:
         self.damages: list[_Damage] = []
 
-    def add(
-        self, disk: MemoryDisk, name: str, chance: random.Random, size_bytes: int, *, stays: bool
-    ) -> bool:
+    def add(self, disk: MemoryDisk, name: str, rng: random.Random, size_bytes: int, *, stays: bool) -> bool:
         """Overwrite random bytes, or one bit of a single byte. Returns False if too few are synced."""
-        end = vouched_end(disk, name)
+        end = synced_size(disk, name)
         if end < size_bytes:
             return False
-        offset = between(chance, 0, end - size_bytes + 1)
+        offset = between(rng, 0, end - size_bytes + 1)
         inode = disk.names[name]
         before = bytes(inode.data[offset : offset + size_bytes])
-        after = (
-            bytes([before[0] ^ 1 << between(chance, 0, 8)])
-            if size_bytes == 1
-            else chance.randbytes(size_bytes)
-        )
+        after = bytes([before[0] ^ 1 << between(rng, 0, 8)]) if size_bytes == 1 else rng.randbytes(size_bytes)
         inode.overwrite(offset, after)
         self.damages.append(_Damage(name, bytes(inode.data[:FIRST_RECORD]), offset, before, after, stays))
         return True
@@ -67,7 +61,7 @@ class Corruption:
                 inode.overwrite(damage.offset, damage.before)
 
 
-def vouched_end(disk: MemoryDisk, name: str) -> int:
+def synced_size(disk: MemoryDisk, name: str) -> int:
     """The size of the part of a file that is known to be synced. For the newest segment, its records contain this size."""
     data = bytes(disk.names[name].data)
     if name.endswith(".snapshot") or name != max(other for other in disk.names if other.endswith(".log")):

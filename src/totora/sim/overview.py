@@ -60,7 +60,7 @@ class Overview:
         return [str(host.id), role, str(status.term), leader, str(status.commit_index), _values(log)]
 
     def _links(self, condition: Callable[[Link], bool]) -> str:
-        hosts, link = self._world.hosts, self._world.ether.link
+        hosts, link = self._world.hosts, self._world.network.link
         pairs = [
             (a, b) for a in hosts for b in hosts if a != b and condition(link(hosts[a].name, hosts[b].name))
         ]

@@ -126,7 +126,7 @@ class _Slot:
             if not future.set_running_or_notify_cancel():
                 continue
             try:
-                worked, result = self._carry_out((fn, args, kwargs))
+                worked, result = self._execute((fn, args, kwargs))
             except BaseException as error:
                 future.set_exception(error)
             else:
@@ -134,7 +134,7 @@ class _Slot:
             del task, future, fn, args, kwargs
         self._end()
 
-    def _carry_out(self, what: tuple[Any, ...]) -> tuple[bool, Any]:
+    def _execute(self, what: tuple[Any, ...]) -> tuple[bool, Any]:
         """Execute a task in the process. Returns whether it succeeded, and its result or error.
 
         Raises WorkerDied, and the errors of pickle.
@@ -149,7 +149,7 @@ class _Slot:
         except (EOFError, ConnectionError):
             pass
         self._end()
-        raise WorkerDied(_told(process.exitcode))
+        raise WorkerDied(_describe_exit(process.exitcode))
 
     def _ready(self) -> tuple[_End, BaseProcess]:
         with self._lock:
@@ -158,7 +158,7 @@ class _Slot:
             if self._process is None or self._connection is None:
                 ours, theirs = Pipe()
                 process = _SPAWN.Process(target=_work, args=(theirs,), name=self.thread.name, daemon=True)
-                with theirs, _deaf_to_interrupts():
+                with theirs, _sigint_blocked():
                     process.start()
                 self._process, self._connection = process, ours
             return self._connection, self._process
@@ -174,7 +174,7 @@ class _Slot:
             process.join()
 
 
-def _told(code: int | None) -> str:
+def _describe_exit(code: int | None) -> str:
     if code is not None and code < 0:
         with contextlib.suppress(ValueError):
             return f"its process died of {signal.Signals(-code).name}"
@@ -182,7 +182,7 @@ def _told(code: int | None) -> str:
 
 
 @contextmanager
-def _deaf_to_interrupts() -> Generator[None]:
+def _sigint_blocked() -> Generator[None]:
     """Block SIGINT in processes that are started now: Ctrl-C in a terminal is meant only for their parent process."""
     resource_tracker.ensure_running()  # otherwise it starts with the first process, and then unblocks the signal
     before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])

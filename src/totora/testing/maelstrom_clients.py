@@ -15,14 +15,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ..trace.history.operations import Operation, Status, Value
-from .maelstrom_cluster import Broken
+from .maelstrom_cluster import ProtocolViolation
 from .maelstrom_messages import DEFINITE, Code
 
 __all__ = ["Clients"]
 
-PATIENCE_S: Final = 1.0
-PATIENCE_LATENCIES: Final = 10
-"""The time that a client waits for an answer, as a multiple of the mean latency. It waits at least PATIENCE_S."""
+TIMEOUT_S: Final = 1.0
+TIMEOUT_LATENCIES: Final = 10
+"""The time that a client waits for an answer, as a multiple of the mean latency. It waits at least TIMEOUT_S."""
 
 VALUES: Final = 5
 OPERATIONS_OF_KEY_MAX: Final = 128
@@ -42,7 +42,7 @@ class Clients:
         names: list[str],
         send: Callable[[str, str, dict[str, Any]], None],
         written: Callable[[Operation], None],
-        chance: random.Random,
+        rng: random.Random,
         *,
         rate_per_s: float,
         latency_s: float,
@@ -53,9 +53,9 @@ class Clients:
         self._names = names
         self._send = send
         self._written = written
-        self._chance = chance
+        self._rng = rng
         self._gap_s = 1 / rate_per_s
-        self._patience_s = max(PATIENCE_S, PATIENCE_LATENCIES * latency_s)
+        self._timeout_s = max(TIMEOUT_S, TIMEOUT_LATENCIES * latency_s)
         self._turn = asyncio.Lock()
         self._next_s = 0.0
         self._left_of_key = 0
@@ -72,7 +72,7 @@ class Clients:
     # -- during the test
 
     async def run(self, seconds: float) -> None:
-        """Run two clients for each node. Returns when the time is over and each client has its answer. Raises Broken."""
+        """Run two clients for each node until the time is over and each has its answer. Raises ProtocolViolation."""
         self._next_s = time.monotonic()
         until_s = self._next_s + seconds
         size = len(self._names)
@@ -87,29 +87,29 @@ class Clients:
                     await asyncio.sleep(min(self._next_s, until_s) - now_s)
                 if time.monotonic() >= until_s:
                     return
-                self._next_s = max(self._next_s, now_s) + 2 * self._gap_s * self._chance.random()
+                self._next_s = max(self._next_s, now_s) + 2 * self._gap_s * self._rng.random()
                 body = self._body(writes)
             operation = await self._operate(number, name, body)
             if operation.status == "unknown":
                 number, self._number = self._number, self._number + 1
 
     def _body(self, writes: bool) -> dict[str, Any]:
-        chance = self._chance
+        rng = self._rng
         if not self._left_of_key:
             self.keys.append(len(self.keys))
-            self._left_of_key = int(OPERATIONS_OF_KEY_MAX * (0.9 + 0.1 * chance.random()))
+            self._left_of_key = int(OPERATIONS_OF_KEY_MAX * (0.9 + 0.1 * rng.random()))
         self._left_of_key -= 1
         key = self.keys[-1]
         if not writes:
             return {"type": "read", "key": key}
-        if chance.random() < 1 / 3:
-            return {"type": "write", "key": key, "value": chance.randrange(VALUES)}
-        return {"type": "cas", "key": key, "from": chance.randrange(VALUES), "to": chance.randrange(VALUES)}
+        if rng.random() < 1 / 3:
+            return {"type": "write", "key": key, "value": rng.randrange(VALUES)}
+        return {"type": "cas", "key": key, "from": rng.randrange(VALUES), "to": rng.randrange(VALUES)}
 
     # -- after the test
 
     async def read_all(self) -> dict[str, float | None]:
-        """Read the latest keys from every node, and repeat each read until the node answers. Raises Broken.
+        """Read the latest keys from every node, and repeat each read until the node answers. Raises ProtocolViolation.
 
         Returns the time in seconds that each node needed; None: it did not answer in time.
         """
@@ -142,12 +142,12 @@ class Clients:
         call_ns = time.monotonic_ns()
         self._send(client, name, body | {"msg_id": self._msg_id})
         try:
-            reply, return_ns = await asyncio.wait_for(waiting, self._patience_s)
+            reply, return_ns = await asyncio.wait_for(waiting, self._timeout_s)
         except TimeoutError:
             reply, return_ns = {"type": "error", "code": Code.TIMEOUT}, call_ns
         finally:
             self._waiting.pop(key, None)
-        what, fields = _understood(name, body, reply)
+        what, fields = _interpret(name, body, reply)
         if counts:
             self.counts[what] += 1
             if what == "succeeded":
@@ -161,29 +161,29 @@ class Clients:
         return operation
 
 
-def _understood(name: str, body: dict[str, Any], reply: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+def _interpret(name: str, body: dict[str, Any], reply: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     """Interpret a reply. Returns the outcome ("succeeded", "refused", "unavailable" or "unknown") and the fields of the operation
-    in the history. Raises Broken.
+    in the history. Raises ProtocolViolation.
     """
     op = {"read": "get", "write": "put", "cas": "cas"}[body["type"]]
     asked: Value = None if op == "get" else body["value"] if op == "put" else [body["from"], body["to"]]
 
-    def said(what: str, status: Status, value: Value = asked, **more: Any) -> tuple[str, dict[str, Any]]:
+    def outcome(what: str, status: Status, value: Value = asked, **more: Any) -> tuple[str, dict[str, Any]]:
         return what, {"op": op, "value": value, "status": status, **more}
 
     if reply["type"] == f"{body['type']}_ok":
-        return said("succeeded", "ok", reply.get("value") if op == "get" else asked)
+        return outcome("succeeded", "ok", reply.get("value") if op == "get" else asked)
     code = reply.get("code")
     if reply["type"] != "error" or type(code) is bool or not isinstance(code, int):
-        raise Broken(f"{name} answered {body['type']} with {reply}")
+        raise ProtocolViolation(f"{name} answered {body['type']} with {reply}")
     match op, code:
         case "get", Code.KEY_DOES_NOT_EXIST:
-            return said("refused", "ok")
+            return outcome("refused", "ok")
         case "cas", Code.KEY_DOES_NOT_EXIST:
-            return said("refused", "fail", mismatch=True, actual=None)
+            return outcome("refused", "fail", mismatch=True, actual=None)
         case "cas", Code.PRECONDITION_FAILED:
-            return said("refused", "fail", mismatch=True)
+            return outcome("refused", "fail", mismatch=True)
         case _ if code in DEFINITE:
-            return said("unavailable", "fail")
+            return outcome("unavailable", "fail")
         case _:
-            return said("unknown", "unknown")
+            return outcome("unknown", "unknown")

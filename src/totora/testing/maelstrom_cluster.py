@@ -21,9 +21,9 @@ from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
 
-from .maelstrom_messages import Ending, Lines, Packet, encode_packet
+from .maelstrom_messages import Lines, Packet, WriteEnd, encode_packet
 
-__all__ = ["Broken", "Cluster", "Distribution", "Weather", "halves", "isolated", "ring"]
+__all__ = ["Cluster", "Distribution", "NetworkFaults", "ProtocolViolation", "halves", "isolated", "ring"]
 
 INIT_S: Final = 10.0
 """The maximum time until a node answers `init`, as in Maelstrom."""
@@ -37,12 +37,12 @@ _PACKET: Final = msgspec.json.Decoder(Packet)
 _OBJECT: Final = msgspec.json.Decoder(dict[str, Any])
 
 
-class Broken(Exception):
+class ProtocolViolation(Exception):
     """The program violated Maelstrom's protocol. `str()` describes how."""
 
 
 @dataclass(frozen=True, slots=True)
-class Weather:
+class NetworkFaults:
     """The faults of the network between nodes.
 
     latency_s: the mean latency. loss, duplication: the shares of messages that are lost or duplicated, from 0 to 1.
@@ -53,39 +53,39 @@ class Weather:
     loss: float = 0.0
     duplication: float = 0.0
 
-    def delay_s(self, chance: random.Random) -> float:
+    def delay_s(self, rng: random.Random) -> float:
         match self.distribution:
             case "constant":
                 return self.latency_s
             case "uniform":
-                return 2 * self.latency_s * chance.random()
+                return 2 * self.latency_s * rng.random()
             case "exponential":
-                return chance.expovariate(1 / self.latency_s) if self.latency_s else 0.0
+                return rng.expovariate(1 / self.latency_s) if self.latency_s else 0.0
 
 
 # -- partitions, as sets of pairs of nodes that cannot reach each other
 
 
-def halves(names: Sequence[str], size: int, chance: random.Random) -> set[frozenset[str]]:
+def halves(names: Sequence[str], size: int, rng: random.Random) -> set[frozenset[str]]:
     """Separate `size` random nodes from the others."""
-    shuffled = chance.sample(names, len(names))
+    shuffled = rng.sample(names, len(names))
     return {frozenset(pair) for pair in itertools.product(shuffled[:size], shuffled[size:])}
 
 
-def isolated(names: Sequence[str], chance: random.Random) -> set[frozenset[str]]:
+def isolated(names: Sequence[str], rng: random.Random) -> set[frozenset[str]]:
     """Separate one random node from the others."""
-    return halves(names, 1, chance)
+    return halves(names, 1, rng)
 
 
-def ring(names: Sequence[str], chance: random.Random) -> set[frozenset[str]]:
+def ring(names: Sequence[str], rng: random.Random) -> set[frozenset[str]]:
     """Arrange the nodes in a ring in which only near nodes reach each other. Each node reaches a majority, but no two nodes reach
     the same one. Needs at least four nodes.
     """
-    circle = chance.sample(names, len(names))
+    circle = rng.sample(names, len(names))
     reach = (len(names) // 2 + 1) // 2  # nodes on each side, for a majority with the node itself
     near = {
-        frozenset((name, circle[(place + step) % len(circle)]))
-        for place, name in enumerate(circle)
+        frozenset((name, circle[(index + step) % len(circle)]))
+        for index, name in enumerate(circle)
         for step in range(1, reach + 1)
     }
     return {frozenset(pair) for pair in itertools.combinations(names, 2)} - near
@@ -119,8 +119,8 @@ class Cluster:
         size: int,
         command: Sequence[str],
         folder: Path,
-        weather: Weather,
-        chance: random.Random,
+        network: NetworkFaults,
+        rng: random.Random,
         replied: Callable[[str, dict[str, Any], int], None],
     ) -> None:
         self.names = [f"n{number}" for number in range(1, size + 1)]
@@ -129,8 +129,8 @@ class Cluster:
         self.broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._command = command
         self._folder = folder
-        self._weather = weather
-        self._chance = chance
+        self._network = network
+        self._rng = rng
         self._replied = replied
         self._processes: dict[str, _Process] = {}
 
@@ -141,7 +141,7 @@ class Cluster:
     # -- processes
 
     async def start(self, names: Iterable[str]) -> None:
-        """Start nodes and wait until they are initialized. Raises Broken."""
+        """Start nodes and wait until they are initialized. Raises ProtocolViolation."""
         await asyncio.gather(*map(self._start, names))
 
     async def _start(self, name: str) -> None:
@@ -154,14 +154,14 @@ class Cluster:
             lambda: self._fail(f"{name} sent a line that is too long"),
         )
         process.source, _ = await loop.connect_read_pipe(lambda: lines, popen.stdout)
-        process.sink, _ = await loop.connect_write_pipe(lambda: Ending(lambda: None), popen.stdin)
+        process.sink, _ = await loop.connect_write_pipe(lambda: WriteEnd(lambda: None), popen.stdin)
         init = {"type": "init", "msg_id": 1, "node_id": name, "node_ids": self.names}
         process.write(encode_packet("c0", name, init))
         try:
             await asyncio.wait_for(process.initialized, INIT_S)
         except TimeoutError:
             self._fail(f"{name} did not answer init within {INIT_S:.0f} s")
-            raise Broken(f"{name} did not answer init within {INIT_S:.0f} s") from None
+            raise ProtocolViolation(f"{name} did not answer init within {INIT_S:.0f} s") from None
 
     def _spawn(self, name: str) -> subprocess.Popen[bytes]:
         with (self._folder / f"{name}.log").open("ab") as log:
@@ -170,7 +170,9 @@ class Cluster:
                     self._command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log
                 )
             except OSError as error:
-                raise Broken(f"cannot run {self._command[0]}: {error.strerror or error}") from error
+                raise ProtocolViolation(
+                    f"cannot run {self._command[0]}: {error.strerror or error}"
+                ) from error
 
     def kill(self, names: Iterable[str]) -> None:
         """Kill nodes with SIGKILL."""
@@ -195,10 +197,10 @@ class Cluster:
 
     def _fail(self, why: str) -> None:
         if not self.broken.done():
-            self.broken.set_exception(Broken(why))
+            self.broken.set_exception(ProtocolViolation(why))
         for process in self._processes.values():
             if not process.initialized.done():
-                process.initialized.set_exception(Broken(why))
+                process.initialized.set_exception(ProtocolViolation(why))
 
     # -- messages
 
@@ -222,7 +224,7 @@ class Cluster:
             if not isinstance(body.get("type"), str):
                 raise ValueError("its body has no type")
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-            self._fail(f"{name} sent what is no message: {error}: {line[:100]!r}")
+            self._fail(f"{name} sent an invalid message: {error}: {line[:100]!r}")
             return
         if packet.dest != "c0":
             self._replied(packet.dest, body, time.monotonic_ns())
@@ -232,18 +234,18 @@ class Cluster:
             self._fail(f"{name} refused init: {body}")
 
     def _transmit(self, packet: Packet, line: bytes) -> None:
-        chance, weather = self._chance, self._weather
+        rng, network = self._rng, self._network
         self.counts["sent"] += 1
-        if chance.random() < weather.loss:
+        if rng.random() < network.loss:
             self.counts["lost"] += 1
             return
         copies = 1
-        if chance.random() < weather.duplication:
+        if rng.random() < network.duplication:
             self.counts["doubled"] += 1
             copies = 2
         loop = asyncio.get_running_loop()
         for _ in range(copies):
-            loop.call_later(weather.delay_s(chance), self._arrive, packet.src, packet.dest, line)
+            loop.call_later(network.delay_s(rng), self._arrive, packet.src, packet.dest, line)
 
     def _arrive(self, source: str, name: str, line: bytes) -> None:
         process = self._processes.get(name)

@@ -29,7 +29,7 @@ import msgspec
 from ..trace.history.linearizability import Verdict, check_history
 from ..trace.history.operations import Operation, dump_history
 from .maelstrom_clients import Clients
-from .maelstrom_cluster import Broken, Cluster, Distribution, Weather, halves, isolated, ring
+from .maelstrom_cluster import Cluster, Distribution, NetworkFaults, ProtocolViolation, halves, isolated, ring
 
 __all__ = ["main"]
 
@@ -53,54 +53,54 @@ class _Report(msgspec.Struct, kw_only=True):
     history: str | None = None
 
 
-async def _now_and_then(
+async def _alternate(
     every_s: float,
-    chance: random.Random,
-    strike: Callable[[], Awaitable[None]],
-    mend: Callable[[], Awaitable[None]],
+    rng: random.Random,
+    inject: Callable[[], Awaitable[None]],
+    undo: Callable[[], Awaitable[None]],
 ) -> None:
-    """Call `strike` and `mend` alternately until cancelled. every_s: the mean of the random time before each call."""
+    """Call `inject` and `undo` alternately until cancelled. every_s: the mean of the random time before each call."""
     while True:
-        for act in (strike, mend):
-            await asyncio.sleep(2 * every_s * chance.random())
+        for act in (inject, undo):
+            await asyncio.sleep(2 * every_s * rng.random())
             await act()
 
 
 class _Faults:
-    def __init__(self, cluster: Cluster, chance: random.Random) -> None:
+    def __init__(self, cluster: Cluster, rng: random.Random) -> None:
         self.partitions = 0
         self.kills = 0
         self._cluster = cluster
-        self._cutting, self._killing = (random.Random(chance.getrandbits(64)) for _ in range(2))
+        self._cutting, self._killing = (random.Random(rng.getrandbits(64)) for _ in range(2))
 
     def tasks(self, partition_every_s: float, kill_every_s: float) -> list[asyncio.Task[None]]:
         wanted = (
             (partition_every_s, self._cutting, self._cut, self.heal),
             (kill_every_s, self._killing, self._kill, self.restart),
         )
-        return [asyncio.create_task(_now_and_then(*each)) for each in wanted if each[0]]
+        return [asyncio.create_task(_alternate(*each)) for each in wanted if each[0]]
 
     async def _cut(self) -> None:
-        names, chance = self._cluster.names, self._cutting
+        names, rng = self._cluster.names, self._cutting
         size = len(names)
         kinds: list[Callable[[], set[frozenset[str]]]] = [
-            lambda: isolated(names, chance),
-            lambda: halves(names, max(1, (size - 1) // 3), chance),
-            lambda: halves(names, size // 2, chance),
+            lambda: isolated(names, rng),
+            lambda: halves(names, max(1, (size - 1) // 3), rng),
+            lambda: halves(names, size // 2, rng),
         ]
         if size > 3:
-            kinds.append(lambda: ring(names, chance))
-        self._cluster.cuts = chance.choice(kinds)()
-        assert self._cluster.cuts or size == 1, "a cut cuts something"
+            kinds.append(lambda: ring(names, rng))
+        self._cluster.cuts = rng.choice(kinds)()
+        assert self._cluster.cuts or size == 1, "a partition cuts at least one link"
         self.partitions += 1
 
     async def heal(self) -> None:
         self._cluster.cuts = set()
 
     async def _kill(self) -> None:
-        names, chance = self._cluster.names, self._killing
-        size = chance.choice((1, len(names) // 2, len(names) // 2 + 1, len(names)))
-        chosen = chance.sample(names, max(1, size))
+        names, rng = self._cluster.names, self._killing
+        size = rng.choice((1, len(names) // 2, len(names) // 2 + 1, len(names)))
+        chosen = rng.sample(names, max(1, size))
         self.kills += len(chosen)
         self._cluster.kill(chosen)
 
@@ -109,22 +109,22 @@ class _Faults:
 
 
 async def _run(options: argparse.Namespace, folder: Path, history: list[Operation]) -> _Report:
-    """Run the nodes, the clients and the faults. The report has no verdict yet. Raises Broken."""
-    chance = random.Random(options.seed)
-    weather = Weather(options.latency_ms / 1e3, options.latency_dist, options.loss, options.duplicate)
-    of_network, of_clients, of_faults = (random.Random(chance.getrandbits(64)) for _ in range(3))
+    """Run the nodes, the clients and the faults. The report has no verdict yet. Raises ProtocolViolation."""
+    rng = random.Random(options.seed)
+    network = NetworkFaults(options.latency_ms / 1e3, options.latency_dist, options.loss, options.duplicate)
+    of_network, of_clients, of_faults = (random.Random(rng.getrandbits(64)) for _ in range(3))
 
     def replied(client: str, body: dict[str, Any], now_ns: int) -> None:
         clients.replied(client, body, now_ns)
 
-    cluster = Cluster(options.nodes, options.command, folder, weather, of_network, replied)
+    cluster = Cluster(options.nodes, options.command, folder, network, of_network, replied)
     clients = Clients(
         cluster.names,
         cluster.send,
         history.append,
         of_clients,
         rate_per_s=options.rate,
-        latency_s=weather.latency_s,
+        latency_s=network.latency_s,
     )
     faults = _Faults(cluster, of_faults)
 
@@ -188,12 +188,12 @@ def _percentiles_ms(latencies_ns: list[int]) -> dict[str, float]:
     }
 
 
-def _account(report: _Report, verdict: Verdict) -> str:
+def _format_report(report: _Report, verdict: Verdict) -> str:
     def share(number: int) -> str:
         return f"{number:7,}  {100 * number / max(1, report.operations):5.1f} %"
 
     messages = report.messages
-    troubles = ", ".join(f"{messages[name]:,} {name}" for name in ("lost", "doubled", "cut"))
+    faults = ", ".join(f"{messages[name]:,} {name}" for name in ("lost", "doubled", "cut"))
     latency = ", ".join(f"{name} {ms:,.1f}" for name, ms in report.latency_ms.items())
     slow = [name for name, took in report.recovered_s.items() if took is None]
     lines = [
@@ -203,7 +203,7 @@ def _account(report: _Report, verdict: Verdict) -> str:
         f"  unavailable {share(report.unavailable)}   certainly without effect",
         f"  unknown     {share(report.unknown)}",
         f"latency       {latency or 'nothing succeeded'} ms",
-        f"messages      {messages['sent']:,} between nodes: {troubles}",
+        f"messages      {messages['sent']:,} between nodes: {faults}",
         f"faults        {report.partitions:,} partitions, {report.kills:,} kills",
     ]
     if slow:
@@ -317,12 +317,12 @@ def main(arguments: list[str] | None = None) -> int:
         keep = keep or not verdict.ok
         report.linearizable = verdict.ok if verdict.ok or verdict.violations else None
         report.history = str(folder / HISTORY) if keep else None
-        text = msgspec.json.encode(report).decode() if options.as_json else _account(report, verdict)
+        text = msgspec.json.encode(report).decode() if options.as_json else _format_report(report, verdict)
         sys.stdout.write(text + "\n")
         return 0 if verdict.ok else 1
-    except Broken as error:
+    except ProtocolViolation as error:
         keep = True
-        sys.stderr.write(f"the program broke the contract: {error}; what it told is in {folder}\n")
+        sys.stderr.write(f"the program violated the protocol: {error}; its logs are in {folder}\n")
         return 2
     except KeyboardInterrupt:
         return 130

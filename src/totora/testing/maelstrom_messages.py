@@ -21,7 +21,6 @@ __all__ = [
     "Cas",
     "Code",
     "Datagram",
-    "Ending",
     "Init",
     "Lines",
     "Packet",
@@ -29,8 +28,9 @@ __all__ = [
     "Reply",
     "Request",
     "Write",
+    "WriteEnd",
+    "canonical_json",
     "encode_packet",
-    "one_spelling",
 ]
 
 LINE_BYTES_MAX: Final = 1 << 20
@@ -126,7 +126,7 @@ def encode_packet(src: str, dest: str, body: object) -> bytes:
     return _ENCODER.encode(fields) + b"\n"
 
 
-def one_spelling(value: msgspec.Raw) -> str:
+def canonical_json(value: msgspec.Raw) -> str:
     """Normalize JSON, so that equal values have equal text. Raises MsgspecError, RecursionError."""
     return msgspec.json.encode(msgspec.json.decode(value), order="deterministic").decode()
 
@@ -169,7 +169,7 @@ class Lines(asyncio.Protocol):
         self._ended()
 
 
-class Ending(asyncio.BaseProtocol):
+class WriteEnd(asyncio.BaseProtocol):
     """The protocol for the writing end of a pipe. lost: called when the reading end was closed."""
 
     def __init__(self, lost: Callable[[], None]) -> None:

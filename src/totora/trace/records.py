@@ -22,8 +22,8 @@ import msgspec
 __all__ = [
     "BatchRef",
     "Crashed",
+    "EntryId",
     "Header",
-    "Place",
     "Record",
     "ServerState",
     "Started",
@@ -58,7 +58,7 @@ class BatchRef(msgspec.Struct, frozen=True, array_like=True):
     machine_version: int = 0
 
 
-Place: TypeAlias = tuple[int, int]
+EntryId: TypeAlias = tuple[int, int]
 """Index and term of an entry."""
 
 Cuts: TypeAlias = list[tuple[int, int]] | msgspec.UnsetType
@@ -106,7 +106,7 @@ class Started(msgspec.Struct, tag="started"):
     commit_index: int
     log: list[BatchRef]
     wiped: bool = False
-    base: Place = (0, 0)
+    base: EntryId = (0, 0)
     machine_version: int = 0
     cut: Cuts = msgspec.UNSET
     entries: object = msgspec.UNSET
@@ -135,7 +135,7 @@ class Wrote(msgspec.Struct, omit_defaults=True):
     """
 
     token: int
-    base: Place | None = None
+    base: EntryId | None = None
     truncate_after: int | None = None
     hard_state: tuple[int, int | None] | None = None
     batches: list[BatchRef] = []
@@ -167,7 +167,7 @@ class Step(msgspec.Struct, tag="step", omit_defaults=True):
     message: dict[str, Any] | None = None
     token: int | None = None
     key: str | None = None
-    snapshot: Place | None = None
+    snapshot: EntryId | None = None
     sent: list[tuple[int, dict[str, Any]]] = []
     wrote: Wrote | None = None
     reads: list[tuple[str, int]] = []
@@ -264,7 +264,7 @@ def _checked_header(record: Record) -> Header:
     if not 1 <= record.version <= VERSION:
         raise ValueError(f"version {record.version} of the format, this totora knows {VERSION}")
     if not record.voters or len(set(record.voters)) < len(record.voters):
-        raise ValueError(f"voters are at least one, each named once: {record.voters}")
+        raise ValueError(f"voters must be unique and not empty: {record.voters}")
     return record
 
 
@@ -323,7 +323,7 @@ def _check_batches(batches: Iterable[BatchRef]) -> None:
     for batch in batches:
         bounds_hold = 1 <= batch.first_index <= batch.last_index and batch.term >= 0
         if not bounds_hold or (batch.voters is not None and not batch.voters[0]):
-            raise ValueError(f"no batch is so: {batch}")
+            raise ValueError(f"invalid batch: {batch}")
         if end is not None and batch.first_index != end + 1:
             raise ValueError(f"after {end} comes {end + 1}, not {batch}")
         end = batch.last_index
@@ -343,14 +343,14 @@ class _Any(msgspec.Struct, kw_only=True):
     batches: list[BatchRef] | msgspec.UnsetType = msgspec.UNSET
 
 
-class _Asks(msgspec.Struct, kw_only=True):
+class _RequestPreVote(msgspec.Struct, kw_only=True):
     term: _Natural
     candidate_id: int
     last_log_index: _Natural
     last_log_term: _Natural
 
 
-class _RequestVote(_Asks, kw_only=True):
+class _RequestVote(_RequestPreVote, kw_only=True):
     transfer: bool | msgspec.UnsetType = msgspec.UNSET
     round: _Round = msgspec.UNSET
 
@@ -399,7 +399,7 @@ class _InstallSnapshot(msgspec.Struct, kw_only=True):
 _SHAPES: Final[dict[str, type[msgspec.Struct]]] = {
     "RequestVote": _RequestVote,
     "TimeoutNow": _TimeoutNow,
-    "RequestPreVote": _Asks,
+    "RequestPreVote": _RequestPreVote,
     "AppendEntries": _AppendEntries,
     "AppendAccepted": _AppendAccepted,
     "AppendRejected": _AppendRejected,
@@ -415,9 +415,9 @@ def _message(message: dict[str, Any]) -> dict[str, Any]:
     shape = _SHAPES.get(kind, _Any)
     _ = msgspec.convert(message, shape)
     ordered = ("type", *shape.__struct_fields__)
-    told = {name: message[name] for name in ordered if name in message}
-    told |= {name: message[name] for name in sorted(message.keys() - told.keys())}
-    if "batches" in told:
-        told["batches"] = msgspec.convert(told["batches"], list[BatchRef])
-        _check_batches(told["batches"])
-    return told
+    fields = {name: message[name] for name in ordered if name in message}
+    fields |= {name: message[name] for name in sorted(message.keys() - fields.keys())}
+    if "batches" in fields:
+        fields["batches"] = msgspec.convert(fields["batches"], list[BatchRef])
+        _check_batches(fields["batches"])
+    return fields

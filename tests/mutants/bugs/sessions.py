@@ -103,7 +103,7 @@ BUGS: Final = (
                 "return not waited_for and proposal.refusal is not None",
             )
         ],
-        violates=["it was said to be without effect, and is in the log"],
+        violates=["a request that failed with NotAppended is in the log"],
         tests=["test_refusal_after_appending_is_unknown"],
     ),
     Bug(
@@ -111,7 +111,7 @@ BUGS: Final = (
         "If a leader steps down after it appended a request, the outcome is unknown.",
         "paper 8",
         [(Proposals.rejected, "proposal.unanswered -= not response.appended", "proposal.unanswered -= 1")],
-        violates=["it was said to be without effect, and is in the log"],
+        violates=["a request that failed with NotAppended is in the log"],
         tests=["test_refusal_after_appending_is_unknown"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -126,7 +126,7 @@ BUGS: Final = (
                 'self._responses.refuse(key, "not_leader")',
             )
         ],
-        violates=["it was said to be without effect, and is in the log"],
+        violates=["a request that failed with NotAppended is in the log"],
         tests=["test_who_loses_the_office_says_that_it_does_not_know"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -139,7 +139,7 @@ BUGS: Final = (
             (Engine._became, "if not isinstance(self.raft.role, Leader):", "if False:"),
             (Proposal.hand_over_again, "self.handed, self.request_id = False, 0", "self.handed = False"),
         ],
-        violates=["told before it is committed"],
+        violates=["a response contains an uncommitted entry"],
         tests=["test_who_loses_the_office_says_that_it_does_not_know"],
     ),
     Bug(
@@ -179,7 +179,7 @@ BUGS: Final = (
         "The entry that a failed condition names is committed.",
         "the guide, guarantees",
         [(reads._answer_conditions, "condition.last_index <= state.commit_index", "True")],
-        violates=["told before it is committed"],
+        violates=["a response contains an uncommitted entry"],
         tests=["test_a_mismatch_is_told_only_once_it_is_certain"],
     ),
     Bug(

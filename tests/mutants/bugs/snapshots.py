@@ -163,7 +163,7 @@ BUGS: Final = (
         "A snapshot gets its final name after all its data is on stable storage.",
         "paper 7",
         [(_Unfinished._sync, "self._open.sync()", "pass")],
-        violates=["node N does not start, and its disk is sound", "Restart"],
+        violates=["node N does not start, although its disk is undamaged", "Restart"],
         tests=["test_snapshot_install_crash"],
     ),
     Bug(
@@ -171,7 +171,12 @@ BUGS: Final = (
         "When a log starts after a snapshot, the new start is written to disk.",
         "paper 7",
         [(WriteAheadLog._write, "if write.base is not None:", "if False:")],
-        violates=["Restart", "Log Matching", "Log Summary", "node N does not start, and its disk is sound"],
+        violates=[
+            "Restart",
+            "Log Matching",
+            "Log Summary",
+            "node N does not start, although its disk is undamaged",
+        ],
         tests=["test_snapshot_install_crash"],
     ),
     Bug(

@@ -19,7 +19,7 @@ BUGS: Final = (
         "A write is synced before it is reported as complete.",
         "etcd#14370",
         [(WriteAheadLog._flush, ", sync=True)", ")")],
-        violates=["node N does not start, and its disk is sound", "Restart"],
+        violates=["node N does not start, although its disk is undamaged", "Restart"],
         tests=["test_single_node_ack"],
     ),
     Bug(
@@ -38,7 +38,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        violates=["node N does not start, and its disk is sound", "Restart"],
+        violates=["node N does not start, although its disk is undamaged", "Restart"],
         tests=["test_fsync_eio"],
     ),
     Bug(
@@ -46,7 +46,7 @@ BUGS: Final = (
         "The name of a file is durable after its directory is synced.",
         "etcd#6368",
         [(WriteAheadLog._begin_segment, "self._disk.sync_dir()", "pass")],
-        violates=["node N does not start, and its disk is sound", "Restart"],
+        violates=["node N does not start, although its disk is undamaged", "Restart"],
         tests=["test_lost_unsynced_writes"],
     ),
     Bug(
@@ -160,7 +160,7 @@ BUGS: Final = (
                 "pass",
             )
         ],
-        violates=["node N does not start, and its disk is sound", "Restart"],
+        violates=["node N does not start, although its disk is undamaged", "Restart"],
         tests=["test_lost_unsynced_writes_of_a_killed_process"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -175,7 +175,7 @@ BUGS: Final = (
                 "pass",
             )
         ],
-        violates=["node N does not start, and its disk is sound", "Restart", "Clean Stop"],
+        violates=["node N does not start, although its disk is undamaged", "Restart", "Clean Stop"],
         tests=["test_an_error_of_any_operation_ends_the_store"],
     ),
     Bug(

@@ -295,7 +295,7 @@ def test_it_costs_nothing_while_nobody_looks(monkeypatch: pytest.MonkeyPatch) ->
         if str(sys._getframe(2).f_globals["__name__"]).partition(".")[0] not in guard.TOOLS:
             asked.append(what)
 
-    monkeypatch.setattr(guard, "_judge", judge)
+    monkeypatch.setattr(guard, "_check_caller", judge)
     Simulation(Plan(seed=3, seconds=20)).run()
     assert asked == []
     before = {name: places for name, (_, _, places) in guard._known.items()}

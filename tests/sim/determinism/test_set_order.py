@@ -17,7 +17,7 @@ import pytest
 
 from totora.sim import Cluster, NondeterminismError, World
 from totora.sim.determinism.guard import guarded
-from totora.sim.determinism.instrumentation import look_into
+from totora.sim.determinism.instrumentation import instrument
 
 Write: TypeAlias = Callable[..., ModuleType]
 
@@ -279,7 +279,7 @@ def test_functions_are_what_they_were_afterwards(crew: Any) -> None:
         named(crew.Calls)
     assert listed.__code__ is code
     with guarded():
-        look_into(crew.Calls)
+        instrument(crew.Calls)
         listed.__code__ = other = (lambda names: []).__code__
     assert listed.__code__ is other
 

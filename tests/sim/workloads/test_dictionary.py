@@ -8,7 +8,7 @@ from tests.levels import by_level
 from totora.machines.builtin.dictionary import Item
 from totora.objects import Versioned
 from totora.sim.simulation import Plan, Simulation
-from totora.sim.workloads.dictionary import Call, DictWorkload, Past, fits
+from totora.sim.workloads.dictionary import Call, DictWorkload, Revisions, fits
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
@@ -74,4 +74,4 @@ def test_an_answer_fits_a_place_between_what_was_known_and_what_was_applied(
 ) -> None:
     kind, value, expected = call
     asked = Call(kind, "a", value, expected, 0, 0, known, applied, "ok", result)  # type: ignore[arg-type]
-    assert fits(asked, Past(CHANGES)) is is_right
+    assert fits(asked, Revisions(CHANGES)) is is_right

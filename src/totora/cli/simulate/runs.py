@@ -141,7 +141,7 @@ class _Play:
 
         try:
             case = shrink(
-                plan, play=elsewhere, told=lambda runs, case: self._view.shrinking(plan, runs, case)
+                plan, play=elsewhere, progress=lambda runs, case: self._view.shrinking(plan, runs, case)
             )
         except (WorkerDied, CancelledError, RuntimeError, ValueError) as error:
             if not self._stopped:

@@ -27,7 +27,7 @@ from ...machines.snapshots.capture import Capture
 from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ...types import NodeId
 from ...wire.catalog import Catalog
-from ..determinism.instrumentation import look_into
+from ..determinism.instrumentation import instrument
 from ..world import Machine
 
 __all__ = ["Divergence", "Replicas", "difference", "plain"]
@@ -52,7 +52,7 @@ class Replicas:
 
     make: makes a new state machine that has executed nothing.
     nodes: returns the current state machine of each node.
-    told: receives the result of each command, and the states when they are compared, as bytes.
+    on_output: receives the result of each command, and the states when they are compared, as bytes.
     fail: ends the run with an error.
     """
 
@@ -60,12 +60,12 @@ class Replicas:
         self,
         make: Callable[[], Machine | Replicated | Handle],
         nodes: Callable[[], Mapping[NodeId, Machine | None]],
-        told: Callable[[bytes], object],
+        on_output: Callable[[bytes], object],
         fail: Callable[[BaseException], object],
     ) -> None:
         self._make = make
         self._nodes = nodes
-        self._told = told
+        self._on_output = on_output
         self._fail = fail
         self._firsts: list[tuple[NodeId, str, Plain]] = []
         self._earlier: Divergence | None = None
@@ -73,9 +73,9 @@ class Replicas:
 
     def new(self) -> _Replica:
         """Make the state machine of a node that starts."""
-        look_into(self._make)
+        instrument(self._make)
         machine = self._make()
-        look_into(machine)  # `make` may be a function, which does not show the class
+        instrument(machine)  # `make` may be a function, which does not show the class
         if isinstance(machine, Replicated | Handle):
             machine = Objects([machine])
         return (_Restorable if isinstance(machine, SnapshotMachine) else _Replica)(self, machine)
@@ -95,7 +95,7 @@ class Replicas:
         firsts: dict[tuple[int, ...], tuple[NodeId, Plain]] = {}
         for id, replica in self._newest().items():
             state = plain(_content(replica.machine))
-            self._told(msgspec.json.encode(state, order="sorted"))
+            self._on_output(msgspec.json.encode(state, order="sorted"))
             known = replica.applied, replica.age_ns, replica.version, replica.signature.version
             one, expected = firsts.setdefault(known, (id, state))
             where = difference(expected, state)
@@ -148,14 +148,14 @@ class Replicas:
         id = next(id for id, newest in self._newest().items() if newest is replica)
         if replica.applied > len(self._firsts):
             self._firsts.append((id, repr(command), outcome))
-            self._told(msgspec.json.encode(outcome, order="sorted"))
+            self._on_output(msgspec.json.encode(outcome, order="sorted"))
             if replica.applied <= SCANNED_COMMANDS or replica.applied.bit_count() == 1:
                 self._scan(id, replica)
             return
         one, first, expected = self._firsts[replica.applied - 1]
         which = f"command {replica.applied}, {first}"
         if first != repr(command):
-            error = Divergence(f"node {id} carries out {command!r} where node {one} carried out {which}")
+            error = Divergence(f"node {id} executes {command!r} where node {one} executed {which}")
         elif (where := difference(expected, outcome)) is not None:
             error = Divergence(
                 f"nodes {one} and {id} come to different results of {which}: they differ at {where}: {REMEDY}"
@@ -397,8 +397,8 @@ def difference(one: Plain, other: Plain, path: str = "") -> str | None:
                 return where
         return None
     if isinstance(one, list) and isinstance(other, list) and len(one) == len(other):
-        for place, (mine, theirs) in enumerate(zip(one, other, strict=True)):
-            if (where := difference(mine, theirs, f"{path}[{place}]")) is not None:
+        for index, (mine, theirs) in enumerate(zip(one, other, strict=True)):
+            if (where := difference(mine, theirs, f"{path}[{index}]")) is not None:
                 return where
         return None
     return None if one == other and type(one) is type(other) else f"{path or 'all'}: {one!r} and {other!r}"

@@ -31,10 +31,13 @@ from typing import Any, Final, NoReturn, TypeAlias
 
 from ..env.clock import VirtualLoop
 
-__all__ = ["PASS", "NondeterminismError", "accuse", "guarded", "watching"]
+__all__ = ["EXEMPT", "NondeterminismError", "current_loop", "guarded", "report"]
 
-CLOCK: Final = "read the clock where the command is proposed, and put the time into the command (a node asks its port Clock)"
-CHANCE: Final = (
+CLOCK_ADVICE: Final = (
+    "read the clock where the command is proposed, and put the time into the command "
+    "(a node asks its port Clock)"
+)
+RANDOM_ADVICE: Final = (
     "pass the value as an argument of the command, or use random.Random with a seed from it "
     "(a node asks its port Random)"
 )
@@ -65,7 +68,7 @@ TOOLS: Final = frozenset(
 )
 """Test tools. They may interrupt a run to read the time."""
 
-PASS: Final = frozenset(sys.stdlib_module_names - {"__main__"}) | TOOLS
+EXEMPT: Final = frozenset(sys.stdlib_module_names - {"__main__"}) | TOOLS
 """Packages that may read clocks and draw random numbers for their own purposes."""
 
 
@@ -87,13 +90,13 @@ class NondeterminismError(AssertionError):
         self.instead = instead
 
 
-def watching() -> VirtualLoop | None:
+def current_loop() -> VirtualLoop | None:
     """Return the virtual loop that runs in this thread. None: calls in this thread are not checked."""
     loop = asyncio._get_running_loop()
     return loop if isinstance(loop, VirtualLoop) else None
 
 
-def accuse(frame: FrameType, does: str, what: str, instead: str) -> NoReturn:
+def report(frame: FrameType, does: str, what: str, instead: str) -> NoReturn:
     """End the run with an error that names the current line of `frame`.
 
     does: what the function does, as a part of the error message.
@@ -101,38 +104,38 @@ def accuse(frame: FrameType, does: str, what: str, instead: str) -> NoReturn:
     __tracebackhide__ = True  # pytest shows the user's line last
     code = frame.f_code
     error = NondeterminismError(f"{code.co_qualname} {does}", what, code.co_filename, frame.f_lineno, instead)
-    if (loop := watching()) is not None:
+    if (loop := current_loop()) is not None:
         loop.abort(error)
     raise error
 
 
-def _judge(what: str, instead: str) -> None:
+def _check_caller(what: str, instead: str) -> None:
     """Raise NondeterminismError if a virtual loop runs in this thread, and the caller is not exempt."""
     __tracebackhide__ = True
-    if watching() is None:
+    if current_loop() is None:
         return
     frame: FrameType | None = sys._getframe(2)
     while frame is not None and frame.f_globals.get("__name__", "") in TRANSPARENT:
         frame = frame.f_back
     if frame is None or frame.f_code.co_name == "<module>":  # an import, which happens once
         return
-    if str(frame.f_globals.get("__name__", "")).partition(".")[0] in PASS:
+    if str(frame.f_globals.get("__name__", "")).partition(".")[0] in EXEMPT:
         return
-    accuse(frame, f"calls {what}()", what, instead)
+    report(frame, f"calls {what}()", what, instead)
 
 
 def _watched(
     real: Callable[..., Any], what: str, instead: str, arguments_max: int | None = None
 ) -> Callable[..., Any]:
-    def asked(*args: Any, **kwargs: Any) -> Any:
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
         if arguments_max is None or len(args) <= arguments_max:
-            _judge(what, instead)
+            _check_caller(what, instead)
         return real(*args, **kwargs)
 
-    asked.__name__ = asked.__qualname__ = getattr(real, "__name__", what)
-    asked.__doc__ = real.__doc__
-    return asked
+    wrapper.__name__ = wrapper.__qualname__ = getattr(real, "__name__", what)
+    wrapper.__doc__ = real.__doc__
+    return wrapper
 
 
 def _functions() -> dict[Any, Callable[..., Any]]:
@@ -145,13 +148,17 @@ def _functions() -> dict[Any, Callable[..., Any]]:
                 most = CLOCKS_WITHOUT_ARGUMENT.get(name) if module is time else None
                 table[real] = _watched(real, f"{module.__name__}.{name}", instead, most)
 
-    add(time, (*CLOCKS, *CLOCKS_WITHOUT_ARGUMENT), CLOCK)
+    add(time, (*CLOCKS, *CLOCKS_WITHOUT_ARGUMENT), CLOCK_ADVICE)
     hidden = random.random.__self__  # type: ignore[attr-defined]  # the shared generator
-    shared = [name for name, thing in vars(random).items() if getattr(thing, "__self__", None) is hidden]
-    add(random, (name for name in shared if name not in ("getstate", "setstate")), CHANCE)
-    add(os, ("urandom", "getrandom"), CHANCE)
-    add(uuid, ("uuid1", "uuid4"), CHANCE)
-    add(secrets, ("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice"), CHANCE)
+    shared = [name for name, value in vars(random).items() if getattr(value, "__self__", None) is hidden]
+    add(random, (name for name in shared if name not in ("getstate", "setstate")), RANDOM_ADVICE)
+    add(os, ("urandom", "getrandom"), RANDOM_ADVICE)
+    add(uuid, ("uuid1", "uuid4"), RANDOM_ADVICE)
+    add(
+        secrets,
+        ("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice"),
+        RANDOM_ADVICE,
+    )
     return table
 
 
@@ -162,15 +169,15 @@ def _methods() -> list[tuple[type, str, Any, Any]]:
     """
 
     def watched(kind: type, name: str, real: Any) -> Any:
-        def asked(cls: type, *args: Any, **kwargs: Any) -> Any:
+        def wrapper(cls: type, *args: Any, **kwargs: Any) -> Any:
             __tracebackhide__ = True
-            _judge(f"datetime.{kind.__name__}.{name}", CLOCK)
+            _check_caller(f"datetime.{kind.__name__}.{name}", CLOCK_ADVICE)
             return real.__get__(None, cls)(*args, **kwargs)
 
-        return classmethod(asked)
+        return classmethod(wrapper)
 
-    places = ((dt.datetime, "now"), (dt.datetime, "utcnow"), (dt.date, "today"))
-    held = [(kind, name, vars(kind)[name]) for kind, name in places if name in vars(kind)]
+    references = ((dt.datetime, "now"), (dt.datetime, "utcnow"), (dt.date, "today"))
+    held = [(kind, name, vars(kind)[name]) for kind, name in references if name in vars(kind)]
     return [(kind, name, real, watched(kind, name, real)) for kind, name, real in held]
 
 
@@ -211,7 +218,7 @@ def guarded() -> Generator[contextlib.ExitStack]:
 def _watch_all(undo: contextlib.ExitStack) -> None:
     for key, module in list(sys.modules.items()):
         if type(module) is ModuleType and key != __name__:
-            for names, name, real in _places(key, module):
+            for names, name, real in _references(key, module):
                 watched = _FUNCTIONS[real]
                 # Other code may have saved the replacement, and restored it after the last guard had ended.
                 if names.get(name) in (real, watched):
@@ -233,30 +240,30 @@ def _replace(names: dict[str, Any], name: str, real: Any, watched: Any, undo: co
     undo.callback(restore)
 
 
-_Place: TypeAlias = tuple[dict[str, Any], str, Any]
-_known: Final[dict[str, tuple[ModuleType, int, list[_Place]]]] = {}
+_Reference: TypeAlias = tuple[dict[str, Any], str, Any]
+_known: Final[dict[str, tuple[ModuleType, int, list[_Reference]]]] = {}
 _with_defaults: Final[dict[FunctionType, None]] = {}
 
 
-def _places(key: str, module: ModuleType) -> list[_Place]:
+def _references(key: str, module: ModuleType) -> list[_Reference]:
     """Return the places where a module refers to guarded functions. They are cached until its number of names changes."""
     names = vars(module)
     known = _known.get(key)
     if known is not None and known[0] is module and known[1] == len(names):
         return known[2]
-    held = [(name, thing) for name, thing in list(names.items()) if type(thing) in _KINDS]
-    places = [(names, name, thing) for name, thing in held if thing in _FUNCTIONS]
-    _known[key] = module, len(names), places
-    if module.__name__.partition(".")[0] not in PASS:
+    held = [(name, value) for name, value in list(names.items()) if type(value) in _KINDS]
+    references = [(names, name, value) for name, value in held if value in _FUNCTIONS]
+    _known[key] = module, len(names), references
+    if module.__name__.partition(".")[0] not in EXEMPT:
         _with_defaults.update(dict.fromkeys(filter(_has_watched_default, _functions_of(module))))
-    return places
+    return references
 
 
 def _functions_of(module: ModuleType) -> Iterator[FunctionType]:
     """Yield the functions of a module, and the methods of its classes."""
-    for thing in list(vars(module).values()):
-        own = isinstance(thing, type) and thing.__module__ == module.__name__
-        for member in list(vars(thing).values()) if own else [thing]:
+    for value in list(vars(module).values()):
+        own = isinstance(value, type) and value.__module__ == module.__name__
+        for member in list(vars(value).values()) if own else [value]:
             function = member.__func__ if isinstance(member, (classmethod, staticmethod)) else member
             if isinstance(function, FunctionType):
                 yield function
@@ -290,7 +297,7 @@ def _watch_seed(undo: contextlib.ExitStack) -> None:
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         if a is None:
-            _judge("random.Random", CHANCE)
+            _check_caller("random.Random", RANDOM_ADVICE)
         real(self, a, version)
 
     random.Random.seed = seed  # type: ignore[method-assign]

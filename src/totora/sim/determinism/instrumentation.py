@@ -20,20 +20,20 @@ from pathlib import Path
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
-from .guard import PASS, guarded
-from .set_order import with_questions
+from .guard import EXEMPT, guarded
+from .set_order import compile_with_checks
 
-__all__ = ["look_into"]
+__all__ = ["instrument"]
 
 INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 
-PLACES: Final = ("__func__", "__wrapped__", "func", "function", "dispatcher", "fget", "fset")
+WRAPPER_ATTRIBUTES: Final = ("__func__", "__wrapped__", "func", "function", "dispatcher", "fget", "fset")
 """The attributes in which descriptors and decorators keep the wrapped function: those of Python, and `function` of libraries."""
 
 TABLE_MAX: Final = 256
 """The maximum number of values that are examined in a dictionary. It may be a table of functions."""
 
-THINGS_MAX: Final = 100_000
+OBJECTS_MAX: Final = 100_000
 """The maximum number of objects that are examined. Some objects create a new object for every attribute, without end."""
 
 _seen: Final[dict[int, object]] = {}
@@ -43,48 +43,48 @@ _codes: Final[dict[str, tuple[str, dict[CodeType, CodeType]]]] = {}
 """For each file with state machines: its text, and its code objects with their replacements."""
 
 
-def look_into(*things: object) -> None:
+def instrument(*roots: object) -> None:
     """Check the order of sets in these state machines, and in the functions that make them, until the guard ends."""
-    waiting = [thing for thing in things if id(thing) not in _seen]
+    waiting = [value for value in roots if id(value) not in _seen]
     if not waiting:
         return
     with guarded() as undo:
         undo.callback(_seen.clear)
-        while waiting and len(_seen) < THINGS_MAX:
-            thing = waiting.pop()
-            if id(thing) in _seen:
+        while waiting and len(_seen) < OBJECTS_MAX:
+            value = waiting.pop()
+            if id(value) in _seen:
                 continue
-            _seen[id(thing)] = thing
-            if isinstance(thing, FunctionType) and _is_own(thing):
-                plain, asking = thing.__code__, _codes_of(thing).get(thing.__code__)
-                if asking is not None:
-                    thing.__code__ = asking
-                    undo.callback(_restore, thing, plain, asking)
-            waiting += _used_by(thing)
+            _seen[id(value)] = value
+            if isinstance(value, FunctionType) and _is_user_code(value):
+                plain, checked = value.__code__, _codes_of(value).get(value.__code__)
+                if checked is not None:
+                    value.__code__ = checked
+                    undo.callback(_restore, value, plain, checked)
+            waiting += _used_by(value)
 
 
-def _restore(function: FunctionType, plain: CodeType, asking: CodeType) -> None:
-    if function.__code__ is asking:  # unless other code has replaced it since
+def _restore(function: FunctionType, plain: CodeType, checked: CodeType) -> None:
+    if function.__code__ is checked:  # unless other code has replaced it since
         function.__code__ = plain
 
 
 # -- objects that a state machine uses
 
 
-def _used_by(thing: object) -> Iterable[object]:
-    match thing:
+def _used_by(value: object) -> Iterable[object]:
+    match value:
         case type():
-            return (*thing.__bases__, *vars(thing).values()) if _is_own(thing) else ()
+            return (*value.__bases__, *vars(value).values()) if _is_user_code(value) else ()
         case FunctionType():
-            return _used_by_function(thing)
+            return _used_by_function(value)
         case dict() | MappingProxyType():
-            return list(islice(thing.values(), TABLE_MAX))
+            return list(islice(value.values(), TABLE_MAX))
         case ModuleType():
             return ()
-        case _ if hasattr(type(thing), "__get__") or isinstance(thing, partial):
-            return [getattr(thing, place, None) for place in PLACES]
+        case _ if hasattr(type(value), "__get__") or isinstance(value, partial):
+            return [getattr(value, name, None) for name in WRAPPER_ATTRIBUTES]
         case _:
-            return (type(thing),)
+            return (type(value),)
 
 
 def _used_by_function(function: FunctionType) -> Iterator[object]:
@@ -92,15 +92,15 @@ def _used_by_function(function: FunctionType) -> Iterator[object]:
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # the cell is still empty
             yield cell.cell_contents
-    if _is_own(function):
+    if _is_user_code(function):
         names = set(_names_in(function.__code__))
         scopes: list[Mapping[str, object]] = [function.__globals__]
         for scope in scopes:
-            for thing in [scope[name] for name in names if name in scope]:
-                if not isinstance(thing, ModuleType):
-                    yield thing
-                elif _is_own(thing) and all(vars(thing) is not known for known in scopes):
-                    scopes.append(vars(thing))
+            for value in [scope[name] for name in names if name in scope]:
+                if not isinstance(value, ModuleType):
+                    yield value
+                elif _is_user_code(value) and all(vars(value) is not known for known in scopes):
+                    scopes.append(vars(value))
 
 
 def _names_in(code: CodeType) -> Iterator[str]:
@@ -110,18 +110,18 @@ def _names_in(code: CodeType) -> Iterator[str]:
             yield from _names_in(constant)
 
 
-def _is_own(thing: FunctionType | type | ModuleType) -> bool:
+def _is_user_code(value: FunctionType | type | ModuleType) -> bool:
     """Whether this is the user's own code."""
-    match thing:
+    match value:
         case FunctionType():
-            name = str(thing.__globals__.get("__name__"))
+            name = str(value.__globals__.get("__name__"))
         case ModuleType():
-            name = thing.__name__
+            name = value.__name__
         case _:
-            name = thing.__module__
+            name = value.__module__
     package = name.partition(".")[0]
     file = getattr(sys.modules.get(name), "__file__", None) or ""
-    return package not in PASS and package != "totora" and INSTALLED.isdisjoint(Path(file).parts)
+    return package not in EXEMPT and package != "totora" and INSTALLED.isdisjoint(Path(file).parts)
 
 
 # -- code with checks
@@ -135,7 +135,7 @@ def _codes_of(function: FunctionType) -> dict[CodeType, CodeType]:
     known = _codes.get(file)
     if known is None or known[0] != text:
         try:
-            codes = with_questions(text, file, _assertions(file, text, names))
+            codes = compile_with_checks(text, file, _assertions(file, text, names))
         except (SyntaxError, ValueError, RecursionError):
             # The file is not the one that was imported, or its code is nested too deeply.
             codes = {}
@@ -145,8 +145,8 @@ def _codes_of(function: FunctionType) -> dict[CodeType, CodeType]:
 
 def _assertions(file: str, text: str, names: Mapping[str, Any]) -> Callable[[ast.Module], object]:
     """Return a function that rewrites assertions as pytest does, so that a failed `assert` still shows its values."""
-    pytest_s = names.get("@pytest_ar")
-    if pytest_s is None:
+    rewriter = names.get("@pytest_ar")
+    if rewriter is None:
         return lambda tree: None
     config = getattr(getattr(names.get("__spec__"), "loader", None), "config", None)
-    return lambda tree: pytest_s.rewrite_asserts(tree, text.encode(), file, config)
+    return lambda tree: rewriter.rewrite_asserts(tree, text.encode(), file, config)

@@ -1,6 +1,6 @@
 """Detects code that depends on the order of a set. The code is compiled again, with a check at each iteration:
 
-    for name in self.waiting:       becomes       for name in look(self.waiting):
+    for name in self.waiting:       becomes       for name in check_order(self.waiting):
 
 The hash of a string depends on PYTHONHASHSEED, and the hash of a plain object on its address, so a set of them has a different
 order on every replica. The order of a set of numbers depends on earlier additions and removals, which a replica that started with
@@ -21,9 +21,9 @@ from itertools import pairwise
 from types import CodeType
 from typing import Any, Final, TypeVar
 
-from .guard import accuse, watching
+from .guard import current_loop, report
 
-__all__ = ["with_questions"]
+__all__ = ["compile_with_checks"]
 
 T = TypeVar("T")
 
@@ -52,18 +52,18 @@ NO_SET: Final = (
 # -- the checks
 
 
-def look(members: T) -> T:
+def check_order(members: T) -> T:
     """Return `members`, over which the code iterates. Raises NondeterminismError if their order differs between processes."""
     __tracebackhide__ = True
     if (kind := _unordered(members)) is not None:
-        _accuse(
+        _report(
             f"goes through a set of {kind} in its order",
             "go through sorted(...) of it, or keep a dict instead of the set",
         )
     return members
 
 
-def choose(function: Callable[..., Any], members: Any, /, **options: Any) -> Any:
+def check_ties(function: Callable[..., Any], members: Any, /, **options: Any) -> Any:
     """Call `min`, `max` or `sorted`. Raises NondeterminismError if the order of a set decides between members with equal keys."""
     __tracebackhide__ = True
     key = options.get("key")
@@ -71,18 +71,18 @@ def choose(function: Callable[..., Any], members: Any, /, **options: Any) -> Any
         keys = sorted(map(key, members), reverse=function is max)
         if any(one == other for one, other in pairwise(keys if function is sorted else keys[:2])):
             does = f"takes members with equal keys in the order of a set of {kind}"
-            _accuse(does, "let the key tell them apart: key=lambda one: (..., one)")
+            _report(does, "let the key tell them apart: key=lambda one: (..., one)")
     return function(members, **options)
 
 
-def _accuse(does: str, instead: str) -> None:
+def _report(does: str, instead: str) -> None:
     __tracebackhide__ = True
-    accuse(sys._getframe(2), does, "the order of a set", instead)
+    report(sys._getframe(2), does, "the order of a set", instead)
 
 
 def _unordered(members: object) -> str | None:
     """The type of the members, if this is a set of several members and a simulation runs. Otherwise None."""
-    if not isinstance(members, (set, frozenset)) or len(members) < 2 or watching() is None:
+    if not isinstance(members, (set, frozenset)) or len(members) < 2 or current_loop() is None:
         return None
     if type(members).__iter__ not in (set.__iter__, frozenset.__iter__):
         return None  # The class defines its own order.
@@ -92,7 +92,7 @@ def _unordered(members: object) -> str | None:
 # -- where checks are inserted
 
 
-class _Questions(ast.NodeTransformer):
+class _CheckInserter(ast.NodeTransformer):
     """Inserts the checks, from the outside in: outer expressions determine whether the order of the inner ones matters."""
 
     def __init__(self) -> None:
@@ -105,10 +105,10 @@ class _Questions(ast.NodeTransformer):
         if node in self._free or _has_no_order(node):
             self._free.update(_sources(node))
         else:
-            _ask_where_it_goes_through(node)
+            _check_iteration(node)
         match node:
             case ast.Call(func=ast.Name(id="max" | "min" | "sorted"), args=[members], keywords=[_, *_]):
-                node.func, node.args = _question(choose, node.func), [node.func, members]
+                node.func, node.args = _placeholder(check_ties, node.func), [node.func, members]
             case _:
                 pass
         return self.generic_visit(node)
@@ -157,56 +157,56 @@ def _sources(node: ast.AST) -> list[Any]:
             return []
 
 
-def _ask_where_it_goes_through(node: ast.AST) -> None:
+def _check_iteration(node: ast.AST) -> None:
     match node:
         case ast.For() | ast.comprehension():
-            node.iter = _asked(node.iter)
+            node.iter = _checked(node.iter)
         case (
             ast.YieldFrom()
             | ast.Starred(ctx=ast.Load())
             | ast.Assign(targets=[ast.Tuple() | ast.List()])
             | ast.AugAssign(op=ast.Add())
         ):
-            node.value = _asked(node.value)
+            node.value = _checked(node.value)
         case ast.Call(func=ast.Attribute(attr="pop") as method, args=[]):
-            method.value = _asked(method.value)
+            method.value = _checked(method.value)
         case ast.Call() if _called(node) in IN_ORDER:
-            node.args = list(map(_asked, node.args))
+            node.args = list(map(_checked, node.args))
         case _:
             pass
 
 
-def _asked(node: ast.expr) -> ast.expr:
+def _checked(node: ast.expr) -> ast.expr:
     if isinstance(node, NO_SET):
         return node
-    return ast.copy_location(ast.Call(_question(look, node), [node], []), node)
+    return ast.copy_location(ast.Call(_placeholder(check_order, node), [node], []), node)
 
 
 # -- code with checks
 
-_QUESTIONS: Final[dict[object, Callable[..., Any]]] = {
-    f"<totora: {question.__name__}>": question for question in (look, choose)
+_CHECKS: Final[dict[object, Callable[..., Any]]] = {
+    f"<totora: {check.__name__}>": check for check in (check_order, check_ties)
 }
 
 
-def _question(question: Callable[..., Any], where: ast.expr) -> ast.expr:
+def _placeholder(check: Callable[..., Any], where: ast.expr) -> ast.expr:
     """A constant in place of a check, so that no namespace needs a name for it. `_filled` replaces it with the function.
 
     The tree cannot contain the function itself.
     """
-    return ast.copy_location(ast.Constant(f"<totora: {question.__name__}>"), where)
+    return ast.copy_location(ast.Constant(f"<totora: {check.__name__}>"), where)
 
 
 def _filled(code: CodeType) -> CodeType:
     def fill(constant: object) -> object:
         if isinstance(constant, CodeType):
             return _filled(constant)
-        return _QUESTIONS.get(constant, constant) if isinstance(constant, str) else constant
+        return _CHECKS.get(constant, constant) if isinstance(constant, str) else constant
 
     return code.replace(co_consts=tuple(map(fill, code.co_consts)))
 
 
-def with_questions(
+def compile_with_checks(
     text: str, file: str, finish: Callable[[ast.Module], object] = lambda tree: None
 ) -> dict[CodeType, CodeType]:
     """Map the code of each function of a module to the same code with checks. Line numbers do not change.
@@ -218,10 +218,10 @@ def with_questions(
     with warnings.catch_warnings():
         # The import of the module has already shown its warnings. The call of a constant causes another one.
         warnings.simplefilter("ignore")
-        plain, asking = ast.parse(text), _Questions().visit(ast.parse(text))
+        plain, checked = ast.parse(text), _CheckInserter().visit(ast.parse(text))
         finish(plain)
-        finish(asking)
-        one, other = (compile(tree, file, "exec", dont_inherit=True) for tree in (plain, asking))
+        finish(checked)
+        one, other = (compile(tree, file, "exec", dont_inherit=True) for tree in (plain, checked))
     return {one: other for one, other in _pairs(one, _filled(other)) if one != other}
 
 

@@ -23,10 +23,10 @@ T = TypeVar("T")
 S: Final = 1_000_000_000
 MS: Final = 1_000_000
 
-TURNS_AT_ONE_TIME_MAX: Final = 1_000_000
+ITERATIONS_MAX: Final = 1_000_000
 """The maximum number of loop iterations at one virtual time. After it, the run fails with `Endless`."""
 
-WIND_UP_NS: Final = 60_000_000_000
+SHUTDOWN_NS: Final = 60_000_000_000
 """The maximum virtual time for remaining tasks to end after a run."""
 
 CLOCK_ERROR: Final = 1.2
@@ -82,7 +82,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self.limit_ns = limit_ns
         self._heap: list[tuple[int, int, int, VirtualTimer]] = []
         self._order = 0
-        self._turns = 0
+        self._iterations = 0
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._task_number = 0
         self._failure: BaseException | None = None
@@ -154,9 +154,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
             raise failure
         if not self._ready and not self._stopping:
             self._advance()
-        self._turns += 1
-        if self._turns > TURNS_AT_ONE_TIME_MAX:
-            raise Endless(f"time stands still at {self.now_ns:,} ns: something calls itself without end")
+        self._iterations += 1
+        if self._iterations > ITERATIONS_MAX:
+            raise Endless(
+                f"the time does not advance at {self.now_ns:,} ns: a callback schedules itself without end"
+            )
         due: list[VirtualTimer] = []
         while self._heap and self._heap[0][0] <= self.now_ns:
             timer = heapq.heappop(self._heap)[3]
@@ -189,7 +191,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         if self.limit_ns is not None and when_ns > self.limit_ns:
             raise Endless(f"not done after {self.limit_ns / 1e9:,.3f} virtual s; waiting: {self._waiting()}")
         if when_ns > self.now_ns:
-            self.now_ns, self._turns = when_ns, 0
+            self.now_ns, self._iterations = when_ns, 0
 
     def _waiting(self) -> str:
         waiting: list[str] = []
@@ -217,27 +219,27 @@ class VirtualLoop(asyncio.BaseEventLoop):
         try:
             return self.play(main)
         finally:
-            self.wind_up()
+            self.shut_down()
 
     def play(self, part: Coroutine[Any, Any, T]) -> T:
         """Run `part` to its end, and stop the time there. More parts can follow. Raises the first exception of a callback."""
-        with _apart():
+        with _detach_outer_loop():
             result = self.run_until_complete(part)
         if self._failure is not None:
             raise self._failure
         return result
 
-    def wind_up(self) -> None:
+    def shut_down(self) -> None:
         """Cancel all remaining tasks, wait until they end, and close the loop."""
-        self._failure, self._turns, self._is_over = None, 0, True
-        self.limit_ns = self.now_ns + WIND_UP_NS
+        self._failure, self._iterations, self._is_over = None, 0, True
+        self.limit_ns = self.now_ns + SHUTDOWN_NS
         # Ignore errors of the cancelled tasks: only the outcome of the run counts.
         self.set_exception_handler(lambda loop, context: None)
         left = list(self._tasks)
         for task in left:
             task.cancel()
         try:
-            with _apart(), contextlib.suppress(Endless, Deadlock):
+            with _detach_outer_loop(), contextlib.suppress(Endless, Deadlock):
                 if left:
                     self.run_until_complete(asyncio.gather(*left, return_exceptions=True))
                 self.run_until_complete(self.shutdown_asyncgens())
@@ -266,7 +268,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
 
 @contextlib.contextmanager
-def _apart() -> Generator[None]:
+def _detach_outer_loop() -> Generator[None]:
     """Detach an event loop that already runs in this thread, such as that of a notebook, until the block ends."""
     outer = asyncio._get_running_loop()
     if outer is None:
@@ -319,7 +321,7 @@ class VirtualClock:
     def call_at(self, when_ns: int, callback: Callable[[], None]) -> VirtualTimer:
         own_ns = max(0, when_ns - self.now_ns())
         world_ns = own_ns * 1_000_000 // (1_000_000 + self._drift_ppm) + (self._drift_ppm != 0)
-        if self._gate.fallen:
+        if self._gate.crashed:
             return VirtualTimer(callback)
         timer = VirtualTimer(callback)
         self._loop.call_at_ns(
@@ -328,5 +330,5 @@ class VirtualClock:
         return timer
 
     def call_soon(self, callback: Callable[[], None]) -> None:
-        if not self._gate.fallen:
+        if not self._gate.crashed:
             self._loop.call_soon(self._gate.enter, callback)

@@ -67,12 +67,12 @@ class MemoryFile:
         self._disk = disk
         self._name = name
         self._inode = inode
-        self._life = disk.life
+        self._incarnation = disk.incarnation
         self._closed = False
 
     def _check(self) -> None:
-        if self._closed or self._life != self._disk.life:
-            raise OSError(errno.EBADF, "the file is closed, or of an earlier life")
+        if self._closed or self._incarnation != self._disk.incarnation:
+            raise OSError(errno.EBADF, "the file is closed, or was opened before a crash")
 
     def pread(self, size_bytes: int, offset: int) -> bytes:
         self._check()
@@ -130,10 +130,10 @@ class MemoryLock:
     def __init__(self, disk: MemoryDisk, name: str) -> None:
         self._disk = disk
         self._name = name
-        self._life = disk.life
+        self._incarnation = disk.incarnation
 
     def release(self) -> None:
-        if self._life == self._disk.life:
+        if self._incarnation == self._disk.incarnation:
             self._disk.locks.discard(self._name)
 
 
@@ -152,7 +152,7 @@ class MemoryDisk:
         self.path = path
         self.keeps_operations = keeps_operations
         self.count = self.moved_bytes = 0
-        self.life = 1
+        self.incarnation = 1
         self.names: dict[str, Inode] = {}
         self.durable_names: dict[str, Inode] = {}
         self.unsynced_names: list[dict[str, Inode]] = []
@@ -237,19 +237,19 @@ class MemoryDisk:
 
     # -- faults
 
-    def crash(self, chance: random.Random, fate: Fate = "torn") -> None:
+    def crash(self, rng: random.Random, fate: Fate = "torn") -> None:
         """Simulate a power failure: unsynced data is lost, torn or kept, locks are released, and open files become invalid."""
         self.process_died()
         if fate == "kept" and self.unsynced_names:
             self.durable_names = self.unsynced_names[-1]
         elif fate == "torn" and self.unsynced_names:
             survivors = [self.durable_names, *self.unsynced_names]
-            self.durable_names = pick(chance, survivors)
+            self.durable_names = pick(rng, survivors)
         self.unsynced_names.clear()
         self.names = dict(self.durable_names)
         for inode in self.names.values():
             for offset, piece in inode.unsynced:
-                self._survive(inode, offset, piece, chance, fate)
+                self._survive(inode, offset, piece, rng, fate)
             inode.unsynced.clear()
             inode.data = bytearray(inode.durable)
         self.used_bytes = sum(len(inode.data) for inode in self.names.values())
@@ -272,22 +272,22 @@ class MemoryDisk:
 
     def process_died(self) -> None:
         """Simulate the end of the process. The operating system keeps all written data, synced or not."""
-        self.life += 1
+        self.incarnation += 1
         self.locks.clear()
 
-    def _survive(self, inode: Inode, offset: int, piece: bytes, chance: random.Random, fate: Fate) -> None:
+    def _survive(self, inode: Inode, offset: int, piece: bytes, rng: random.Random, fate: Fate) -> None:
         """Make the surviving sectors of an unsynced write durable.
 
         Of a torn write, either random sectors survive, or all before one of them, or all but one.
         """
         sector = self.sector_bytes
         first, last = offset // sector, (offset + len(piece) - 1) // sector
-        kind = int(chance.random() * 3) if fate == "torn" else None
-        one = first + int(chance.random() * (last - first + 1)) if kind else first
+        kind = int(rng.random() * 3) if fate == "torn" else None
+        one = first + int(rng.random() * (last - first + 1)) if kind else first
         for number in range(first, last + 1):
             match kind:
                 case 0:
-                    survives = chance.random() < 0.5
+                    survives = rng.random() < 0.5
                 case 1:
                     survives = number < one
                 case 2:

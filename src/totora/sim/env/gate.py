@@ -1,6 +1,6 @@
 """The boundary between one incarnation of a node and the simulated world. Every call and effect passes it.
 
-A gate is open, paused (the process is suspended, and calls into it wait) or fallen (the process has crashed). After a crash
+A gate is open, paused (the process is suspended, and calls into it wait) or crashed. After a crash
 nothing that the node does has an effect, including its cleanup code.
 """
 
@@ -29,17 +29,18 @@ def spend_command_time() -> None:
 class Gate:
     """The gate of one incarnation of a node.
 
-    armed: the number of further effects (sends, writes, syncs) before `struck` is called in place of the next one. None: never.
+    crash_after: the number of further effects (sends, writes, syncs) before `on_crash` is called
+        instead of the next one. None: never.
     on_command: called for each command that the state machine of a workload executes.
     """
 
-    def __init__(self, struck: Callable[[], None] | None = None) -> None:
-        self.fallen = False
+    def __init__(self, on_crash: Callable[[], None] | None = None) -> None:
+        self.crashed = False
         self.paused = False
-        self.armed: int | None = None
+        self.crash_after: int | None = None
         self.effects = 0
         self.on_command: Callable[[], None] = lambda: None
-        self._struck = struck
+        self._on_crash = on_crash
         self._waiting: tuple[list[Callable[[], object]], list[Callable[[], object]]] = [], []
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
@@ -50,7 +51,7 @@ class Gate:
 
     def enter(self, callback: Callable[[], object], priority: int = ARRIVAL) -> None:
         """Run a callback of the node: now, after `resume` if the node is paused, or never if it has crashed."""
-        if self.fallen:
+        if self.crashed:
             return
         if self.paused:
             self._waiting[priority].append(callback)
@@ -61,18 +62,18 @@ class Gate:
         finally:
             _INSIDE.reset(token)
 
-    def leaves(self) -> bool:
-        """Count an effect of the node, and return whether it takes place. An armed gate can crash the node before any effect."""
-        if self.fallen:
+    def allow_effect(self) -> bool:
+        """Count an effect of the node, and return whether it takes place. `crash_after` can crash the node before any effect."""
+        if self.crashed:
             return False
         self.effects += 1
-        if self.armed is not None:
-            self.armed -= 1
-            if self.armed < 0:
-                self.armed = None
-                if self._struck is not None:
-                    self._struck()
-        return not self.fallen
+        if self.crash_after is not None:
+            self.crash_after -= 1
+            if self.crash_after < 0:
+                self.crash_after = None
+                if self._on_crash is not None:
+                    self._on_crash()
+        return not self.crashed
 
     def adopt(self, task: asyncio.Task[Any]) -> None:
         """Register a task of the node. It is cancelled when the node crashes."""
@@ -93,9 +94,9 @@ class Gate:
             for callback in waiting:
                 self.enter(callback, priority)
 
-    def fall(self) -> None:
+    def crash(self) -> None:
         """Crash the process. Its tasks are cancelled, and its further actions have no effect."""
-        self.fallen = True
+        self.crashed = True
         self._waiting[ARRIVAL].clear()
         self._waiting[TIMER].clear()
         for task in list(self._tasks):

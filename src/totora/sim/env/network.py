@@ -1,4 +1,4 @@
-"""`Ether`: a simulated network with hosts, links, streams and datagrams.
+"""`VirtualNetwork`: a simulated network with hosts, links, streams and datagrams.
 
 Streams behave like TCP. They lose no data and keep its order, so lost packets only cause delays. If a link is cut, its streams
 wait, and both ends lose them after about ten seconds. Datagrams can be lost, duplicated and reordered. A link that is held
@@ -21,15 +21,15 @@ from .clock import VirtualLoop
 from .gate import Gate
 from .sampling import between
 
-__all__ = ["Ether", "Link", "VirtualNetwork"]
+__all__ = ["Link", "NetworkPort", "VirtualNetwork"]
 
 CONNECT_TIMEOUT_NS: Final = 5_000_000_000
 """The same value as in `aio.system.network`."""
 
-CONNECT_AGAIN_NS: Final = (1_000_000_000, 3_000_000_000)
+CONNECT_RETRIES_NS: Final = (1_000_000_000, 3_000_000_000)
 """The times after the first attempt to connect at which a kernel tries again if it gets no answer."""
 
-PATIENCE_NS: Final = 9_000_000_000
+STREAM_TIMEOUT_NS: Final = 9_000_000_000
 """The time after which a kernel closes a stream without answers. `aio.system.network` configures real streams in this way."""
 
 RETRANSMIT_NS: Final = 200_000_000
@@ -70,18 +70,18 @@ class Link:
 class _End:
     """One end of a stream: `ports.Stream` for the node, and the data in transit from here to the other end."""
 
-    def __init__(self, network: VirtualNetwork, handler: StreamHandler | None, peer_host: str) -> None:
-        self._ether = network.ether
-        self._network = network
+    def __init__(self, port: NetworkPort, handler: StreamHandler | None, peer_host: str) -> None:
+        self._network = port.network
+        self._port = port
         self._handler = handler
-        self.host = network.host
+        self.host = port.host
         self.peer_host = peer_host
         self.peer = peer_host
         self.other: _End
         self.closed = False
         self.gone = False
         self.buffered_bytes = 0
-        self._under_way: deque[_Item] = deque()
+        self._in_flight: deque[_Item] = deque()
         self._arrives_ns = 0
         self._blocked = 0
 
@@ -92,10 +92,10 @@ class _End:
     # -- ports.Stream, called by the node
 
     def write(self, parts: Sequence[bytes]) -> None:
-        if self._network.gate.leaves() and not self.closed:
+        if self._port.gate.allow_effect() and not self.closed:
             data = b"".join(parts)
-            if self._ether.tap is not None:
-                self._ether.tap(self, data)
+            if self._network.tap is not None:
+                self._network.tap(self, data)
             self.buffered_bytes += len(data)
             self._push(data)
 
@@ -107,41 +107,41 @@ class _End:
 
     def _close_with(self, item: _Item) -> None:
         """Close the stream for the node. `lost` is called later, never inside the node's own call."""
-        if self._network.gate.leaves() and not self.closed:
+        if self._port.gate.allow_effect() and not self.closed:
             self._push(item)
             self.closed = True
-            self._ether.loop.call_soon(self._network.gate.enter, lambda: self.handler.lost(None))
-            self._ether.forget(self)
+            self._network.loop.call_soon(self._port.gate.enter, lambda: self.handler.lost(None))
+            self._network.forget(self)
 
     # -- to the other end
 
     def _push(self, item: _Item) -> None:
-        if isinstance(item, bytes) and self._ether.link(self.host, self.peer_host).bytes_per_s is not None:
+        if isinstance(item, bytes) and self._network.link(self.host, self.peer_host).bytes_per_s is not None:
             for start in range(0, len(item), SEGMENT_BYTES):
                 part = item[start : start + SEGMENT_BYTES]
-                self._under_way.append(part)
+                self._in_flight.append(part)
                 self._schedule(len(part))
             return
-        self._under_way.append(item)
+        self._in_flight.append(item)
         self._schedule()
 
     def _schedule(self, size_bytes: int = 0) -> None:
-        link = self._ether.link(self.host, self.peer_host)
-        now = self._ether.loop.now_ns
-        when_ns = max(self._arrives_ns, now + self._ether.delay_ns(link, reliable=True))
+        link = self._network.link(self.host, self.peer_host)
+        now = self._network.loop.now_ns
+        when_ns = max(self._arrives_ns, now + self._network.delay_ns(link, reliable=True))
         if link.bytes_per_s is not None:
             when_ns += size_bytes * 1_000_000_000 // link.bytes_per_s
         self._arrives_ns = when_ns
-        self._ether.loop.call_at_ns(when_ns, self._arrive)
+        self._network.loop.call_at_ns(when_ns, self._arrive)
 
     def _arrive(self) -> None:
-        if not self._under_way:
+        if not self._in_flight:
             return
-        link = self._ether.link(self.host, self.peer_host)
+        link = self._network.link(self.host, self.peer_host)
         if link.cut or link.held:
             self._blocked += 1
             return
-        item = self._under_way.popleft()
+        item = self._in_flight.popleft()
         if isinstance(item, bytes):
             self.buffered_bytes -= len(item)
         self.other.take(item)
@@ -156,23 +156,23 @@ class _End:
         """Receive an item from the other end."""
         if self.gone:
             # The process has ended. If its host runs, the kernel answers with a reset.
-            if item is not _RESET and self._ether.is_up(self.host):
+            if item is not _RESET and self._network.is_up(self.host):
                 self._push(_RESET)
         elif isinstance(item, bytes):
-            self._network.gate.enter(lambda: self._received(item))
+            self._port.gate.enter(lambda: self._received(item))
         elif item is _END:
-            self._network.gate.enter(lambda: self._ended(None))
+            self._port.gate.enter(lambda: self._ended(None))
         else:
-            self._network.gate.enter(lambda: self._ended(ConnectionResetError(errno.ECONNRESET, "reset")))
+            self._port.gate.enter(lambda: self._ended(ConnectionResetError(errno.ECONNRESET, "reset")))
 
     # -- into the node
 
     def connected(self) -> None:
         """Report to the node that the kernel of the other host has accepted the stream."""
-        if self._network.gate.fallen:
+        if self._port.gate.crashed:
             self.process_died(silently=False)
         else:
-            self._network.gate.enter(self._connected)
+            self._port.gate.enter(self._connected)
 
     def accepted(self, handler: StreamHandler) -> None:
         """Give the stream from the kernel to the process that listens."""
@@ -185,7 +185,7 @@ class _End:
 
     @property
     def handler(self) -> StreamHandler:
-        assert self._handler is not None, "a process is told of a stream before anything comes over it"
+        assert self._handler is not None, "a stream is accepted before it receives data"
         return self._handler
 
     def _received(self, data: bytes) -> None:
@@ -195,41 +195,41 @@ class _End:
     def _ended(self, error: Exception | None) -> None:
         if not self.closed:
             self.closed = True
-            self._ether.forget(self)
+            self._network.forget(self)
             self.handler.lost(error)
             if error is None:
                 self._push(_END)
 
     def fail(self, code: int, text: str) -> None:
         """Drop the data in transit, and end the stream with this OSError."""
-        self._under_way.clear()
+        self._in_flight.clear()
         self._blocked = 0
-        self._network.gate.enter(lambda: self._ended(OSError(code, text)))
+        self._port.gate.enter(lambda: self._ended(OSError(code, text)))
 
     def process_died(self, *, silently: bool) -> None:
         """The process has ended, and its kernel closes the stream. silently: the host has lost power, so nothing closes it."""
         self.gone = self.closed = True
         if not silently:
-            self._push(_END if self._ether.random.random() < 0.5 else _RESET)
+            self._push(_END if self._network.random.random() < 0.5 else _RESET)
         else:
-            self._under_way.clear()
-        self._ether.forget(self)
+            self._in_flight.clear()
+        self._network.forget(self)
 
 
 class _Socket:
     """A socket that is in `table` under its address until it is closed. Raises OSError."""
 
-    def __init__(self, network: VirtualNetwork, address: Address, table: dict[Address, Any]) -> None:
+    def __init__(self, port: NetworkPort, address: Address, table: dict[Address, Any]) -> None:
         if address in table:
             raise OSError(errno.EADDRINUSE, "Address already in use")
         table[address] = self
         self._table = table
-        self.network = network
+        self.port = port
         self.address = address
         self.closed = False
 
     def close(self) -> None:
-        if self.network.gate.leaves():
+        if self.port.gate.allow_effect():
             self.unbind()
 
     def unbind(self) -> None:
@@ -239,33 +239,31 @@ class _Socket:
 
 
 class _Listener(_Socket):
-    def __init__(
-        self, network: VirtualNetwork, address: Address, accept: Callable[[], StreamHandler]
-    ) -> None:
-        super().__init__(network, address, network.ether._listeners)
+    def __init__(self, port: NetworkPort, address: Address, accept: Callable[[], StreamHandler]) -> None:
+        super().__init__(port, address, port.network._listeners)
         self.accept = accept
 
 
 class _Datagrams(_Socket):
     def __init__(
-        self, network: VirtualNetwork, address: Address, received: Callable[[Address, bytes], None]
+        self, port: NetworkPort, address: Address, received: Callable[[Address, bytes], None]
     ) -> None:
-        super().__init__(network, address, network.ether._sockets)
+        super().__init__(port, address, port.network._sockets)
         self._received = received
 
     def send(self, to: Address, data: bytes) -> None:
-        if self.network.gate.leaves() and not self.closed:
-            self.network.ether.send_datagram(self, to, data)
+        if self.port.gate.allow_effect() and not self.closed:
+            self.port.network.send_datagram(self, to, data)
 
     def arrive(self, source: Address, data: bytes) -> None:
-        self.network.gate.enter(lambda: None if self.closed else self._received(source, data))
+        self.port.gate.enter(lambda: None if self.closed else self._received(source, data))
 
 
-class VirtualNetwork:
-    """`ports.Network` for one run of a node on a host."""
+class NetworkPort:
+    """`ports.Network` for one incarnation of a node on a host."""
 
-    def __init__(self, ether: Ether, host: str, gate: Gate) -> None:
-        self.ether = ether
+    def __init__(self, network: VirtualNetwork, host: str, gate: Gate) -> None:
+        self.network = network
         self.host = host
         self.gate = gate
 
@@ -276,11 +274,11 @@ class VirtualNetwork:
         return _Datagrams(self, address, received)
 
     def connect(self, address: Address, handler: StreamHandler) -> None:
-        if self.gate.leaves():
-            self.ether.connect(self, address, handler)
+        if self.gate.allow_effect():
+            self.network.connect(self, address, handler)
 
 
-class Ether:
+class VirtualNetwork:
     """The network of all hosts. Its methods also cause faults of links and streams.
 
     tap: a function that receives all bytes that nodes write to streams, and the end to which they are written. Default: none.
@@ -291,7 +289,7 @@ class Ether:
     def __init__(self, loop: VirtualLoop, random: Random) -> None:
         self.loop = loop
         self.random = random
-        self._usual: dict[tuple[str, str], Link] = {}
+        self._defaults: dict[tuple[str, str], Link] = {}
         self._links: dict[tuple[str, str], Link] = {}
         self._listeners: dict[Address, _Listener] = {}
         self._sockets: dict[Address, _Datagrams] = {}
@@ -300,12 +298,12 @@ class Ether:
         self.tap: Callable[[Stream, bytes], None] | None = None
         self.cuts_changed = True
         self.silent: set[Address] = set()
-        self._port = 50_000
+        self._last_number = 50_000
 
-    def port(self, host: str, gate: Gate) -> VirtualNetwork:
+    def port(self, host: str, gate: Gate) -> NetworkPort:
         """Create the `ports.Network` of a node that starts on `host`."""
         self._down.discard(host)
-        return VirtualNetwork(self, host, gate)
+        return NetworkPort(self, host, gate)
 
     # -- faults
 
@@ -318,14 +316,14 @@ class Ether:
 
     def set_distance(self, source: str, target: str, delay_ns: int, bytes_per_s: int | None = None) -> None:
         """Set a fixed delay for packets from `source` to `target`. `restore` returns to this value."""
-        self._usual[source, target] = Link((delay_ns, delay_ns), bytes_per_s=bytes_per_s)
+        self._defaults[source, target] = Link((delay_ns, delay_ns), bytes_per_s=bytes_per_s)
         self.restore(source, target)
 
     def restore(self, source: str, target: str) -> None:
         """Reset the delay, the losses and the speed of this link to its usual values. A cut remains."""
-        link, usual = self.link(source, target), self._usual.get((source, target), Link())
-        link.delay_ns, link.bytes_per_s = usual.delay_ns, usual.bytes_per_s
-        link.loss, link.doubled = usual.loss, usual.doubled
+        link, default = self.link(source, target), self._defaults.get((source, target), Link())
+        link.delay_ns, link.bytes_per_s = default.delay_ns, default.bytes_per_s
+        link.loss, link.doubled = default.loss, default.doubled
 
     def cut(self, source: str, target: str) -> None:
         """Let nothing pass from `source` to `target` until `heal`."""
@@ -334,13 +332,13 @@ class Ether:
             link.cut = self.cuts_changed = True
             link.cut_number += 1
             number = link.cut_number
-            self.loop.call_later_ns(PATIENCE_NS, lambda: self._give_up(source, target, number))
+            self.loop.call_later_ns(STREAM_TIMEOUT_NS, lambda: self._time_out(source, target, number))
 
     def heal(self, source: str, target: str) -> None:
         link = self.link(source, target)
         if link.cut:
             link.cut, self.cuts_changed = False, True
-            self._passes(source, target)
+            self._resume_streams(source, target)
 
     def hold(self, source: str, target: str) -> None:
         """Hold all data from `source` to `target` until `release`. Open streams stay open, and no new ones can be opened."""
@@ -354,14 +352,14 @@ class Ether:
             waiting, link.waiting = link.waiting, []
             for datagram in waiting:
                 self.loop.call_later_ns(0, partial(self._datagram_arrives, *datagram))
-            self._passes(source, target)
+            self._resume_streams(source, target)
 
     @property
     def cuts(self) -> list[tuple[str, str]]:
         """The links that let nothing pass now: source and target."""
-        return [way for way, link in self._links.items() if link.cut or link.held]
+        return [direction for direction, link in self._links.items() if link.cut or link.held]
 
-    def _passes(self, source: str, target: str) -> None:
+    def _resume_streams(self, source: str, target: str) -> None:
         for end in list(self._ends):
             if (end.host, end.peer_host) == (source, target):
                 end.healed()
@@ -393,20 +391,20 @@ class Ether:
         if silently:
             self._down.add(host)
         for socket in (*self._listeners.values(), *self._sockets.values()):
-            if socket.network.gate is gate:
+            if socket.port.gate is gate:
                 socket.unbind()
         for end in list(self._ends):
             if end.host == host and not end.gone:
                 end.process_died(silently=silently)
                 if silently:
                     self.loop.call_later_ns(
-                        PATIENCE_NS, partial(end.other.fail, errno.ETIMEDOUT, "timed out")
+                        STREAM_TIMEOUT_NS, partial(end.other.fail, errno.ETIMEDOUT, "timed out")
                     )
 
     def is_up(self, host: str) -> bool:
         return host not in self._down
 
-    def _give_up(self, source: str, target: str, number: int) -> None:
+    def _time_out(self, source: str, target: str, number: int) -> None:
         link = self.link(source, target)
         if link.cut and link.cut_number == number:
             self._fail_streams(source, target, errno.ETIMEDOUT, "timed out")
@@ -426,49 +424,49 @@ class Ether:
             self._ends.pop(end, None)
             self._ends.pop(end.other, None)
 
-    def connect(self, network: VirtualNetwork, address: Address, handler: StreamHandler) -> None:
-        source, target = network.host, address[0]
+    def connect(self, port: NetworkPort, address: Address, handler: StreamHandler) -> None:
+        source, target = port.host, address[0]
         out, back = self.link(source, target), self.link(target, source)
-        began_ns, again = self.loop.now_ns, list(CONNECT_AGAIN_NS)
+        began_ns, retries = self.loop.now_ns, list(CONNECT_RETRIES_NS)
 
         def fail(when_ns: int, error: OSError) -> None:
-            self.loop.call_at_ns(when_ns, lambda: network.gate.enter(lambda: handler.lost(error)))
+            self.loop.call_at_ns(when_ns, lambda: port.gate.enter(lambda: handler.lost(error)))
 
-        def asked() -> None:
-            if network.gate.fallen:
+        def attempt() -> None:
+            if port.gate.crashed:
                 return
             listener = self._listeners.get(address)
             is_silent = not self.is_up(target) or (listener is None and address in self.silent)
             if out.cut or back.cut or out.held or back.held or is_silent:
-                if again:
-                    self.loop.call_at_ns(began_ns + again.pop(0), asked)
+                if retries:
+                    self.loop.call_at_ns(began_ns + retries.pop(0), attempt)
                 else:
                     fail(began_ns + CONNECT_TIMEOUT_NS, TimeoutError(errno.ETIMEDOUT, "timed out"))
             elif listener is None:
                 refused = ConnectionRefusedError(errno.ECONNREFUSED, "refused")
                 fail(self.loop.now_ns + self.delay_ns(back), refused)
             else:
-                self._accepted(network, handler, listener)
+                self._accepted(port, handler, listener)
 
-        self.loop.call_at_ns(began_ns + self.delay_ns(out), asked)
+        self.loop.call_at_ns(began_ns + self.delay_ns(out), attempt)
 
-    def _accepted(self, network: VirtualNetwork, handler: StreamHandler, listener: _Listener) -> None:
+    def _accepted(self, port: NetworkPort, handler: StreamHandler, listener: _Listener) -> None:
         """Open a stream between two kernels. The processes are notified separately."""
-        there = listener.network
-        mine = _End(network, handler, there.host)
-        theirs = _End(there, None, network.host)
+        there = listener.port
+        mine = _End(port, handler, there.host)
+        theirs = _End(there, None, port.host)
         mine.other, theirs.other = theirs, mine
-        self._port += 1
-        mine.peer, theirs.peer = f"{there.host}:{listener.address[1]}", f"{network.host}:{self._port}"
+        self._last_number += 1
+        mine.peer, theirs.peer = f"{there.host}:{listener.address[1]}", f"{port.host}:{self._last_number}"
         self._ends[mine] = self._ends[theirs] = None
         there.gate.enter(lambda: theirs.accepted(listener.accept()))
-        when_ns = self.loop.now_ns + self.delay_ns(self.link(there.host, network.host))
+        when_ns = self.loop.now_ns + self.delay_ns(self.link(there.host, port.host))
         # The node that connects is notified before it receives data from the other end.
         theirs._arrives_ns = when_ns
         self.loop.call_at_ns(when_ns, mine.connected)
 
     def send_datagram(self, sender: _Datagrams, to: Address, data: bytes) -> None:
-        link = self.link(sender.network.host, to[0])
+        link = self.link(sender.port.host, to[0])
         for _ in range(2 if link.doubled and self.random.random() < link.doubled else 1):
             if link.cut or (link.loss and self.random.random() < link.loss):
                 continue

@@ -12,10 +12,10 @@ __all__ = ["between", "pick"]
 T = TypeVar("T")
 
 
-def pick(chance: Random, items: Sequence[T]) -> T:
-    return items[int(chance.random() * len(items))]
+def pick(rng: Random, items: Sequence[T]) -> T:
+    return items[int(rng.random() * len(items))]
 
 
-def between(chance: Random, low: int, high: int) -> int:
+def between(rng: Random, low: int, high: int) -> int:
     """An integer from `low` up to, but not including, `high`; or `low` if both are equal."""
-    return low + int((high - low) * chance.random())
+    return low + int((high - low) * rng.random())

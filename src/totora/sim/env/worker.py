@@ -56,7 +56,7 @@ class VirtualWorker:
         self.stalled = False
 
     def submit(self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]) -> None:
-        if self._gate.fallen:
+        if self._gate.crashed:
             return
         if self._closed:
             self._loop.call_later_ns(0, lambda: done(None, RuntimeError("the worker is closed")))

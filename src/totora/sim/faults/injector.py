@@ -26,10 +26,10 @@ from ..world import Host, World
 
 __all__ = [
     "FAULTS",
+    "Direction",
     "Fault",
     "Injector",
     "Undo",
-    "Way",
     "check_kinds",
     "fault",
     "node_fault",
@@ -41,7 +41,7 @@ __all__ = [
 Undo: TypeAlias = Callable[[], object]
 """A function that ends a fault."""
 
-Way: TypeAlias = tuple[str, str]
+Direction: TypeAlias = tuple[str, str]
 """A direction between two hosts: the names of the source and the target."""
 
 
@@ -55,7 +55,7 @@ class Fault(msgspec.Struct, frozen=True, array_like=True):
 
 
 def schedule(
-    chance: random.Random, kinds: Iterable[str], seconds: float, *, rate_per_s: float = 0.5
+    rng: random.Random, kinds: Iterable[str], seconds: float, *, rate_per_s: float = 0.5
 ) -> list[Fault]:
     """Draw a schedule for the first `seconds` of a run, sorted by time."""
     allowed = [kind for kind in sorted(kinds) for _ in range(FAULTS[kind].weight)]
@@ -63,13 +63,13 @@ def schedule(
     at_ns, end_ns = 0, round(seconds * S)
     while allowed:
         # Because of the square, times with many faults alternate with quiet times.
-        at_ns += int(chance.random() ** 2 * 3 * S / rate_per_s) + 1
+        at_ns += int(rng.random() ** 2 * 3 * S / rate_per_s) + 1
         if at_ns >= end_ns:
             break
-        kind = pick(chance, allowed)
+        kind = pick(rng, allowed)
         shortest, longest = FAULTS[kind].lasts_ms
-        for_ns = int((shortest + chance.random() ** 2 * (longest - shortest)) * MS)
-        faults.append(Fault(kind, at_ns, for_ns, chance.getrandbits(48)))
+        for_ns = int((shortest + rng.random() ** 2 * (longest - shortest)) * MS)
+        faults.append(Fault(kind, at_ns, for_ns, rng.getrandbits(48)))
     return faults
 
 
@@ -87,9 +87,9 @@ class Injector:
         self.injected: Counter[str] = Counter()
         self.lost: set[NodeId] = set()
         self.copies: dict[str, DataCopy] | None = None
-        self.quiet = self.may_age_log = False
-        self._cuts: Counter[Way] = Counter()
-        self._holds: Counter[Way] = Counter()
+        self.stopped = self.may_age_log = False
+        self._cuts: Counter[Direction] = Counter()
+        self._holds: Counter[Direction] = Counter()
         self._undo: dict[int, Undo] = {}
         self._number = 0
         self._starting: set[NodeId] = set()
@@ -97,12 +97,12 @@ class Injector:
     def begin(self, faults: Iterable[Fault]) -> None:
         """Schedule these faults, relative to the current time."""
         for fault in faults:
-            self.world.loop.call_later_ns(fault.at_ns, partial(self._strike, fault))
+            self.world.loop.call_later_ns(fault.at_ns, partial(self._inject, fault))
 
-    def _strike(self, fault: Fault) -> None:
-        if self.quiet:
+    def _inject(self, fault: Fault) -> None:
+        if self.stopped:
             return
-        undo = FAULTS[fault.kind].strike(self, random.Random(fault.number))
+        undo = FAULTS[fault.kind].inject(self, random.Random(fault.number))
         if undo is None:
             return
         self.injected[fault.kind] += 1
@@ -116,14 +116,14 @@ class Injector:
         if undo is not None:
             undo()
 
-    async def peace(self) -> None:
+    async def end_all(self) -> None:
         """End all faults, prevent new ones, and start every node that can be started."""
-        self.quiet = True
+        self.stopped = True
         for number in sorted(self._undo):
             self._end(number)
-        self.world.ether.heal_all()
+        self.world.network.heal_all()
         for host in self.hosts():
-            host.spare()
+            host.cancel_crashes()
             host.take_descriptors(back=True)
             host.disk.capacity_bytes = None
             host.repair(everything=False)
@@ -146,21 +146,21 @@ class Injector:
         """The first node that believes that it is the leader."""
         return next((host for host in self.hosts() if host.role == "leader"), None)
 
-    def any_host(self, chance: random.Random) -> Host:
-        return pick(chance, self.hosts())
+    def any_host(self, rng: random.Random) -> Host:
+        return pick(rng, self.hosts())
 
-    def any_up(self, chance: random.Random) -> Host | None:
+    def any_up(self, rng: random.Random) -> Host | None:
         up, leader = self.running(), self.leader()
-        if leader is not None and chance.random() < 0.4:
+        if leader is not None and rng.random() < 0.4:
             return leader  # Its faults have the greatest effect.
-        return pick(chance, up) if up else None
+        return pick(rng, up) if up else None
 
-    def any_pair(self, chance: random.Random) -> Way | None:
+    def any_pair(self, rng: random.Random) -> Direction | None:
         hosts = self.hosts()
         if len(hosts) < 2:
             return None
-        one = int(chance.random() * len(hosts))
-        other = (one + 1 + int(chance.random() * (len(hosts) - 1))) % len(hosts)
+        one = int(rng.random() * len(hosts))
+        other = (one + 1 + int(rng.random() * (len(hosts) - 1))) % len(hosts)
         return hosts[one].name, hosts[other].name
 
     def start(self, *hosts: Host) -> None:
@@ -179,54 +179,56 @@ class Injector:
         except RaftError as error:
             if not host.may_fail:
                 raise AssertionError(
-                    f"node {host.id} does not start, and its disk is sound: {error}"
+                    f"node {host.id} does not start, although its disk is undamaged: {error}"
                 ) from error
             host.repair()
             self.world.loop.call_later_ns(S, lambda: self.start(host))
         finally:
             self._starting.discard(host.id)
 
-    def cut(self, ways: Iterable[Way]) -> Undo:
+    def cut(self, directions: Iterable[Direction]) -> Undo:
         """Cut the network in these directions, and return a function that ends the cut.
 
         A direction opens when all faults that cut it have ended.
         """
-        return _shut(list(ways), self._cuts, self.world.ether.cut, self.world.ether.heal)
+        return _block(list(directions), self._cuts, self.world.network.cut, self.world.network.heal)
 
     def isolate(self, host: Host) -> Undo:
         """Cut the links between a host and all others, and return a function that ends the cut."""
         others = [other.name for other in self.hosts() if other is not host]
-        return self.cut(way for other in others for way in ((host.name, other), (other, host.name)))
+        return self.cut(
+            direction for other in others for direction in ((host.name, other), (other, host.name))
+        )
 
-    def hold(self, ways: Iterable[Way]) -> Undo:
+    def hold(self, directions: Iterable[Direction]) -> Undo:
         """Hold back messages in these directions, and return a function that ends this.
 
         The messages arrive when all faults that hold their direction have ended.
         """
-        return _shut(list(ways), self._holds, self.world.ether.hold, self.world.ether.release)
+        return _block(list(directions), self._holds, self.world.network.hold, self.world.network.release)
 
 
-def _shut(
-    ways: Sequence[Way],
-    count: Counter[Way],
-    shut: Callable[[str, str], None],
-    open_again: Callable[[str, str], None],
+def _block(
+    directions: Sequence[Direction],
+    count: Counter[Direction],
+    block: Callable[[str, str], None],
+    unblock: Callable[[str, str], None],
 ) -> Undo:
-    for way in ways:
-        count[way] += 1
-        shut(*way)
+    for direction in directions:
+        count[direction] += 1
+        block(*direction)
 
     def undo() -> None:
-        for way in ways:
-            count[way] -= 1
-            if not count[way]:
-                open_again(*way)
+        for direction in directions:
+            count[direction] -= 1
+            if not count[direction]:
+                unblock(*direction)
 
     return undo
 
 
-NodeStrike: TypeAlias = Callable[[Injector, Host, random.Random], Undo | None]
-Strike: TypeAlias = Callable[[Injector, random.Random], Undo | None]
+InjectAtNode: TypeAlias = Callable[[Injector, Host, random.Random], Undo | None]
+Inject: TypeAlias = Callable[[Injector, random.Random], Undo | None]
 """A function that injects a fault, and returns the function that ends it. None: the fault is not possible now."""
 
 
@@ -237,7 +239,7 @@ class Kind:
     lasts_ms: the minimum and maximum duration. about: the description for users. weight: the frequency relative to other kinds.
     """
 
-    strike: Strike
+    inject: Inject
     lasts_ms: tuple[int, int]
     about: str
     weight: int = 1
@@ -247,22 +249,22 @@ FAULTS: Final[dict[str, Kind]] = {}
 """All kinds of faults, by name. The other modules of this package register them."""
 
 
-def fault(name: str, lasts_ms: tuple[int, int] = (0, 0), *, weight: int = 1) -> Callable[[Strike], Strike]:
-    def register(strike: Strike) -> Strike:
-        FAULTS[name] = Kind(strike, lasts_ms, (strike.__doc__ or "").strip(), weight)
-        return strike
+def fault(name: str, lasts_ms: tuple[int, int] = (0, 0), *, weight: int = 1) -> Callable[[Inject], Inject]:
+    def register(inject: Inject) -> Inject:
+        FAULTS[name] = Kind(inject, lasts_ms, (inject.__doc__ or "").strip(), weight)
+        return inject
 
     return register
 
 
-def node_fault(name: str, lasts_ms: tuple[int, int] = (0, 0)) -> Callable[[NodeStrike], Strike]:
+def node_fault(name: str, lasts_ms: tuple[int, int] = (0, 0)) -> Callable[[InjectAtNode], Inject]:
     """Register a fault of one random running node, whose host the function receives."""
 
-    def register(strike: NodeStrike) -> Strike:
-        @wraps(strike)
-        def at_any_node(injector: Injector, chance: random.Random) -> Undo | None:
-            host = injector.any_up(chance)
-            return None if host is None else strike(injector, host, chance)
+    def register(inject: InjectAtNode) -> Inject:
+        @wraps(inject)
+        def at_any_node(injector: Injector, rng: random.Random) -> Undo | None:
+            host = injector.any_up(rng)
+            return None if host is None else inject(injector, host, rng)
 
         return fault(name, lasts_ms)(at_any_node)
 

@@ -24,7 +24,7 @@ SLOW_COMMAND_NS: Final = 6 * MS
 
 
 @fault("depose", (1_000, 10_000), weight=2)
-def _depose(injector: Injector, chance: random.Random) -> Undo | None:
+def _depose(injector: Injector, rng: random.Random) -> Undo | None:
     """One leader after the other is isolated, and must truncate its newest entries. Sessions may expire."""
     if len(injector.hosts()) < 3:
         return None
@@ -32,18 +32,18 @@ def _depose(injector: Injector, chance: random.Random) -> Undo | None:
 
     async def depose() -> None:
         while is_active:
-            if (leader := world.leader()) is not None and injector.may_age_log and chance.random() < 0.3:
+            if (leader := world.leader()) is not None and injector.may_age_log and rng.random() < 0.3:
                 _expire_sessions(leader)
-                await world.sleep(0.3 * chance.random())
-            if not injector.quiet and (leader := world.leader()) is not None:
+                await world.sleep(0.3 * rng.random())
+            if not injector.stopped and (leader := world.leader()) is not None:
                 heal = injector.isolate(leader)
                 _append_noop(leader)
-                await world.sleep(0.5 * chance.random())  # Its clients append entries too.
+                await world.sleep(0.5 * rng.random())  # Its clients append entries too.
                 _reset_connections(leader)
-                await world.sleep(0.5 * chance.random())
+                await world.sleep(0.5 * rng.random())
                 heal()
                 _reset_connections(leader)
-            await world.sleep(0.1 + chance.random())
+            await world.sleep(0.1 + rng.random())
 
     def undo() -> None:
         nonlocal is_active
@@ -67,11 +67,11 @@ def _append_noop(leader: Host) -> None:
 
 def _reset_connections(host: Host) -> None:
     for other in host.world.hosts.values():
-        host.world.ether.reset(host.name, other.name)
+        host.world.network.reset(host.name, other.name)
 
 
 @fault("slow-commands", (5_000, 30_000), weight=2)
-def _slow_commands(injector: Injector, chance: random.Random) -> Undo | None:
+def _slow_commands(injector: Injector, rng: random.Random) -> Undo | None:
     """A command blocks a busy node while the leader compacts its log. Its next commands take milliseconds."""
     world = injector.world
     hosts = [host for host in injector.hosts() if host.up and host.machine is not None]
@@ -86,7 +86,7 @@ def _slow_commands(injector: Injector, chance: random.Random) -> Undo | None:
 
     def fall_behind(host: Host, gate: Gate) -> None:
         _reset_connections(host)
-        world.task(_compact(world, chance)).add_done_callback(lambda _: gate.resume())
+        world.task(_compact(world, rng)).add_done_callback(lambda _: gate.resume())
 
     def undo() -> None:
         for host in hosts:
@@ -97,27 +97,27 @@ def _slow_commands(injector: Injector, chance: random.Random) -> Undo | None:
     return undo if hosts else None
 
 
-async def _compact(world: World, chance: random.Random) -> None:
+async def _compact(world: World, rng: random.Random) -> None:
     """Let the leader take so many snapshots that it removes the entries which it has now."""
     for _ in range(SNAPSHOTS_KNOWN + 1):
         if (leader := world.leader()) is not None:
             _append_noop(leader)
-        await world.sleep(0.5 * chance.random())
+        await world.sleep(0.5 * rng.random())
         if (leader := world.leader()) is not None:
             request(leader, leader.running.snapshot)
 
 
 @fault("bad-snapshot", (3_000, 30_000), weight=2)
-def _bad_snapshot(injector: Injector, chance: random.Random) -> Undo | None:
+def _bad_snapshot(injector: Injector, rng: random.Random) -> Undo | None:
     """A node is isolated until it needs a snapshot. The leader's newest one is damaged, and nobody repairs it."""
     if len(injector.hosts()) < 3:
         return None
-    heal = injector.isolate(injector.any_host(chance))
-    _ = injector.world.task(_compact(injector.world, chance))
+    heal = injector.isolate(injector.any_host(rng))
+    _ = injector.world.task(_compact(injector.world, rng))
 
     def undo() -> None:
         if (leader := injector.world.leader()) is not None:
-            leader.damage_snapshot(chance)
+            leader.damage_snapshot(rng)
         heal()
 
     return undo

@@ -10,7 +10,7 @@ from ...types import NodeId
 from ..env.sampling import pick
 from .injector import Injector, Undo, fault, request
 
-__all__ = ["is_hopeless", "may_be_lost"]
+__all__ = ["is_majority_lost", "may_be_lost"]
 
 TIMEOUT_S = 30
 
@@ -25,7 +25,7 @@ def may_be_lost(injector: Injector, id: NodeId) -> bool:
     return all(2 * len(voters & lost) < len(voters) for voters in sets if voters)
 
 
-def is_hopeless(injector: Injector) -> bool:
+def is_majority_lost(injector: Injector) -> bool:
     """Whether too many voters of the latest configuration have lost their disks, so that only an operator can help."""
     configuration = max(
         (host.raft.configuration for host in injector.running()), key=lambda each: each.version
@@ -35,30 +35,30 @@ def is_hopeless(injector: Injector) -> bool:
 
 
 @fault("members", (50, 3_000), weight=5)
-def _members(injector: Injector, chance: random.Random) -> Undo | None:
+def _members(injector: Injector, rng: random.Random) -> Undo | None:
     """Members are added, promoted, removed or replaced, sometimes several at once. The leader may lose power meanwhile."""
-    knowing = [host for host in injector.running() if host.raft.configuration.voters]
-    if not knowing:
+    configured = [host for host in injector.running() if host.raft.configuration.voters]
+    if not configured:
         return None
-    _revive(injector)
-    host = pick(chance, knowing)
-    change = _drawn(injector, host.raft.configuration, chance)
+    _restart_removed(injector)
+    host = pick(rng, configured)
+    change = _random_change(injector, host.raft.configuration, rng)
     if change is None:
         return None
     request(host, partial(host.running._started().requests.change, change, TIMEOUT_S))
     leader = injector.leader()
-    if leader is None or chance.random() < 0.7:
+    if leader is None or rng.random() < 0.7:
         return lambda: None
-    leader.lose_power_after(int(chance.random() * 10))
+    leader.lose_power_after(int(rng.random() * 10))
 
     def undo() -> None:
-        leader.spare_power()
+        leader.cancel_power_loss()
         injector.start(leader)
 
     return undo
 
 
-def _revive(injector: Injector) -> None:
+def _restart_removed(injector: Injector) -> None:
     """Restart nodes that have lost their disks and are no longer members, as new nodes with their old IDs."""
     others = injector.hosts()
     if not all(host.up for host in others):
@@ -74,14 +74,14 @@ def _revive(injector: Injector) -> None:
             injector.start(host)
 
 
-def _drawn(injector: Injector, configuration: Configuration, chance: random.Random) -> Change | None:
+def _random_change(injector: Injector, configuration: Configuration, rng: random.Random) -> Change | None:
     """A random change, which may be invalid. None: after the change, too many voters would be nodes without their disks."""
 
     def one_of(ids: list[NodeId]) -> list[NodeId]:
-        return [pick(chance, ids)] if ids else []
+        return [pick(rng, ids)] if ids else []
 
     def new(ids: list[NodeId]) -> tuple[Wanted, ...]:
-        voter = chance.random() < 0.8
+        voter = rng.random() < 0.8
         return tuple(Wanted(id, *injector.world.addresses[id], voter) for id in ids)
 
     members = [member.id for member in configuration.members]
@@ -91,7 +91,7 @@ def _drawn(injector: Injector, configuration: Configuration, chance: random.Rand
     dead = [id for id in voters if id in injector.lost]
     add: tuple[Wanted, ...] = ()
     remove: list[NodeId] = []
-    kind = chance.random()
+    kind = rng.random()
     if kind < 0.3:
         add = new(one_of(others))
     elif kind < 0.4:
@@ -101,8 +101,8 @@ def _drawn(injector: Injector, configuration: Configuration, chance: random.Rand
     elif kind < 0.9:
         add, remove = new(one_of(others)), one_of(dead or voters)
     else:
-        add = new([id for id in others if chance.random() < 0.5])
-        remove = [id for id in members if chance.random() < 0.4]
+        add = new([id for id in others if rng.random() < 0.5])
+        remove = [id for id in members if rng.random() < 0.4]
     change = Change(add, tuple(remove), configuration.version)
     if configuration.is_changing or configuration.refusal(change) is not None:
         return change  # The leader refuses the change, or it is already part of the one in progress.

@@ -32,20 +32,20 @@ CLOCKS_NS: Final = (EPOCH_NS, 1_796_200_000 * S)
 
 
 @node_fault("restore")
-def _restore(injector: Injector, host: Host, chance: random.Random) -> Undo | None:
+def _restore(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
     """A backup is taken and restored. The new cluster must have the same state, and accept the old node IDs."""
     if injector.copies is None:
         return None
-    _ = injector.world.task(_back_up_and_restore(host, injector.copies, chance))
+    _ = injector.world.task(_back_up_and_restore(host, injector.copies, rng))
     return lambda: None
 
 
-async def _back_up_and_restore(host: Host, copies: dict[str, DataCopy], chance: random.Random) -> None:
+async def _back_up_and_restore(host: Host, copies: dict[str, DataCopy], rng: random.Random) -> None:
     world, folder, disk = host.world, MemoryDisk(), MemoryDisk()
     commit_index = max((each.raft.commit_index for each in world.hosts.values() if each.up), default=0)
     addresses = [host.address, *world.addresses.values()]
     try:
-        await back_up(addresses, world.client_ports(chance), partial(BackupWriter, folder, BACKUP), TIMEOUT_S)
+        await back_up(addresses, world.client_ports(rng), partial(BackupWriter, folder, BACKUP), TIMEOUT_S)
     except RaftError:
         return  # Other faults have prevented it.
     with open_backup(folder, BACKUP) as backup:
@@ -53,35 +53,35 @@ async def _back_up_and_restore(host: Host, copies: dict[str, DataCopy], chance: 
         why = f"gives a backup up to {details.index}, but {commit_index} was committed before"
         require(details.index >= commit_index, "Restored State", details.node_id, why)
         plan = restoring.plan(backup, host.id, world.addresses[host.id])
-        restoring.restore(backup, plan, disk, chance, world.settings.segment_bytes, pick(chance, CLOCKS_NS))
-    copies["restore"] = DataCopy(host.id, disk, details.index, details.term, chance.getrandbits(48))
+        restoring.restore(backup, plan, disk, rng, world.settings.segment_bytes, pick(rng, CLOCKS_NS))
+    copies["restore"] = DataCopy(host.id, disk, details.index, details.term, rng.getrandbits(48))
 
 
 @node_fault("recover")
-def _recover(injector: Injector, host: Host, chance: random.Random) -> Undo | None:
+def _recover(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
     """A cluster is recovered from a copy of one disk. It must have the same state, and accept the old node IDs."""
     if injector.copies is None:
         return None
-    disk = host._sound_copy()
+    disk = host._undamaged_copy()
     try:
-        rescue.look(disk, chance)
+        rescue.look(disk, rng)
     except ConfigurationError:
         return None  # According to its disk, the node is not a member.
-    found = rescue.rescue(disk, chance, injector.world.settings.segment_bytes, pick(chance, CLOCKS_NS))
-    copy = DataCopy(host.id, disk, found.last_index, found.last_term, chance.getrandbits(48))
+    found = rescue.rescue(disk, rng, injector.world.settings.segment_bytes, pick(rng, CLOCKS_NS))
+    copy = DataCopy(host.id, disk, found.last_index, found.last_term, rng.getrandbits(48))
     injector.copies["recover"] = copy
     return lambda: None
 
 
 @node_fault("snapshot")
-def _snapshot(injector: Injector, host: Host, chance: random.Random) -> Undo:
+def _snapshot(injector: Injector, host: Host, rng: random.Random) -> Undo:
     """A node is asked to take a snapshot now, so that its snapshots differ from those of the others."""
     request(host, host.running.snapshot)
     return lambda: None
 
 
 @node_fault("move", (500, 15_000))
-def _move(injector: Injector, host: Host, chance: random.Random) -> Undo | None:
+def _move(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
     """A node restarts at a new address, and later at its old one. The address that it has left is silent."""
     if injector.world.settings.transport != "tcp":
         return None

@@ -53,7 +53,7 @@ __all__ = [
 
 _SEED: Final = pytest.StashKey[int]()
 _DIGESTS: Final = pytest.StashKey[dict[int, str]]()
-_PICTURE: Final = pytest.StashKey[str]()
+_OVERVIEW: Final = pytest.StashKey[str]()
 _PAGE: Final = pytest.StashKey[str]()
 _RECORDING: Final[pytest.StashKey[Recording]] = pytest.StashKey()
 
@@ -124,12 +124,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--simulate-seeds",
         type=int,
         metavar="N",
-        help="run each simulated test with N seeds, whatever it says",
+        help="run each simulated test with N seeds, regardless of its mark",
     )
     group.addoption(
         "--simulate-digests",
         metavar="FILE",
-        help="for the plugin's own use: write down what each seed came to",
+        help="for the plugin's own use: write the hash of each seed's run",
     )
 
 
@@ -211,9 +211,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
             cluster.settle()
         cluster.check()
     except Exception as error:
-        picture = str(cluster)
-        if picture not in "\n".join((str(error), *getattr(error, "__notes__", ()))):
-            pyfuncitem.stash[_PICTURE] = picture
+        overview = str(cluster)
+        if overview not in "\n".join((str(error), *getattr(error, "__notes__", ()))):
+            pyfuncitem.stash[_OVERVIEW] = overview
         _write_page(pyfuncitem, cluster, error)
         if not pyfuncitem.config.getoption("fulltrace"):
             from .tracebacks import shorten
@@ -281,33 +281,35 @@ def _each_seed(item: pytest.Item, nextitem: pytest.Item | None, seeds: range) ->
         for report in reports:
             took_s[report.when] += report.duration
         if not all(report.passed for report in reports):
-            _tell(item, reports, seed, number, len(seeds))
+            _describe_failure(item, reports, seed, number, len(seeds))
             if not last:
-                reports += _take_down(item, nextitem)
+                reports += _tear_down(item, nextitem)
             break
     for report in reports:
         report.duration = took_s[report.when]
     return reports
 
 
-def _take_down(item: pytest.Item, nextitem: pytest.Item | None) -> list[pytest.TestReport]:
+def _tear_down(item: pytest.Item, nextitem: pytest.Item | None) -> list[pytest.TestReport]:
     """Tear down shared fixtures that the next test does not need. Returns a report if this fails."""
     ended = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), "teardown")
     return [] if ended.excinfo is None else [pytest.TestReport.from_item_and_call(item, ended)]
 
 
-def _tell(item: pytest.Item, reports: list[pytest.TestReport], seed: int, number: int, of: int) -> None:
+def _describe_failure(
+    item: pytest.Item, reports: list[pytest.TestReport], seed: int, number: int, of: int
+) -> None:
     for report in reports:
         if report.failed:
             before = f"after {number - 1} that passed" if number > 1 else "the first"
-            told = (
+            text = (
                 f"seed {seed} fails, {before}, of {of}\nalone: pytest '{item.nodeid}' --simulate-seed {seed}"
             )
             if (page := item.stash.get(_PAGE, None)) is not None:
-                told += f"\npage of the run: {page}"
-            report.sections.insert(0, ("simulation", told))
-            if report.when == "call" and (picture := item.stash.get(_PICTURE, None)) is not None:
-                report.sections.insert(1, ("cluster", picture))
+                text += f"\npage of the run: {page}"
+            report.sections.insert(0, ("simulation", text))
+            if report.when == "call" and (overview := item.stash.get(_OVERVIEW, None)) is not None:
+                report.sections.insert(1, ("cluster", overview))
 
 
 # -- the order of sets
@@ -342,7 +344,7 @@ def _differs(item: pytest.Item, digests: dict[int, str]) -> str | None:
             sys.executable,
             "-m",
             "pytest",
-            *_as_here(config),
+            *_inherited_options(config),
             which,
             f"--simulate-digests={file}",
             item.nodeid,
@@ -367,14 +369,14 @@ def _differs(item: pytest.Item, digests: dict[int, str]) -> str | None:
         if there.get(str(seed)) != digest:
             return (
                 f"seed {seed} is another run in a process with PYTHONHASHSEED={hash_seed}: the order of a set, or an address in "
-                "memory, reaches what the state machine does or what the test asks of it, or the test draws otherwise than "
+                "memory, affects the state machine or the requests of the test, or the test uses random numbers that are not "
                 "from cluster.chance.\nIterate over sorted(...), or keep a dict, which has an order of its own.\n"
                 f"alone: PYTHONHASHSEED={hash_seed} pytest '{item.nodeid}' --simulate-seed {seed}"
             )
     return None
 
 
-def _as_here(config: pytest.Config) -> list[str]:
+def _inherited_options(config: pytest.Config) -> list[str]:
     """The options with which another pytest process finds the same test."""
     options = [
         "-q",

@@ -28,7 +28,7 @@ from ..env.gate import Gate, spend_command_time
 from ..env.sampling import pick
 from ..world import Host, World
 
-__all__ = ["Call", "DictWorkload", "Past", "SlowObjects", "fits"]
+__all__ = ["Call", "DictWorkload", "Revisions", "SlowObjects", "fits"]
 
 
 KEYS: Final = ("a/1", "a/2", "b/1")
@@ -46,7 +46,7 @@ No run leaves a cluster without a leader for this long after its last fault.
 STAY_S: Final = 6.0
 """The maximum time in seconds that a watcher stays at one node."""
 
-LOOK_S: Final = 0.05
+POLL_S: Final = 0.05
 """The interval in seconds at which a client checks for a response, or for a crash of its node."""
 
 _Kind: TypeAlias = Literal["get", "put", "put_if", "swap", "delete"]
@@ -72,11 +72,11 @@ class Call:
     applied: int = 0
     status: Literal["ok", "none", "unknown"] = "unknown"
     result: Any = None
-    is_over: bool = False
+    is_done: bool = False
 
 
 @dataclass
-class Past:
+class Revisions:
     """All changes in order, with the changes of each key in `by_key`."""
 
     changes: Sequence[Item]
@@ -134,7 +134,7 @@ class DictWorkload:
         self._turns: Counter[str] = Counter()
         self._handles: dict[Gate, Dict[str]] = {}
         self._until_ns = 0
-        self._known_in_peace = 0
+        self._known_at_end = 0
         self.entry_type: Any = self.machine().signature.command
 
     def machine(self) -> Objects:
@@ -151,20 +151,20 @@ class DictWorkload:
         watchers = [self._watcher(prefix, self.world.fork()) for prefix in PREFIXES]
         self._tasks = [self.world.task(one) for one in (*clients, *watchers)]
 
-    async def _client(self, chance: random.Random) -> None:
+    async def _client(self, rng: random.Random) -> None:
         """Perform one operation after the other, each through any node."""
         while True:
-            await self.world.sleep(5 * self._pause_s * chance.random() ** 4)
+            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
             if self.world.loop.now_ns >= self._until_ns:
-                self._known_in_peace = self._known
+                self._known_at_end = self._known
                 return
-            if (host := self.world.any_member(chance)) is not None:
-                call = self._call(chance)
+            if (host := self.world.any_member(rng)) is not None:
+                call = self._call(rng)
                 self._calls.append(call)
                 gate = host.gate
-                self._enter(host, partial(self._ask, host, call))
-                while not (call.is_over or gate.fallen):
-                    await self.world.sleep(LOOK_S)
+                self._enter(host, partial(self._execute, host, call))
+                while not (call.is_done or gate.crashed):
+                    await self.world.sleep(POLL_S)
                 self.counts[call.status] += 1
 
     def _enter(self, host: Host, what: Callable[[], Coroutine[Any, Any, None]]) -> list[asyncio.Task[None]]:
@@ -173,15 +173,15 @@ class DictWorkload:
         host.gate.enter(lambda: begun.append(self.world.task(what())))
         return begun
 
-    def _call(self, chance: random.Random) -> Call:
-        kind = pick(chance, KINDS)
-        key = pick(chance, KEYS)
-        value = None if kind in ("get", "delete") or chance.random() < 0.1 else f"{len(self._calls)}."
+    def _call(self, rng: random.Random) -> Call:
+        kind = pick(rng, KINDS)
+        key = pick(rng, KEYS)
+        value = None if kind in ("get", "delete") or rng.random() < 0.1 else f"{len(self._calls)}."
         if kind.startswith("put"):
             value = f"{len(self._calls)}."
         seen = self._seen.get(key)
         expected = (seen.revision if seen else 0) if kind == "put_if" else (seen.value if seen else None)
-        ttl_s = pick(chance, TTLS_S) if value is not None and chance.random() < 0.3 else 0
+        ttl_s = pick(rng, TTLS_S) if value is not None and rng.random() < 0.3 else 0
         return Call(kind, key, value, expected, ttl_s, self.world.loop.now_ns, self._known)
 
     def _handle(self, host: Host) -> Dict[str]:
@@ -192,7 +192,7 @@ class DictWorkload:
             Objects([handle]).bind(host.running)
         return handle
 
-    async def _ask(self, host: Host, call: Call) -> None:
+    async def _execute(self, host: Host, call: Call) -> None:
         try:
             call.result = await _send(self._handle(host), call)
         except NotAppended:
@@ -208,20 +208,20 @@ class DictWorkload:
                 self._known = max(self._known, call.result.revision)
             elif type(call.result) is int:  # a revision, not the bool of `swap` or `delete`
                 self._known = max(self._known, call.result)
-        call.is_over = True
+        call.is_done = True
 
-    async def _watcher(self, prefix: str, chance: random.Random) -> None:
+    async def _watcher(self, prefix: str, rng: random.Random) -> None:
         """Watch a prefix, and change the node from time to time, because a node may crash or stay disconnected."""
         end_ns = self._until_ns + round((self.patience_s - 1) * S)
         while self.world.loop.now_ns < end_ns:
-            await self.world.sleep(chance.random())
+            await self.world.sleep(rng.random())
             # After the faults, use the leader: a follower may need longer than `patience_s` to catch up.
             leader = self.world.leader() if self.world.loop.now_ns >= self._until_ns else None
-            if (host := leader or self.world.any_member(chance)) is not None:
+            if (host := leader or self.world.any_member(rng)) is not None:
                 self._turns[prefix] += 1
-                watching = self._enter(host, partial(self._watch, host, prefix, self._turns[prefix]))
-                await self.world.sleep(STAY_S * chance.random())
-                for task in watching:
+                current_loop = self._enter(host, partial(self._watch, host, prefix, self._turns[prefix]))
+                await self.world.sleep(STAY_S * rng.random())
+                for task in current_loop:
                     task.cancel()
 
     async def _watch(self, host: Host, prefix: str, turn: int) -> None:
@@ -242,25 +242,27 @@ class DictWorkload:
         """Compare the final state machines, all results and all watched changes. Raises AssertionError."""
         states = [_state(host.machine) for host in hosts]
         assert all(state == states[0] for state in states), "all dictionaries are the same"
-        past = Past(states[0][0])
-        assert [item.revision for item in past.changes] == list(range(1, len(past.changes) + 1)), (
+        revisions = Revisions(states[0][0])
+        assert [item.revision for item in revisions.changes] == list(range(1, len(revisions.changes) + 1)), (
             "each change has the next revision"
         )
-        written = Counter(item.value for item in past.changes if not item.is_gone)
+        written = Counter(item.value for item in revisions.changes if not item.is_gone)
         assert set(written.values()) <= {1}, f"nothing is written twice: {written.most_common(1)}"
         for call in self._calls:
             if call.status == "ok":
-                assert fits(call, past), f"the dictionary is linearizable: {call} among {past.seen_by(call)}"
+                assert fits(call, revisions), (
+                    f"the dictionary is linearizable: {call} among {revisions.seen_by(call)}"
+                )
             elif call.status == "none" and call.value is not None:
                 assert call.value.encode() not in written, f"a failed call has no effect: {call}"
-        self._check_ends(past)
+        self._check_ends(revisions)
         for prefix, seen in self.watched.items():
-            self._check_watched(prefix, seen, past)
+            self._check_watched(prefix, seen, revisions)
 
-    def _check_ends(self, past: Past) -> None:
+    def _check_ends(self, revisions: Revisions) -> None:
         puts = {call.value.encode(): call for call in self._calls if call.value is not None}
         now_ns = self.world.loop.now_ns
-        for items in past.by_key.values():
+        for items in revisions.by_key.values():
             for item, later in zip(items, [*items[1:], None], strict=True):
                 call = puts.get(item.value)
                 if call is None:
@@ -276,14 +278,14 @@ class DictWorkload:
                         f"no key ends early: {item} after {lasted_s} s"
                     )
 
-    def _check_watched(self, prefix: str, seen: Sequence[Change[str]], past: Past) -> None:
+    def _check_watched(self, prefix: str, seen: Sequence[Change[str]], revisions: Revisions) -> None:
         there = [
             Change(item.revision, item.key, None if item.is_gone else item.value.decode())
-            for item in past.changes
+            for item in revisions.changes
             if item.key.startswith(prefix)
         ]
         assert list(seen) == there[: len(seen)], f"a watch returns each change once, in order: {prefix!r}"
-        missed = [change for change in there[len(seen) :] if change.revision <= self._known_in_peace]
+        missed = [change for change in there[len(seen) :] if change.revision <= self._known_at_end]
         assert not missed, f"a watch returns every change: not {missed[0]}"
 
 
@@ -307,9 +309,9 @@ def _state(machine: Any) -> tuple[list[Item], dict[str, Item]]:
     return dictionary.changes, dict(dictionary.items)
 
 
-def fits(call: Call, past: Past) -> bool:
+def fits(call: Call, revisions: Revisions) -> bool:
     """Whether the result is correct at one position in the order of changes."""
-    seen = past.seen_by(call)
+    seen = revisions.seen_by(call)
     steps = list(pairwise(seen))
     match call.kind:
         case "get":

@@ -194,7 +194,7 @@ class HoldingWorkload:
                 process = _Process(host.running, host.gate, _any_of(TTLS_S, chance), self._deliveries)
                 lives: list[asyncio.Task[None]] = []
                 host.gate.enter(lambda: lives.append(self.world.task(self._live(process, chance))))  # noqa: B023
-                while not host.gate.fallen and not (lives and lives[0].done()):
+                while not host.gate.crashed and not (lives and lives[0].done()):
                     await self.world.sleep(LOOK_S)
 
     async def _live(self, process: _Process, chance: random.Random) -> None:
@@ -294,7 +294,7 @@ class HoldingWorkload:
         self._held = {
             held: (name, gate)
             for held, (name, gate) in self._held.items()
-            if not gate.fallen and held.is_held
+            if not gate.crashed and held.is_held
         }
         return self._held
 

@@ -62,7 +62,7 @@ REMOTE: Final = 0.25
 """The share of the connections that go through a client process, which itself retries at other nodes."""
 
 _Api: TypeAlias = "MachineApi[Any, Any, Any, Any]"
-_Question: TypeAlias = Command | Get
+_Request: TypeAlias = Command | Get
 _ENCODER: Final = msgspec.msgpack.Encoder()
 
 
@@ -84,10 +84,10 @@ class _Call:
     """
 
     client: int
-    question: _Question
+    request: _Request
     gate: Gate
     call_ns: int
-    give_up_ns: int
+    deadline_ns: int
     return_ns: int = 0
     status: Status | None = None
     result: Value | None = None
@@ -128,7 +128,7 @@ class KvWorkload:
     def __init__(self, world: World, *, clients: int = 5, rate_per_s: float = 5.0) -> None:
         self.world = world
         self.counts: Counter[str] = Counter()
-        self._chance = world.fork()
+        self._rng = world.fork()
         self._clients = clients
         self._interval_ns = round(S * clients / rate_per_s)
         self._calls: list[_Call] = []
@@ -156,7 +156,7 @@ class KvWorkload:
         """Let the clients send requests for this many seconds."""
         self._until_ns = self.world.loop.now_ns + round(seconds * S)
         for _ in range(self._clients):
-            self._soon(_Client(self._number()))
+            self._schedule(_Client(self._number()))
         _ = self.world.task(self._run_remote(seconds))
 
     async def _run_remote(self, seconds: float) -> None:
@@ -172,44 +172,44 @@ class KvWorkload:
         self._numbers += 1
         return self._numbers
 
-    def _soon(self, client: _Client) -> None:
-        when_ns = self.world.loop.now_ns + int(5 * self._interval_ns * self._chance.random() ** 4)
+    def _schedule(self, client: _Client) -> None:
+        when_ns = self.world.loop.now_ns + int(5 * self._interval_ns * self._rng.random() ** 4)
         if when_ns < self._until_ns:
             self.world.loop.call_at_ns(when_ns, lambda: self._work(client))
 
     def _work(self, client: _Client) -> None:
-        if client.link is None or client.link[1].fallen or self._chance.random() < 0.05:
-            client.link = self._linked()
+        if client.link is None or client.link[1].crashed or self._rng.random() < 0.05:
+            client.link = self._connect()
         if client.link is None:
-            self._soon(client)
+            self._schedule(client)
             return
         node, gate = client.link
         now_ns = self.world.loop.now_ns
-        timeout_s = 0.3 + (self.patience_s - 1.5) * self._chance.random() ** 2
-        question = self._question()
-        call = _Call(client.number, question, gate, now_ns, now_ns + round((timeout_s + 0.5) * S))
+        timeout_s = 0.3 + (self.patience_s - 1.5) * self._rng.random() ** 2
+        request = self._request()
+        call = _Call(client.number, request, gate, now_ns, now_ns + round((timeout_s + 0.5) * S))
         self._calls.append(call)
-        if isinstance(question, Get):
-            kind = self._chance.random()
+        if isinstance(request, Get):
+            kind = self._rng.random()
             if kind < STALE:
-                call.read = Stale(0.02 + 3 * self._chance.random() ** 3)
+                call.read = Stale(0.02 + 3 * self._rng.random() ** 3)
             elif kind < LEASED:
                 call.read = Leased()
 
         def respond(result: Result[Value | None]) -> None:
             # Ignore responses of a node that has crashed.
-            if call.status is None and not gate.fallen:
+            if call.status is None and not gate.crashed:
                 self._answered(client, call, result)
 
-        def ask() -> None:
-            if isinstance(question, Get):
-                node.submit_query(question, respond, timeout_s, call.read)
+        def submit() -> None:
+            if isinstance(request, Get):
+                node.submit_query(request, respond, timeout_s, call.read)
             else:
-                node.submit_command(question, respond, timeout_s)
+                node.submit_command(request, respond, timeout_s)
 
-        gate.enter(ask)
+        gate.enter(submit)
         self._watch(client, call)
-        if self._chance.random() < BURSTS:
+        if self._rng.random() < BURSTS:
             gate.enter(lambda: self._burst(node, gate))
 
     def _burst(self, node: _Api, gate: Gate) -> None:
@@ -219,31 +219,31 @@ class KvWorkload:
             error = future.exception()
             if error is None:
                 call.status, call.result = "ok", future.result()
-            elif isinstance(error, NotAppended) and not gate.fallen:
+            elif isinstance(error, NotAppended) and not gate.crashed:
                 call.status = "fail"
 
-        for _ in range(int(self._chance.random() * BURST_MAX)):
+        for _ in range(int(self._rng.random() * BURST_MAX)):
             put = Put("burst", len(self._burst_calls))
-            call = _Call(0, put, gate, call_ns=0, give_up_ns=0)
+            call = _Call(0, put, gate, call_ns=0, deadline_ns=0)
             self._burst_calls.append(call)
             node.apply(put).add_done_callback(partial(respond, call))
 
-    def _linked(self) -> tuple[_Api, Gate] | None:
+    def _connect(self) -> tuple[_Api, Gate] | None:
         """Choose a random node that runs and is a member, or the client process."""
-        if self._remote is not None and self._chance.random() < REMOTE:
+        if self._remote is not None and self._rng.random() < REMOTE:
             return self._remote
-        host = self.world.any_member(self._chance)
+        host = self.world.any_member(self._rng)
         return None if host is None else (host.running, host.gate)
 
-    def _question(self) -> _Question:
+    def _request(self) -> _Request:
         while len(self._weights) < KEYS:
             self._fresh += 1
             self._weights[f"key {self._fresh}"] = 0
-        key = pick(self._chance, list(self._weights))
+        key = pick(self._rng, list(self._weights))
         self._weigh(key, 1)
         self._values += 1
         value = f"{self._values}."
-        kind = self._chance.random()
+        kind = self._rng.random()
         if kind < 0.35:
             return Get(key)
         if kind < 0.6:
@@ -266,7 +266,7 @@ class KvWorkload:
         now_ns = self.world.loop.now_ns
         if call.status is not None:
             return
-        if call.gate.fallen or now_ns >= call.give_up_ns:
+        if call.gate.crashed or now_ns >= call.deadline_ns:
             self._finish(client, call, "unknown", "no answer")
         else:
             self.world.loop.call_at_ns(now_ns + WATCH_NS, lambda: self._watch(client, call))
@@ -275,24 +275,24 @@ class KvWorkload:
         match result:
             case Ok(value):
                 call.result = value
-                if call.question.key in self._weights:
-                    self._known[call.question.key] = _after(call.question, value)
-                swap = call.question
+                if call.request.key in self._weights:
+                    self._known[call.request.key] = _after(call.request, value)
+                swap = call.request
                 call.mismatch = isinstance(swap, CompareAndSet) and value != swap.old
                 self._finish(client, call, "fail" if call.mismatch else "ok", "ok")
             case Err(error):
-                certain = isinstance(error, NotAppended) or isinstance(call.question, Get)
+                certain = isinstance(error, NotAppended) or isinstance(call.request, Get)
                 self._finish(client, call, "fail" if certain else "unknown", type(error).__name__)
 
-    def _finish(self, client: _Client, call: _Call, status: Status, told: str) -> None:
-        self.counts[told] += 1
+    def _finish(self, client: _Client, call: _Call, status: Status, outcome: str) -> None:
+        self.counts[outcome] += 1
         call.status, call.return_ns = status, self.world.loop.now_ns
-        if told != "ok":
+        if outcome != "ok":
             client.link = None
         if status == "unknown":
             client.number = self._number()
-            self._weigh(call.question.key, UNKNOWN_WEIGHT)
-        self._soon(client)
+            self._weigh(call.request.key, UNKNOWN_WEIGHT)
+        self._schedule(client)
 
     # -- after the run
 
@@ -304,7 +304,7 @@ class KvWorkload:
         assert all(call.status is not None for call in self._calls), "every operation has an outcome"
         verdict = check_history(self.history)
         assert not verdict.violations, f"the history is not linearizable: {verdict.violations[0]}"
-        assert not verdict.undecided, f"too much is possible to decide: {verdict.undecided}"
+        assert not verdict.undecided, f"the linearizability check is undecided: {verdict.undecided}"
         replayed = Machine()
         results: dict[Command, list[Value | None]] = {}
         for entry in log:
@@ -318,26 +318,26 @@ class KvWorkload:
                 f"each entry is applied once, in the order of the log: node {host.id}"
             )
         for call in (*self._calls, *self._burst_calls):
-            if not isinstance(call.question, Get | Delete):
-                _check_effect(call, results.get(call.question, []))
+            if not isinstance(call.request, Get | Delete):
+                _check_effect(call, results.get(call.request, []))
 
 
 def _check_effect(call: _Call, results: list[Value | None]) -> None:
     """Check the effect of one operation. Each value is written by one operation only, so the log shows whether it took effect."""
-    assert len(results) <= 1, f"nothing is applied twice: {call.question}"
+    assert len(results) <= 1, f"nothing is applied twice: {call.request}"
     if call.status == "ok" or call.mismatch:
         assert results == [call.result], (
-            f"a call gets its own result: {call.question} got {call.result!r}, not {results}"
+            f"a call gets its own result: {call.request} got {call.result!r}, not {results}"
         )
     elif call.status == "fail":
-        assert not results, f"a failed call has no effect: {call.question}"
+        assert not results, f"a failed call has no effect: {call.request}"
 
 
 def _operation(call: _Call, number: int) -> Operation:
     assert call.status is not None, "an operation in a history has an outcome"
     op: OperationKind
     value: Any
-    match call.question:
+    match call.request:
         case Get():
             op, value = "get", call.result
         case Put(_, new):
@@ -357,7 +357,7 @@ def _operation(call: _Call, number: int) -> Operation:
     return Operation(
         client=client,
         op=op,
-        key=call.question.key,
+        key=call.request.key,
         value=value,
         status=call.status,
         call_ns=call_ns,
@@ -367,11 +367,11 @@ def _operation(call: _Call, number: int) -> Operation:
     )
 
 
-def _after(question: _Question, result: Value | None) -> Value | None:
+def _after(request: _Request, result: Value | None) -> Value | None:
     """The value of the key after an operation, given the result of the state machine."""
     machine = KeyValue()
     if result is not None:
-        machine.apply(Put(question.key, result))
-    if not isinstance(question, Get):
-        machine.apply(question)
-    return machine.query(Get(question.key))
+        machine.apply(Put(request.key, result))
+    if not isinstance(request, Get):
+        machine.apply(request)
+    return machine.query(Get(request.key))

@@ -29,10 +29,10 @@ __all__ = ["LogWorkload"]
 BURST: Final = 50
 """The maximum number of additional requests in a burst."""
 
-PURSUED: Final = 0.5
+FOLLOW_UPS: Final = 0.5
 """The fraction of acknowledged appends after which another client sends a request to another node."""
 
-TOGETHER: Final = 0.5
+GROUPED: Final = 0.5
 """The fraction of requests that are sent in a group, if they can be grouped."""
 
 LEASED: Final = 0.25
@@ -91,9 +91,9 @@ class LogWorkload:
         self.world = world
         self.counts: Counter[str] = Counter()
         self.operations: list[_Operation] = []
-        self._chance = world.fork()
+        self._rng = world.fork()
         self._clients = clients
-        self._interval_ns = round(S * clients * (1 + 0.01 * BURST) * (1 + 0.5 * PURSUED) / rate_per_s)
+        self._interval_ns = round(S * clients * (1 + 0.01 * BURST) * (1 + 0.5 * FOLLOW_UPS) / rate_per_s)
         self._values = 0
         self._channels = 0
         self._connections: dict[int, _Connection] = {}
@@ -109,30 +109,30 @@ class LogWorkload:
         """Let the clients send requests for this many seconds."""
         self._until_ns = self.world.loop.now_ns + round(seconds * S)
         for client in range(self._clients):
-            self._soon(client)
+            self._schedule(client)
 
-    def _soon(self, client: int) -> None:
-        when_ns = self.world.loop.now_ns + int(self._interval_ns * 2 * self._chance.random())
+    def _schedule(self, client: int) -> None:
+        when_ns = self.world.loop.now_ns + int(self._interval_ns * 2 * self._rng.random())
         if when_ns < self._until_ns:
             self.world.loop.call_at_ns(when_ns, lambda: self._work(client))
 
     def _work(self, client: int) -> None:
         """Send a request, and sometimes a burst of requests, so that a leader is likely to have uncommitted entries."""
-        self._soon(client)
-        self._send(client, self._request(self._chance.random()))
-        if self._chance.random() < 0.02:
-            step_ns = int(max(0.0, self._chance.random() - 0.3) * 10_000_000)
-            for place in range(int(self._chance.random() * BURST)):
-                self._send_later(client, self._chance.random(), place * step_ns)
+        self._schedule(client)
+        self._send(client, self._request(self._rng.random()))
+        if self._rng.random() < 0.02:
+            step_ns = int(max(0.0, self._rng.random() - 0.3) * 10_000_000)
+            for position in range(int(self._rng.random() * BURST)):
+                self._send_later(client, self._rng.random(), position * step_ns)
 
-    def _pursue(self, host: Host) -> None:
+    def _follow_up(self, host: Host) -> None:
         """Send a request to another node soon after this one acknowledged an append that the other may not know yet."""
         elsewhere = [client for client, other in self._connections.items() if other.host is not host]
         if not elsewhere:
             return
-        client = pick(self._chance, elsewhere)
-        kind = 0.0 if self._chance.random() < 0.5 else READ
-        self._send_later(client, kind, int(5_000_000 * self._chance.random()))
+        client = pick(self._rng, elsewhere)
+        kind = 0.0 if self._rng.random() < 0.5 else READ
+        self._send_later(client, kind, int(5_000_000 * self._rng.random()))
 
     def _send_later(self, client: int, kind: float, delay_ns: int) -> None:
         self.world.loop.call_later_ns(delay_ns, lambda: self._send(client, self._request(kind)))
@@ -141,9 +141,9 @@ class LogWorkload:
         connection = self._connections.get(client)
         if (
             connection is None
-            or connection.gate.fallen
+            or connection.gate.crashed
             or self._is_stuck(connection)
-            or self._chance.random() < 0.02
+            or self._rng.random() < 0.02
         ):
             connection = self._connect(client)
         if connection is None:
@@ -166,12 +166,12 @@ class LogWorkload:
 
     def _connect(self, client: int) -> _Connection | None:
         up = [host for host in self.world.hosts.values() if host.up]
-        if self._chance.random() < 0.9:
+        if self._rng.random() < 0.9:
             # The other requests may go to nodes that are not members, which must reject them.
             up = [host for host in up if host.is_member]
         if not up:
             return None
-        host = pick(self._chance, up)
+        host = pick(self._rng, up)
         self._channels += 1
         channel: _Channel = Channel(lambda request: isinstance(request, IndexRange))
         self._connections[client] = _Connection(self._channels, host, host.gate, channel)
@@ -180,16 +180,14 @@ class LogWorkload:
     def _request(self, kind: float) -> ClientRequest[str]:
         if kind < READ:
             newest = self._known[-1][0]
-            end = max(1, newest - int(self._chance.random() ** 2 * newest))
-            return IndexRange(
-                max(1, end - int(self._chance.random() * 20)), end + int(self._chance.random() * 3)
-            )
+            end = max(1, newest - int(self._rng.random() ** 2 * newest))
+            return IndexRange(max(1, end - int(self._rng.random() * 20)), end + int(self._rng.random() * 3))
         entries = []
-        for _ in range(1 + int(self._chance.random() ** 4 * 4)):
+        for _ in range(1 + int(self._rng.random() ** 4 * 4)):
             self._values += 1
-            entries.append(f"entry {self._values} " + "x" * int(self._chance.random() ** 6 * 2_000))
+            entries.append(f"entry {self._values} " + "x" * int(self._rng.random() ** 6 * 2_000))
         if kind < CONDITIONAL:
-            last = self._known[-1 - int(self._chance.random() ** 4 * min(3, len(self._known)))]
+            last = self._known[-1 - int(self._rng.random() ** 4 * min(3, len(self._known)))]
             return AppendRequest(entries, *last)
         return AppendRequest(entries)
 
@@ -200,34 +198,34 @@ class LogWorkload:
             return
         while (taken := channel.take()) is not None:
             ticket, request = taken
-            self._ask(host, request, self._chance.random(), self._responder(connection, ticket))
+            self._submit(host, request, self._rng.random(), self._responder(connection, ticket))
         self._collect(connection)
 
-    def _ask(self, host: Host, request: ClientRequest[str], patience: float, respond: Respond) -> None:
+    def _submit(self, host: Host, request: ClientRequest[str], share: float, respond: Respond) -> None:
         """Send a request to a node, with its own timeout or in a group with other requests of the same loop iteration."""
         node = host.running
         match request:
-            case AppendRequest(entries=[entry], prev_log_index=None) if patience < TOGETHER:
+            case AppendRequest(entries=[entry], prev_log_index=None) if share < GROUPED:
                 self._when_done(node.propose(entry), lambda entry: respond(Ok([entry])), respond)
-            case IndexRange(start, end) if patience < TOGETHER:
-                read = Leased() if patience < LEASED else None
+            case IndexRange(start, end) if share < GROUPED:
+                read = Leased() if share < LEASED else None
                 self._when_done(
                     node.index_range(start, end, read=read), lambda entries: respond(Ok(entries)), respond
                 )
             case _:
-                node.submit(request, respond, 0.3 + (self.patience_s - 1) * patience**2)
+                node.submit(request, respond, 0.3 + (self.patience_s - 1) * share**2)
 
-    def _when_done(self, asked: asyncio.Future[R], succeed: Callable[[R], None], respond: Respond) -> None:
-        def done(asked: asyncio.Future[R]) -> None:
-            error = asked.exception()
+    def _when_done(self, future: asyncio.Future[R], succeed: Callable[[R], None], respond: Respond) -> None:
+        def done(future: asyncio.Future[R]) -> None:
+            error = future.exception()
             if error is None:
-                succeed(asked.result())
+                succeed(future.result())
             elif isinstance(error, RaftError):
                 respond(Err(error))
             else:
                 self.world.loop.abort(error)
 
-        asked.add_done_callback(done)
+        future.add_done_callback(done)
 
     def _responder(self, connection: _Connection, ticket: Ticket[Response[str]]) -> Respond:
         def respond(response: Response[str]) -> None:
@@ -248,8 +246,8 @@ class LogWorkload:
                     self.counts["ok"] += 1
                     if entries and entries[-1].index > self._known[-1][0]:
                         self._known.append((entries[-1].index, entries[-1].term))
-                    if isinstance(operation.request, AppendRequest) and self._chance.random() < PURSUED:
-                        self._pursue(connection.host)
+                    if isinstance(operation.request, AppendRequest) and self._rng.random() < FOLLOW_UPS:
+                        self._follow_up(connection.host)
                 case Err(error):
                     self.counts[type(error).__name__] += 1
                     if isinstance(error, LogMismatch) and error.last_index > self._known[-1][0]:
@@ -265,7 +263,7 @@ class LogWorkload:
             case _:
                 return
         if self.world.is_committed is not None and not self.world.is_committed(index, term):
-            self.world.loop.abort(AssertionError(f"told before it is committed: {response}"))
+            self.world.loop.abort(AssertionError(f"a response contains an uncommitted entry: {response}"))
 
     # -- after the run
 
@@ -281,11 +279,11 @@ class _Check:
     def __init__(self, log: Sequence[Entry[str]], operations: Sequence[_Operation]) -> None:
         self._log = log
         self._at = {entry.index: entry for entry in log}
-        self._place = {entry.value: place for place, entry in enumerate(log)}
+        self._positions = {entry.value: position for position, entry in enumerate(log)}
         self._operations = operations
 
     def run(self) -> None:
-        assert len(self._place) == len(self._log), "nothing is applied twice: a value is in the log twice"
+        assert len(self._positions) == len(self._log), "nothing is applied twice: a value is in the log twice"
         for operation in self._operations:
             match operation.request, operation.response:
                 case AppendRequest() as request, Ok(entries):
@@ -301,27 +299,27 @@ class _Check:
 
     def _appended(self, request: AppendRequest[str], entries: Sequence[Entry[str]]) -> None:
         assert [entry.value for entry in entries] == list(request.entries), (
-            "an answer holds what was asked for"
+            "a response contains the entries of its request"
         )
         for entry in entries:
             assert self._at.get(entry.index) == entry, f"an acknowledged entry is lost: {entry.index}"
-        self._together(request)
+        self._consecutive(request)
         if request.condition is not None:
-            first = self._place[request.entries[0]]
+            first = self._positions[request.entries[0]]
             before = (self._log[first - 1].index, self._log[first - 1].term) if first else (0, 0)
             assert request.condition == before, (
                 f"a condition {request.condition} did not hold at {entries[0].index}"
             )
 
     def _not_appended(self, request: AppendRequest[str], response: Response[str] | None) -> None:
-        there = [value in self._place for value in request.entries]
-        assert all(there) or not any(there), "a request is carried out as a whole or not at all"
+        there = [value in self._positions for value in request.entries]
+        assert all(there) or not any(there), "a request is appended completely or not at all"
         if all(there):
             error = response.error if isinstance(response, Err) else None
             assert not isinstance(error, NotAppended), (
-                f"it was said to be without effect, and is in the log: {error}"
+                f"a request that failed with NotAppended is in the log: {error}"
             )
-            self._together(request)
+            self._consecutive(request)
         if isinstance(response, Err) and isinstance(response.error, LogMismatch):
             last = response.error.last_index, response.error.last_term
             assert last != request.condition, "a mismatch names another entry than the condition"
@@ -330,9 +328,9 @@ class _Check:
                 f"a mismatch names {last}: no entry"
             )
 
-    def _together(self, request: AppendRequest[str]) -> None:
-        places = [self._place[value] for value in request.entries]
-        assert places == list(range(places[0], places[0] + len(places))), (
+    def _consecutive(self, request: AppendRequest[str]) -> None:
+        positions = [self._positions[value] for value in request.entries]
+        assert positions == list(range(positions[0], positions[0] + len(positions))), (
             "the entries of a request are consecutive"
         )
 
@@ -379,7 +377,12 @@ class _Check:
         """Check that the entries of one channel are in the log in the order in which they were sent."""
         last: dict[int, int] = {}
         for operation in self._operations:
-            if isinstance(operation.request, AppendRequest) and operation.request.entries[0] in self._place:
-                place = self._place[operation.request.entries[0]]
-                assert place > last.get(operation.channel, -1), "appends of one channel are in sending order"
-                last[operation.channel] = place
+            if (
+                isinstance(operation.request, AppendRequest)
+                and operation.request.entries[0] in self._positions
+            ):
+                position = self._positions[operation.request.entries[0]]
+                assert position > last.get(operation.channel, -1), (
+                    "appends of one channel are in sending order"
+                )
+                last[operation.channel] = position

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ...core.version_numbers import program_of
-from ..records import BatchRef, Place, Step, Wrote
+from ..records import BatchRef, EntryId, Step, Wrote
 from .rules import Violation
-from .servers import Log, Message, Server, Stable, State, is_quorum, listed, voter_sets
+from .servers import Log, Message, Server, Stable, State, format_voters, is_quorum, voter_sets
 
-__all__ = ["believes", "commit", "matches", "verify", "write"]
+__all__ = ["check_voters", "commit", "matches", "verify", "write"]
 
 
 def write(state: State, node: int, server: Server, record: Step, wrote: Wrote) -> None:
@@ -22,7 +22,7 @@ def write(state: State, node: int, server: Server, record: Step, wrote: Wrote) -
     log, stages = server.log, []
     term, voted_for = _last_write(server)
     if wrote.base is not None:
-        log = _begin_anew(state, node, server, record, wrote.base)
+        log = _install_snapshot(state, node, server, record, wrote.base)
         stages.append(Stable(term, voted_for, log))
     if wrote.truncate_after is not None:
         cut = log.upto(wrote.truncate_after)
@@ -63,7 +63,7 @@ def write(state: State, node: int, server: Server, record: Step, wrote: Wrote) -
     server.log = log
 
 
-def _begin_anew(state: State, node: int, server: Server, record: Step, base: Place) -> Log:
+def _install_snapshot(state: State, node: int, server: Server, record: Step, base: EntryId) -> Log:
     """Check and apply InstallSnapshot: the old log is contained in the snapshot, or conflicts with it (Figure 13)."""
     index, term = base
     wanted = server.log.term_at(index) != term and index > server.commit_index
@@ -85,7 +85,9 @@ def _reconfigure(node: int, server: Server, record: Step, log: Log, ref: BatchRe
     allowed = after == (before, frozenset()) if old else after[1] == before
     if not allowed:
         raise Violation(
-            "Configuration", node, f"changes the voters from {listed(log.voters)} to {listed(after)}"
+            "Configuration",
+            node,
+            f"changes the voters from {format_voters(log.voters)} to {format_voters(after)}",
         )
     committed = record.commit_index
     if committed < log.configured_at or log.term_at(committed) != server.current_term:
@@ -105,12 +107,12 @@ def _upgrade(state: State, node: int, log: Log, ref: BatchRef) -> None:
     if ref.machine_version > log.machine_version and log.configured_at:
         voters = log.voters[0] | log.voters[1]
         version = program_of(ref.machine_version)
-        knowing = {id for id, known in state.servers.items() if known.machine_version >= version}
-        if unknowing := sorted(voters - knowing):
+        supporting = {id for id, known in state.servers.items() if known.machine_version >= version}
+        if outdated := sorted(voters - supporting):
             raise Violation(
                 "Machine Version",
                 node,
-                f"uses version {version}, which {unknowing} do not support",
+                f"uses version {version}, which {outdated} do not support",
             )
 
 
@@ -163,15 +165,15 @@ def verify(server: Server, record: Step) -> None:
         server.verified = max(server.verified, end)
 
 
-def believes(node: int, server: Server, record: Step) -> None:
+def check_voters(node: int, server: Server, record: Step) -> None:
     """Check that a node uses the latest configuration in its log, and after a truncation the previous one (thesis 4.1)."""
     if record.voters is not None and server.log.configured_at:
-        believed = voter_sets(record.voters)
-        if believed != server.log.voters:
+        used = voter_sets(record.voters)
+        if used != server.log.voters:
             raise Violation(
                 "Configuration",
                 node,
-                f"uses the voters {listed(believed)}, but its log has {listed(server.log.voters)}",
+                f"uses the voters {format_voters(used)}, but its log has {format_voters(server.log.voters)}",
             )
 
 

@@ -34,8 +34,10 @@ def send(
                 raise Violation(kind, node, f"sends wrong values: {message}")
             if kind == "RequestVote" and server.state != "candidate":
                 raise Violation(kind, node, f"asks for votes as {server.state}")
-            told_in, told_round = server.told_in
-            if message.get("transfer") and (told_in != term - 1 or message.get("round", 0) > told_round):
+            consent_term, consent_round = server.timeout_now
+            if message.get("transfer") and (
+                consent_term != term - 1 or message.get("round", 0) > consent_round
+            ):
                 raise Violation(
                     kind,
                     node,
@@ -55,10 +57,10 @@ def send(
         case "AppendAccepted":
             promise = Promise(term, None, _acknowledged(state, node, server, record, message["match_index"]))
         case "InstallSnapshot":
-            place = message["last_included_index"], message["last_included_term"]
-            if not leads or message.get("leader_id", node) != node or place[0] > server.commit_index:
+            entry_id = message["last_included_index"], message["last_included_term"]
+            if not leads or message.get("leader_id", node) != node or entry_id[0] > server.commit_index:
                 raise Violation(kind, node, f"offers a snapshot as {server.state}: {message}")
-            state.snapshot(node, place)
+            state.snapshot(node, entry_id)
         case _:
             pass
     if promise is not None and not promise.holds(server.stable):
@@ -76,12 +78,12 @@ def _acknowledged(state: State, node: int, server: Server, record: Step, match_i
     """The log that a server acknowledges. Raises Violation unless it was verified in this term, or is in a snapshot."""
     call: Message = record.message or {}
     held = server.log.upto(match_index)
-    place = record.snapshot
+    entry_id = record.snapshot
     if call.get("type") == "InstallSnapshot":
-        place = call["last_included_index"], call["last_included_term"]
-    if place is not None and held is not None and place == (held.last_index, held.term):
-        if held is not state.snapshot(node, place):
-            raise Violation("AppendAccepted", node, f"acknowledges {place}, but has other entries")
+        entry_id = call["last_included_index"], call["last_included_term"]
+    if entry_id is not None and held is not None and entry_id == (held.last_index, held.term):
+        if held is not state.snapshot(node, entry_id):
+            raise Violation("AppendAccepted", node, f"acknowledges {entry_id}, but has other entries")
         return held
     if match_index > server.verified or held is None:
         raise Violation("AppendAccepted", node, f"acknowledges {match_index}, which is not verified")
@@ -96,10 +98,10 @@ def _acknowledged(state: State, node: int, server: Server, record: Step, match_i
 def _time_out_now(node: int, server: Server, to: int, message: Message, leads: bool) -> None:
     if not leads or message.get("leader_id", node) != node:
         raise Violation("TimeoutNow", node, f"transfers the leadership as {server.state}: {message}")
-    handed_over = to, server.current_term
+    transfer = to, server.current_term
     if not any(to in voters for voters in server.log.voters):
         raise Violation("TimeoutNow", node, f"transfers the leadership to {to}, which is not a voter")
-    if server.handed_over != handed_over:
+    if server.transfer != transfer:
         if server.match_index.get(to, 0) != server.log.last_index:
             raise Violation(
                 "TimeoutNow",
@@ -107,7 +109,7 @@ def _time_out_now(node: int, server: Server, to: int, message: Message, leads: b
                 f"transfers the leadership to {to}, which has acknowledged {server.match_index.get(to, 0)} of "
                 f"{server.log.last_index}",
             )
-        server.handed_over = handed_over
+        server.transfer = transfer
 
 
 def _append_entries(node: int, server: Server, message: Message) -> None:

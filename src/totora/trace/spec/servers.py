@@ -7,23 +7,23 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from ..records import BatchRef, Place
+from ..records import BatchRef, EntryId
 from .rules import Violation
 
 __all__ = [
-    "Asked",
     "Grant",
     "Log",
     "Logs",
     "Message",
+    "PendingRead",
     "Promise",
     "Server",
     "Stable",
     "State",
     "Voters",
+    "format_voters",
     "is_quorum",
     "keep_promises",
-    "listed",
     "voter_sets",
 ]
 
@@ -147,7 +147,7 @@ class Promise:
         return self.log is None or stable.log.begins_with(self.log)
 
 
-class Asked(NamedTuple):
+class PendingRead(NamedTuple):
     """The situation in which a read was requested.
 
     committed_index: the highest index that any server had committed.
@@ -198,12 +198,12 @@ class Server:
     match_index: dict[int, int] = field(default_factory=dict)
     writes: deque[tuple[int, list[Stable]]] = field(default_factory=deque)
     promises: list[Promise] = field(default_factory=list)
-    reads: dict[str, deque[Asked]] = field(default_factory=dict)
+    reads: dict[str, deque[PendingRead]] = field(default_factory=dict)
     round: int = -1
     rounds: dict[int, int] = field(default_factory=dict)
-    told_in: tuple[int, int] = (-1, 0)
+    timeout_now: tuple[int, int] = (-1, 0)
     grant: Grant = field(default_factory=Grant)
-    handed_over: tuple[int, int] = (0, 0)
+    transfer: tuple[int, int] = (0, 0)
     up: bool = True
     lost: tuple[Log, ...] = ()
     machine_version: int = 0
@@ -228,9 +228,9 @@ class State:
         self.committed = self.logs.empty
         self.committed_in: Final[dict[int, Log]] = {}
 
-    def snapshot(self, node: int, place: Place) -> Log:
+    def snapshot(self, node: int, entry_id: EntryId) -> Log:
         """The log that a snapshot contains. Raises Violation if it was not committed."""
-        index, term = place
+        index, term = entry_id
         log = self.committed.upto(index)
         if log is None or log.term != term:
             raise Violation(
@@ -250,7 +250,7 @@ def voter_sets(voters: tuple[Iterable[int], Iterable[int]]) -> Voters:
     return frozenset(voters[0]), frozenset(voters[1])
 
 
-def listed(voters: Voters) -> str:
+def format_voters(voters: Voters) -> str:
     after, before = voters
     return f"{sorted(after)}" + (f" and {sorted(before)}" if before else "")
 

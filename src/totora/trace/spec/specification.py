@@ -46,10 +46,10 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, assert_never
 
-from ..records import Crashed, Header, Place, Record, ServerState, Started, Step, key_of
+from ..records import Crashed, EntryId, Header, Record, ServerState, Started, Step, key_of
 from . import log_rules, message_rules
 from .rules import RULES, Violation
-from .servers import Asked, Message, Server, Stable, State, is_quorum, keep_promises
+from .servers import Message, PendingRead, Server, Stable, State, is_quorum, keep_promises
 
 __all__ = ["RULES", "ServerState", "Specification", "Violation"]
 
@@ -83,10 +83,10 @@ class Specification:
             case _:
                 assert_never(record)
 
-    def committed(self, index: int) -> Iterator[Place]:
+    def committed(self, index: int) -> Iterator[EntryId]:
         """The index and term of the last entry of each committed batch, from the batch that ends at `index` back to the first."""
         log = self._state.committed.upto(index)
-        assert log is not None, "what is asked for is the end of a batch, and committed"
+        assert log is not None, "the index is the end of a committed batch"
         while log.before is not None:
             yield log.last_index, log.term
             log = log.before
@@ -121,7 +121,7 @@ class Specification:
         server = self._state.servers.get(node)
         if server is not None and not record.wiped:
             possible = [server.stable, *(stage for _, stages in server.writes for stage in stages)]
-            if found not in possible and not self._began_anew(found, possible):
+            if found not in possible and not self._started_from_snapshot(found, possible):
                 held = server.stable
                 raise Violation(
                     "Restart",
@@ -145,7 +145,7 @@ class Specification:
                 known.grant = server.grant
         self._state.servers[node] = known
 
-    def _began_anew(self, found: Stable, possible: Sequence[Stable]) -> bool:
+    def _started_from_snapshot(self, found: Stable, possible: Sequence[Stable]) -> bool:
         """Whether the server starts with only a snapshot, because its log on disk was shorter than the snapshot or differed.
 
         If the snapshot ends in a later term than the term on disk, the server starts in that later term, without a vote.
@@ -182,7 +182,7 @@ class Specification:
             self._persisted(server, record)
         elif record.event == "read_requested":
             # A duplicated request may be answered twice.
-            asked = Asked(self._state.committed.last_index, server.current_term, server.round)
+            asked = PendingRead(self._state.committed.last_index, server.current_term, server.round)
             server.reads.setdefault(record.key or "", deque()).append(asked)
         self._terms_and_votes(node, server, record)
         self._roles(node, server, record)
@@ -197,7 +197,7 @@ class Specification:
                 f"{(server.log.last_index, server.log.term)}",
             )
         log_rules.verify(server, record)
-        log_rules.believes(node, server, record)
+        log_rules.check_voters(node, server, record)
         log_rules.commit(self._state, node, server, record, counted_by)
         for key, read_index in record.reads:
             message_rules.answer_read(self._state, node, server, record, key, read_index, counted_by)
@@ -221,7 +221,7 @@ class Specification:
         promise = sent[key]
         server, message = self._state.servers[node], record.message
         if message["type"] == "TimeoutNow":
-            server.told_in = max(server.told_in, (message["term"], message.get("round", 0)))
+            server.timeout_now = max(server.timeout_now, (message["term"], message.get("round", 0)))
         elif message.get("lease_ns") and record.term == message["term"]:
             asked_in = message["term"], message.get("round", 0)
             server.grant = server.grant.renewed(record.t_ns, asked_in, message["lease_ns"])
@@ -249,9 +249,13 @@ class Specification:
         if record.term < server.current_term:
             raise Violation("Terms", node, f"falls from term {server.current_term} to {record.term}")
         if record.term > server.current_term:
-            if record.term == server.current_term + 1 and record.voted_for == node and _stands(record):
+            if (
+                record.term == server.current_term + 1
+                and record.voted_for == node
+                and _is_campaigning(record)
+            ):
                 server.votes_granted = set()
-            elif message.get("term") == record.term and message.get("type") not in _ASKING_ONLY:
+            elif message.get("term") == record.term and message.get("type") not in _PRE_VOTES:
                 server.state = "follower"
                 server.voted_for = None
             else:
@@ -259,7 +263,7 @@ class Specification:
                     "UpdateTerm", node, f"enters term {record.term} without a message of that term"
                 )
             server.current_term, server.verified = record.term, 0
-            if record.voted_for == node and _stands(record):
+            if record.voted_for == node and _is_campaigning(record):
                 committed = server.log.upto(server.commit_index) or server.log
                 if not any(node in voters for voters in (*server.log.voters, *committed.voters)):
                     raise Violation("Timeout", node, "starts an election but is not a voter")
@@ -348,9 +352,9 @@ class Specification:
         server.match_index, server.round, server.rounds = {}, -1, {}
 
 
-_ASKING_ONLY: Final = ("RequestPreVote", "PreVoteAccepted")
+_PRE_VOTES: Final = ("RequestPreVote", "PreVoteAccepted")
 """Messages whose term is only proposed. Servers do not enter it."""
 
 
-def _stands(record: Step) -> bool:
+def _is_campaigning(record: Step) -> bool:
     return record.role in ("candidate", "leader")
