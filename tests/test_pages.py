@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, fields
+from importlib import import_module
 from pathlib import Path
 from string import Formatter
 from typing import Final
@@ -17,6 +18,8 @@ import pytest
 from tests.levels import by_level
 from tests.pages import ROOT, with_free_ports
 from tests.programs import Program
+from tests.released.interface import MODULES
+from totora import __version__
 
 PAGES: Final = [
     ROOT / "README.md",
@@ -154,17 +157,30 @@ def test_the_guide_names_every_error() -> None:
 
 def test_the_reference_lists_every_public_name() -> None:
     """The pages are ordered by subject, so new names must be added by hand."""
-    import totora
-    import totora.objects
-
+    exported = {
+        (module, name): getattr(import_module(module), name)
+        for module in MODULES
+        for name in import_module(module).__all__
+    }
     text = "\n".join(page.read_text() for page in (ROOT / "docs" / "reference").glob("*.md"))
-    missing = [
-        f"{module.__name__}.{name}"
-        for module in (totora, totora.objects)
-        for name in module.__all__
-        if not re.search(rf"({module.__name__}\.|`){name}\b", text)
-    ]
-    assert missing == []
+    listed = {(module, name) for module, row in MODULES.items() for name in re.findall(r"`(\w+)`", row)}
+    assert listed <= exported.keys()
+    listed |= set(re.findall(r":: (totora[\w.]*)\.(\w+)", text))
+    listed |= {("totora", name) for name in re.findall(r"`(\w+)", text)}
+    # What several modules export needs only one entry.
+    known = {(key[1], id(thing)) for key, thing in exported.items() if key in listed}
+    assert [key for key, thing in exported.items() if (key[1], id(thing)) not in known] == []
+
+
+def test_pages_and_examples_import_only_public_modules() -> None:
+    for path in [*PAGES, *(ROOT / "examples").rglob("*.py")]:
+        used = re.findall(r"(?:^ *from|^ *import|python -m) (totora[\w.]*)", path.read_text(), re.MULTILINE)
+        assert set(used) <= MODULES.keys(), path
+
+
+def test_pages_agree_on_the_version() -> None:
+    for page in "README.md", "CHANGELOG.md", "docs/guide/compatibility.md":
+        assert __version__ in (ROOT / page).read_text(), page
 
 
 def test_the_guide_explains_every_setting() -> None:

@@ -31,11 +31,11 @@ __all__ = [
 RULES: Final = 4
 """The latest rules that this release knows.
 
-0: the rules of release 55eaf35.
+0: the rules of release 0.1.0.
 1: a command of a replicated object gets an error if it calls a replicated object as a user does.
 2: queues have dead letters. The numbers that objects assign skip the indexes that a restored cluster skips. Replicas compare the
     types of errors without their arguments.
-3: there is a store for etcd's API. These are the rules of release 23565f5.
+3: there is a store for etcd's API. These are the rules of release 0.2.0.
 4: see docs/design/rules.md.
 """
 

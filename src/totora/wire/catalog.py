@@ -89,7 +89,7 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     """The types of one program.
 
     commands: by name; "" for entries without a tag.
-    objects: by name. Empty: there are none, or release 23565f5 stored only their commands.
+    objects: by name. Empty: there are none, or release 0.2.0 stored only their commands.
     version: the latest version of the program; 0: it has no state machine.
     baseline: the earliest version that it can execute.
     """

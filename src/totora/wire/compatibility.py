@@ -194,7 +194,7 @@ class Comparison:
         for old, new in pairs:
             if old is not None and new is not None:
                 self._compare_fields(former, old, new, _joined(path, new), omits_defaults)
-        # Schemas of release 23565f5 have no labels. Their nested records may have the field names of others.
+        # Schemas of release 0.2.0 have no labels. Their nested records may have the field names of others.
         if former.label or former.tag is not None or former is self._former.root:
             self._compare_names(former, now, path)
         for old, new in pairs:

@@ -98,7 +98,7 @@ class EntryTypes:
 
     @cached_property
     def first_forms(self) -> dict[str, Command]:
-        """The encoding that each command had when it was added. Release 23565f5 knows no other."""
+        """The encoding that each command had when it was added. Release 0.2.0 knows no other."""
         return {
             name: Command(command.schema.at(program_of(command.since) or 1).wire, command.since)
             for name, command in self.commands.items()

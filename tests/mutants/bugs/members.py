@@ -219,7 +219,7 @@ BUGS: Final = (
     Bug(
         "earlier_member_taken_for_itself",
         "A configuration names an added node only if it contains its data directory.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [(State._is_member, "member = configuration.member(self.id)", "return True")],
         violates=["Rejoin"],
         tests=["test_lost_node_rejoins", "test_joining_server_ignores_its_predecessor"],

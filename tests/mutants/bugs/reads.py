@@ -174,7 +174,7 @@ BUGS: Final = (
     Bug(
         "pause_of_reads_forgotten",
         "A read that is made during a pause is sent at its end.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [(ReadIndexes.deadline, "if self._paused_until_ns:", "if self._paused_until_ns and self.waiting:")],
         tests=["test_cached_deadline_is_never_late"],
         unlikely="It needs a rare sequence of faults.",

@@ -207,7 +207,7 @@ BUGS: Final = (
     Bug(
         "pause_of_proposals_forgotten",
         "A request that is made during a pause is sent at its end.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [
             (
                 Proposals.deadline,

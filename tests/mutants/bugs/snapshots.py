@@ -193,7 +193,7 @@ BUGS: Final = (
     Bug(
         "damaged_snapshot_offered_again",
         "A leader replaces a damaged snapshot.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [(Engine.snapshot_lost, "self._step(ev.SnapshotLost(snapshot))", "pass")],
         violates=["Unavailable: unavailable"],
         tests=["test_damaged_snapshot_is_replaced"],
@@ -202,7 +202,7 @@ BUGS: Final = (
     Bug(
         "batch_continued_during_a_snapshot",
         "No command is executed while a snapshot is installed.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [(Applier._slice, "if self._suspended:", "if False:")],
         violates=["node N stopped by itself"],
         tests=["test_snapshot_arrives_within_a_batch"],

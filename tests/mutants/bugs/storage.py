@@ -268,7 +268,7 @@ BUGS: Final = (
     Bug(
         "commit_index_stored_too_early",
         "A stored commit index covers only entries that are stored with it or before it.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [
             (
                 WriteAheadLog._write,
@@ -292,7 +292,7 @@ BUGS: Final = (
     Bug(
         "early_commit_index_believed",
         "A commit index that an earlier release stored before its entries does not cover them.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [(recovery._commit_index, "min(record.commit_index, last_index)", "record.commit_index")],
         tests=["test_early_commit_index_of_old_release_is_limited"],
         unlikely="It needs a rare sequence of faults.",
@@ -328,7 +328,7 @@ BUGS: Final = (
     Bug(
         "commit_index_lost_at_a_clean_stop",
         "A clean stop stores the commit index, also if nothing was written since the start.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [(WriteAheadLog._mark_stop, "self._marked_index < self._commit_index", "False")],
         tests=["test_derived_values_equal_recomputation"],
         unlikely="It needs a rare sequence of faults.",
@@ -336,7 +336,7 @@ BUGS: Final = (
     Bug(
         "footer_only_synced_again",
         "After a failed sync the footer is written again.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [(WriteAheadLog._go_on, "self._write_footer(full, file, sealed[0])", "file.sync()")],
         tests=["test_derived_values_equal_recomputation"],
         unlikely="It needs a rare sequence of faults.",
@@ -344,7 +344,7 @@ BUGS: Final = (
     Bug(
         "footer_needs_free_space",
         "On a full disk the log continues in its prepared segment.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [(WriteAheadLog._grow, "return False", "raise")],
         tests=["test_reserve_is_used_on_a_full_disk"],
         unlikely="It needs a rare sequence of faults.",
@@ -352,7 +352,7 @@ BUGS: Final = (
     Bug(
         "restored_with_rules_0",
         "A restored or recovered cluster executes its log by the rules of the original.",
-        "totora 23565f5",
+        "totora 0.2.0",
         [
             (Batch.with_payloads, "rules=self.rules", "rules=0"),
             (restoring.beginning, "rules=rules", "rules=0"),

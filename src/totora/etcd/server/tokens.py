@@ -89,7 +89,7 @@ class Tokens:
 
 
 def _legacy_token(user: User, stored: str) -> str:
-    """The only kind of token that release 23565f5 issues and accepts."""
+    """The only kind of token that release 0.2.0 issues and accepts."""
     return f"{_prefix(user)}.{_code(stored.encode(), f'{user.login}.{user.name}')}"
 
 

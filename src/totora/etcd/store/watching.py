@@ -32,7 +32,7 @@ class ChangesRequest(WatchCreateRequest):
 
 
 class _ChangesResponse(WatchResponse):
-    """next_number: for the next request; 0: the node has release 23565f5, which returns whole revisions."""
+    """next_number: for the next request; 0: the node has release 0.2.0, which returns whole revisions."""
 
     next_number: Annotated[int, 100] = 0
 
