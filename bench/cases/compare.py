@@ -46,7 +46,10 @@ PLAN: Final[list[tuple[System[Session], tuple[Load, ...]]]] = [
 def measure(system: System[Session], loads: list[Load], seconds: float, parent: Path | None) -> None:
     with reporting_failure(system.name), scratch(parent) as folder, system.start(folder) as session:
         for load in loads:
-            emit(system=system.name, load=str(load), **asdict(session.measure(load, seconds)))
+            found = session.measure(load, seconds)
+            emit(system=system.name, load=str(load), **asdict(found))
+            if found.failed:
+                emit(error=f"{system.name}, {load}: {found.failed} requests failed")
 
 
 def main() -> None:

@@ -2,7 +2,7 @@
 
     python -m bench.operations [--items 100000,1000000] [--waiters 1000] [--only Dict]
 
-Each object and size has a new process, with one node that keeps its log in memory. The garbage
+Each object has a new process, with a node for each size that keeps its log in memory. The garbage
 collector is off. Prints one JSON line for each operation, size and number of waiters: the processor
 time of a call in each round, the longest step of the event loop, and the growth of the memory.
 """
@@ -15,9 +15,11 @@ import logging
 import multiprocessing
 import os
 import time
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count, islice
-from typing import Any, Final
+from typing import Final
 
 from bench.harness.options import argument_parser, numbers
 from bench.harness.output import emit, reporting_failure
@@ -31,7 +33,7 @@ from support.ports import free_addresses
 from totora import Node, Settings
 from totora.aio.system.loops import new_event_loop
 
-__all__ = ["WORKLOADS", "Benchmark", "main"]
+__all__ = ["WORKLOADS", "main", "measure"]
 
 WORKLOADS: Final[dict[str, Callable[[int], Workload]]] = {
     "Dict": DictWorkload,
@@ -46,52 +48,82 @@ IDLE_S: Final = 0.02
 MIB: Final = 1 << 20
 
 
-class Benchmark:
-    """The measurements of one object with one size. calls: of each operation in a round."""
+async def measure(name: str, sizes: list[int], waiters: int, calls: int) -> None:
+    """Measure one object. Sizes and waiters alternate in each round, because the speed of a machine drifts."""
+    states = [_State(name, items, calls) for items in sizes]
+    async with AsyncExitStack() as nodes:
+        for state in states:
+            await nodes.enter_async_context(state.node)
+            await state.fill()
+        for state in states:
+            await state.measure_snapshot()
+        for state in states * ROUNDS:
+            await state.measure_round()
+            async with state.waiters(waiters):
+                await state.measure_round()
+        for state in states:
+            state.emit_rounds()
+            async with state.waiters(waiters):
+                await state.measure_bulk()
 
-    def __init__(self, name: str, items: int, waiters: int, calls: int) -> None:
-        self._name, self._waiters, self._calls = name, waiters, calls
+
+class _State:
+    """A node with one object of one size. calls: of each operation in a round."""
+
+    def __init__(self, name: str, items: int, calls: int) -> None:
+        self._calls = calls
+        self._name = name
         self._workload = workload = WORKLOADS[name](items)
         self._new_keys = (f"{workload.key(number)}+{number}" for number in count())
         self._waiting: list[asyncio.Task[None]] = []
+        self._costs = defaultdict[tuple[str, int], list[Cost]](list)
+        self.node = Node(
+            1, free_addresses(1), objects=workload.objects, settings=Settings(request_timeout_s=600)
+        )
 
-    async def run(self) -> None:
-        settings = Settings(request_timeout_s=600)
-        async with Node(1, free_addresses(1), objects=self._workload.objects, settings=settings) as node:
-            await self._measure(node)
-
-    async def _measure(self, node: Node[Any, Any, Any, Any]) -> None:
-        workload = self._workload
-        await workload.values.delete("")
+    async def fill(self) -> None:
+        await self._workload.values.delete("")  # A snapshot needs a command in the log.
         before_bytes = memory_bytes(os.getpid())
-        workload.fill()
-        self._emit(state_mib=(memory_bytes(os.getpid()) - before_bytes) / MIB)
-        await self._once(Operation(f"{self._name}: snapshot", lambda _: node.snapshot()))
-        await self._rounds()
-        self._waiting = [asyncio.create_task(workload.wait(number)) for number in range(self._waiters)]
+        self._workload.fill()
+        self._emit(waiters=0, state_mib=(memory_bytes(os.getpid()) - before_bytes) / MIB)
+
+    @asynccontextmanager
+    async def waiters(self, count: int) -> AsyncGenerator[None]:
+        self._waiting = [
+            asyncio.create_task(self._workload.wait(key)) for key in islice(self._new_keys, count)
+        ]
         try:
-            await self._rounds()
-            if any(task.done() for task in self._waiting):
-                raise RuntimeError("a waiter has ended, so the operations had fewer than reported")
-            for operation in workload.bulk_operations():
-                await self._once(operation)
+            await _until_idle()
+            yield
+            if ended := next((task for task in self._waiting if task.done()), None):
+                raise RuntimeError("a waiter ended during the measurement") from ended.exception()
         finally:
             for task in self._waiting:
                 task.cancel()
             await asyncio.gather(*self._waiting, return_exceptions=True)
-
-    async def _rounds(self) -> None:
+            self._waiting = []
         await _until_idle()
-        operations = self._workload.operations()
-        rounds = [[await self._cost(each, self._calls) for each in operations] for _ in range(ROUNDS)]
-        for operation, *costs in zip(operations, *rounds, strict=True):
+
+    async def measure_round(self) -> None:
+        for operation in self._workload.operations():
+            self._costs[operation.name, len(self._waiting)].append(await self._cost(operation, self._calls))
+
+    def emit_rounds(self) -> None:
+        for (name, waiters), costs in self._costs.items():
             cpu_us = [round(cost.cpu_s / self._calls * 1e6, 1) for cost in costs]
-            self._emit(operation=operation.name, cpu_us=cpu_us, **_worst(costs))
+            self._emit(waiters=waiters, operation=name, cpu_us=cpu_us, **_worst(costs))
+
+    async def measure_snapshot(self) -> None:
+        await self._once(Operation(f"{self._name}: snapshot", lambda _: self.node.snapshot()))
+
+    async def measure_bulk(self) -> None:
+        for operation in self._workload.bulk_operations():
+            await self._once(operation)
 
     async def _once(self, operation: Operation) -> None:
         with reporting_failure(operation.name):
             cost = await self._cost(operation, 1)
-            self._emit(bulk=operation.name, cpu_s=cost.cpu_s, **_worst([cost]))
+            self._emit(waiters=len(self._waiting), bulk=operation.name, cpu_s=cost.cpu_s, **_worst([cost]))
 
     async def _cost(self, operation: Operation, calls: int) -> Cost:
         arguments = [await operation.prepare(key) for key in islice(self._new_keys, calls)]
@@ -103,7 +135,7 @@ class Benchmark:
         return await cost_of(call_all())
 
     def _emit(self, **fields: object) -> None:
-        emit(object=self._name, items=self._workload.items, waiters=len(self._waiting), **fields)
+        emit(object=self._name, items=self._workload.items, **fields)
 
 
 def _worst(costs: list[Cost]) -> dict[str, float]:
@@ -121,29 +153,27 @@ async def _until_idle() -> None:
         used_s = time.thread_time() - began_s
 
 
-def _in_process(name: str, items: int, waiters: int, calls: int) -> None:
+def _in_process(name: str, sizes: list[int], waiters: int, calls: int) -> None:
     logging.disable(logging.WARNING)
     gc.disable()
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
-        runner.run(Benchmark(name, items, waiters, calls).run())
+        runner.run(measure(name, sizes, waiters, calls))
 
 
 def main() -> None:
     parser = argument_parser(__doc__)
     parser.add_argument("--items", type=numbers, default=[100_000, 1_000_000])
     parser.add_argument("--waiters", type=int, default=1_000)
-    parser.add_argument("--calls", type=int, default=50, help="calls of each operation in a round")
+    parser.add_argument("--calls", type=int, default=30, help="calls of each operation in a round")
     parser.add_argument("--only", nargs="+", choices=WORKLOADS, default=WORKLOADS)
     options = parser.parse_args()
     for name in options.only:
-        for items in options.items:
-            process = multiprocessing.get_context("fork").Process(
-                target=_in_process, args=(name, items, options.waiters, options.calls)
-            )
-            process.start()
-            process.join()
-            if process.exitcode:
-                emit(error=f"{name} with {items:,} items: exit code {process.exitcode}")
+        arguments = name, options.items, options.waiters, options.calls
+        process = multiprocessing.get_context("fork").Process(target=_in_process, args=arguments)
+        process.start()
+        process.join()
+        if process.exitcode:
+            emit(error=f"{name}: exit code {process.exitcode}")
 
 
 if __name__ == "__main__":

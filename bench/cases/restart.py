@@ -17,7 +17,6 @@ import argparse
 import asyncio
 import json
 import resource
-import shutil
 import subprocess
 import sys
 import time
@@ -81,8 +80,9 @@ def main() -> int:
         in_process("write", folder / "used", options.writes)
         for run in range(options.runs):
             empty = in_process("empty", folder / f"empty-{run}", start="empty")
-            copy = shutil.copytree(folder / "used", folder / f"used-{run}")
-            restart = in_process("restart", copy, start=f"after {options.writes:,} writes and a clean stop")
+            restart = in_process(
+                "restart", folder / "used", start=f"after {options.writes:,} writes and a clean stop"
+            )
             ratios.append(restart["process_ms"] / empty["process_ms"])
             peaks_mib.append(restart["peak_mib"])
     return int(median(ratios) > 2 or max(peaks_mib) >= 100)

@@ -28,8 +28,8 @@ class EtcdWorkload(Workload):
         for key in self.keys():
             self.etcd.machine.put.direct(encode(kv.PutRequest(key.encode(), VALUE)))
 
-    async def wait(self, number: int) -> None:
-        await anext(self.etcd.watch(f"idle/{number}/"))
+    async def wait(self, key: str) -> None:
+        await anext(self.etcd.watch(f"idle/{key}/"))
 
     def operations(self) -> list[Operation]:
         etcd, read = self.etcd, self._read

@@ -21,7 +21,7 @@ class LocksWorkload(Workload):
         self._leases = [self.locks.machine.enter.direct(key, TTL_NS)[0] for key in self.keys()]
         self.locks.machine.enter.direct("idle", TTL_NS)
 
-    async def wait(self, number: int) -> None:
+    async def wait(self, key: str) -> None:
         await self._acquire("idle")
 
     def operations(self) -> list[Operation]:
@@ -70,8 +70,8 @@ class BarriersWorkload(Workload):
         for _ in range(self.items):
             self.barriers.machine.arrive.direct("large", self.items + 1, TTL_NS)
 
-    async def wait(self, number: int) -> None:
-        await self._arrive(f"idle/{number}", 2)
+    async def wait(self, key: str) -> None:
+        await self._arrive(f"idle/{key}", 2)
 
     def operations(self) -> list[Operation]:
         return [Operation("Barriers.wait", lambda key: self._arrive(key, 1))]
@@ -101,7 +101,7 @@ class QueueWorkload(Workload):
         for key in self.keys():
             queue.put.direct(encode(key))
 
-    async def wait(self, number: int) -> None:
+    async def wait(self, key: str) -> None:
         await self.empty.take()
 
     def operations(self) -> list[Operation]:

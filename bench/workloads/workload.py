@@ -56,9 +56,9 @@ class Workload(ABC):
     def fill(self) -> None:
         """Build the state directly, without the log."""
 
-    async def wait(self, number: int) -> None:
+    async def wait(self, key: str) -> None:
         """Wait for something that no operation causes."""
-        await anext(self.values.watch(f"idle/{number}/"))
+        await anext(self.values.watch(f"idle/{key}/"))
 
     @abstractmethod
     def operations(self) -> list[Operation]:

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from bench.cases.operations import WORKLOADS, Benchmark
+from bench.cases.operations import WORKLOADS, measure
 from bench.harness.steps import cost_of
 from support.waiting import run
 from totora import objects
@@ -46,7 +46,7 @@ def test_every_public_method_has_a_case():
 @pytest.mark.ci
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_every_case_runs(name, capsys):
-    run(Benchmark(name, items=20, waiters=2, calls=1).run())
+    run(measure(name, [20], waiters=2, calls=1))
     lines = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     assert [line for line in lines if "error" in line] == []
     measured = {line.get("operation") or line["bulk"] for line in lines if line["waiters"]}
