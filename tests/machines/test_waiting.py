@@ -25,7 +25,7 @@ def topic_for(ask):
 
 
 def test_no_parked_query_has_an_answer():
-    chance, parked = random.Random(1), {}
+    rng, parked = random.Random(1), {}
     machine = Objects([locks := Locks(), jobs := Queue(), barriers := Barriers()])
     saved = list(machine.snapshot())
 
@@ -36,19 +36,19 @@ def test_no_parked_query_has_an_answer():
             topic.waiters.add(topic, partial(parked.pop, ask))
 
     actions = [
-        lambda name: park(locks.is_inside, locks.enter.direct(name, chance.randrange(1, 60))[0]),
+        lambda name: park(locks.is_inside, locks.enter.direct(name, rng.randrange(1, 60))[0]),
         lambda name: park(locks.next_holders, name, [each.token for each in locks.holders.direct(name)]),
         lambda name: park(barriers.is_through, barriers.arrive.direct(name, 3, 40)[0]),
         lambda _: park(jobs.job_of, jobs.take.direct(20)[0]),
-        lambda _: chance.random() < 0.3 and jobs.put.direct(b""),
+        lambda _: rng.random() < 0.3 and jobs.put.direct(b""),
         lambda _: jobs.done.direct(next(iter(jobs.taken), 0)),
-        lambda _: locks.leases.end.direct(locks.leases.last - chance.randrange(8)),
-        lambda _: chance.random() < 0.03 and machine.restore(iter(saved)),
+        lambda _: locks.leases.end.direct(locks.leases.last - rng.randrange(8)),
+        lambda _: rng.random() < 0.03 and machine.restore(iter(saved)),
     ]
     checked = 0
     for age_ns in range(2_000):
         machine.pass_time(age_ns)
-        chance.choice(actions)(chance.choice("ab"))
+        rng.choice(actions)(rng.choice("ab"))
         assert all(map(topic_for, parked))
         checked += len(parked)
     assert checked > 2_000
@@ -58,11 +58,11 @@ def test_no_parked_query_has_an_answer():
 def test_watches_skip_only_other_keys(monkeypatch, size_bytes):
     monkeypatch.setattr(dictionary, "CHANGES_MAX", 8)
     monkeypatch.setattr(idle_prefixes, "SIZE_BYTES_MAX", size_bytes)
-    chance, table, keys, beyond_history = random.Random(1), Dictionary(), [], 0
+    rng, table, keys, beyond_history = random.Random(1), Dictionary(), [], 0
     for _ in range(4_000):
-        keys += chance.choices(["a", "ab", "b", "other"], [1, 1, 1, 30])
+        keys += rng.choices(["a", "ab", "b", "other"], [1, 1, 1, 30])
         table.put.direct(keys[-1], b"")
-        prefix, after = chance.choice(["", "a", "ab", "b"]), max(0, len(keys) - chance.randrange(20))
+        prefix, after = rng.choice(["", "a", "ab", "b"]), max(0, len(keys) - rng.randrange(20))
         is_in_history = after >= len(keys) - len(table.changes)
         try:
             _, found = table.changes_since.direct(after, prefix)

@@ -130,15 +130,18 @@ def test_unhashable_key_fails_the_query(cluster):
     cluster.call(ask)
 
 
-def test_missed_wake_is_reported(cluster):
-    flags, waiting = wait_for_flag(cluster, "key", timeout_s=1)
-    cluster.call(lambda _: flags.add("a/1", wakes=False))
-    with pytest.raises(AssertionError, match=WOKEN):
-        check_parked(cluster.world.hosts[1].running._started())
-    assert waiting.result()
-    assert [fields["object"] for *_, event, fields in cluster.world.log if event == "wake_missed"] == [
-        "Flags"
-    ]
+def test_missed_wake_fails_the_simulation():
+    def forget_to_wake():
+        with Cluster(1, machine=Flags) as cluster:
+            cluster.start().leader()
+            flags, waiting = wait_for_flag(cluster, "key", timeout_s=1)
+            cluster.call(lambda _: flags.add("a/1", wakes=False))
+            with pytest.raises(AssertionError, match=WOKEN):
+                check_parked(cluster.world.hosts[1].running._started())
+            waiting.result()
+
+    with pytest.raises(AssertionError, match="Flags did not call wake"):
+        forget_to_wake()
 
 
 def test_snapshot_wakes_queries():

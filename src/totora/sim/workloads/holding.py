@@ -30,6 +30,7 @@ from ...objects.holding import alarm
 from ...trace.history.operations import Operation
 from ...types import Entry, NodeId
 from ..env.gate import Gate
+from ..env.sampling import pick
 from ..world import Host, World
 from .dictionary import SlowObjects
 
@@ -45,10 +46,10 @@ WORK_MAX_S: Final = 8.0
 It covers several leases, so that a client may lose its connection meanwhile. Most clients hold a lock only briefly.
 """
 
-ROOMS: Final = {"lock": 1, "semaphore": 2}
+LIMITS: Final = {"lock": 1, "semaphore": 2}
 """The semaphores by name, with the maximum number of holders."""
 
-COMPANY: Final = 3
+BARRIER_SIZE: Final = 3
 """The number of clients that meet at a barrier."""
 
 DELIVERIES_MAX: Final = 4
@@ -59,7 +60,7 @@ GIVE_UP_S: Final = 0.1
 WATCH_S: Final = 0.05
 OBJECTS: Final = ("Locks", "Queue", "Barriers", "Queue.dead_letters", "Queue.claims")
 
-LOOK_S: Final = 0.2
+POLL_S: Final = 0.2
 """The interval in seconds at which a client checks for a crash of its node."""
 
 
@@ -124,11 +125,11 @@ class _Process:
     def _count_failure(self, outcome: asyncio.Future[Any]) -> None:
         self.failures += not outcome.cancelled() and outcome.exception() is not None
 
-    async def impatiently(self, acquire: Any, chance: random.Random) -> Any:
+    async def impatiently(self, acquire: Any, rng: random.Random) -> Any:
         """Call `acquire` or `take` with a short timeout, or cancel it soon. None: it gave up."""
-        seconds = GIVE_UP_S * chance.random() ** 4
+        seconds = GIVE_UP_S * rng.random() ** 4
         with suppress(NotYet, NotAppended, OutcomeUnknown, TimeoutError):
-            if chance.random() < 0.5:
+            if rng.random() < 0.5:
                 return await acquire(timeout_s=seconds)
             async with asyncio.timeout(None) as limit:
                 timer = self.clock.call_at(
@@ -181,23 +182,21 @@ class HoldingWorkload:
         self._tasks.append(self.world.task(self._watch()))
 
     @property
-    def _goes_on(self) -> bool:
+    def _is_running(self) -> bool:
         return self.world.loop.now_ns < self._until_ns
 
-    async def _client(self, chance: random.Random) -> None:
+    async def _client(self, rng: random.Random) -> None:
         """Run one incarnation of the client after the other, each at a random node."""
-        while self._goes_on:
-            await self.world.sleep(2 * chance.random())
-            up = [host for host in self.world.hosts.values() if host.is_member]
-            if up:
-                host = up[int(chance.random() * len(up))]
-                process = _Process(host.running, host.gate, _any_of(TTLS_S, chance), self._deliveries)
+        while self._is_running:
+            await self.world.sleep(2 * rng.random())
+            if (host := self.world.any_member(rng)) is not None:
+                process = _Process(host.running, host.gate, pick(rng, TTLS_S), self._deliveries)
                 lives: list[asyncio.Task[None]] = []
-                host.gate.enter(lambda: lives.append(self.world.task(self._live(process, chance))))  # noqa: B023
+                host.gate.enter(lambda: lives.append(self.world.task(self._live(process, rng))))  # noqa: B023
                 while not host.gate.crashed and not (lives and lives[0].done()):
-                    await self.world.sleep(LOOK_S)
+                    await self.world.sleep(POLL_S)
 
-    async def _live(self, process: _Process, chance: random.Random) -> None:
+    async def _live(self, process: _Process, rng: random.Random) -> None:
         works = (
             self._hold,
             self._hold,
@@ -206,12 +205,12 @@ class HoldingWorkload:
             self._do_job,
             self._do_job,
             self._meet,
-            self._look_after_letters,
+            self._handle_letters,
         )
-        while self._goes_on:
-            await process.sleep(chance.random())
+        while self._is_running:
+            await process.sleep(rng.random())
             try:
-                await _any_of(works, chance)(process, chance)
+                await pick(rng, works)(process, rng)
             except NodeStopped:
                 return
             except RaftError as error:
@@ -219,17 +218,17 @@ class HoldingWorkload:
             else:
                 self.counts["ok"] += 1
 
-    async def _hold(self, process: _Process, chance: random.Random) -> None:
-        name = _any_of(tuple(ROOMS), chance)
-        room = process.locks.semaphore(name, ROOMS[name], ttl_s=_any_of(TTLS_S, chance))
-        async with await room.acquire(timeout_s=TIMEOUT_S) as held:
-            self._has(process, name, held, ROOMS[name])
-            await process.sleep(WORK_MAX_S * chance.random() ** 3)
+    async def _hold(self, process: _Process, rng: random.Random) -> None:
+        name = pick(rng, tuple(LIMITS))
+        lock = process.locks.semaphore(name, LIMITS[name], ttl_s=pick(rng, TTLS_S))
+        async with await lock.acquire(timeout_s=TIMEOUT_S) as held:
+            self._has(process, name, held, LIMITS[name])
+            await process.sleep(WORK_MAX_S * rng.random() ** 3)
 
-    async def _give_up(self, process: _Process, chance: random.Random) -> None:
+    async def _give_up(self, process: _Process, rng: random.Random) -> None:
         self._attempts += 1
         lock, failures = process.locks.lock(f"attempt {self._attempts}", ttl_s=max(TTLS_S)), process.failures
-        if (held := await process.impatiently(lock.acquire, chance)) is not None:
+        if (held := await process.impatiently(lock.acquire, rng)) is not None:
             await held.release()
         for _ in range(2):  # Commands keep their order. These follow the request, and then its release.
             await process.sleep(WATCH_S)
@@ -238,18 +237,18 @@ class HoldingWorkload:
             f"a caller that gave up holds nothing: {lock.name}"
         )
 
-    async def _put_job(self, process: _Process, chance: random.Random) -> None:
+    async def _put_job(self, process: _Process, rng: random.Random) -> None:
         self._put.add(await process.jobs.put("job"))
 
-    async def _do_job(self, process: _Process, chance: random.Random) -> None:
-        task = await process.impatiently(process.jobs.take, chance) if chance.random() < 0.3 else None
+    async def _do_job(self, process: _Process, rng: random.Random) -> None:
+        task = await process.impatiently(process.jobs.take, rng) if rng.random() < 0.3 else None
         task = task or await process.jobs.take(timeout_s=TIMEOUT_S)
         self._deliveries.received(task.id, task.deliveries)
         self._has(process, f"job {task.id}", task.held, 1)
         assert task.id not in self._done, f"a finished job is not done again: {task.id}"
         async with task:
-            await process.sleep(WORK_MAX_S * chance.random() ** 3)
-            if (ends := chance.random()) < 0.2:
+            await process.sleep(WORK_MAX_S * rng.random() ** 3)
+            if (ends := rng.random()) < 0.2:
                 await task.give_back()
                 return
             if ends < 0.3:
@@ -261,20 +260,20 @@ class HoldingWorkload:
             await task.done()
             self._done.add(task.id)
 
-    async def _look_after_letters(self, process: _Process, chance: random.Random) -> None:
+    async def _handle_letters(self, process: _Process, rng: random.Random) -> None:
         """Requeue some dead letters, and remove others."""
         async for letter in process.jobs.dead_letters:
-            if chance.random() < 0.5:
+            if rng.random() < 0.5:
                 await process.jobs.dead_letters.requeue(letter.id)
-            elif chance.random() < 0.2:
+            elif rng.random() < 0.2:
                 self._perhaps_done.add(letter.id)
                 await process.jobs.dead_letters.remove(letter.id)
 
-    async def _meet(self, process: _Process, chance: random.Random) -> None:
+    async def _meet(self, process: _Process, rng: random.Random) -> None:
         self._arrived += 1
-        await process.barriers.wait("barrier", COMPANY, timeout_s=TIMEOUT_S, ttl_s=_any_of(TTLS_S, chance))
+        await process.barriers.wait("barrier", BARRIER_SIZE, timeout_s=TIMEOUT_S, ttl_s=pick(rng, TTLS_S))
         self._passed += 1
-        assert self._passed <= self._arrived // COMPANY * COMPANY, (
+        assert self._passed <= self._arrived // BARRIER_SIZE * BARRIER_SIZE, (
             "no participant passes the barrier before all have arrived"
         )
 
@@ -299,7 +298,7 @@ class HoldingWorkload:
         return self._held
 
     async def _watch(self) -> None:
-        while self._goes_on:
+        while self._is_running:
             await self.world.sleep(WATCH_S)
             known = [_leases_of(host) for host in self.world.hosts.values() if host.up]
             for held, (name, _) in self._believed().items():
@@ -350,7 +349,3 @@ def _leases_of(host: Host) -> Leases:
     leases = host.machine.objects[LEASES]
     assert isinstance(leases, Leases)
     return leases
-
-
-def _any_of(things: Sequence[Any], chance: random.Random) -> Any:
-    return things[int(chance.random() * len(things))]
