@@ -78,7 +78,10 @@ class SetWorkload(Workload):
         ]
 
     def bulk_operations(self) -> list[Operation]:
-        return [Operation("Set.all", lambda _: self.members.all())]
+        return [
+            Operation("Set.all", lambda _: self.members.all()),
+            Operation("Set.items", lambda _: drain(self.members.items())),
+        ]
 
     async def _added(self, key: str) -> str:
         await self.members.add(key)

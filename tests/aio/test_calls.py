@@ -60,7 +60,7 @@ QUERIES = {
     "Set.size": (),
 }
 WAITING = {"Barriers.wait": ("a", 2), "Held.ended": (), "Lock.acquire": (), "Queue.take": ()}
-ITERATORS = {"Dict.items", "Etcd.items", "Locks.items", "Queue.items"}
+ITERATORS = {"Dict.items", "Etcd.items", "Set.items", "Locks.items", "Queue.items"}
 OTHERS = {
     *("Dict.watch", "Election.observe", "Etcd.listen", "Etcd.watch"),
     *("Held.check", "Held.end", "Held.lose", "Held.renewed"),

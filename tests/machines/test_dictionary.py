@@ -15,9 +15,10 @@ from hypothesis import strategies as st
 
 from totora.errors import Compacted, NotYet
 from totora.machines.builtin import dictionary
-from totora.machines.builtin.dictionary import PAGE_MAX, Dictionary, Item
+from totora.machines.builtin.dictionary import Dictionary, Item
 from totora.machines.containers import sorted_keys
 from totora.machines.containers.deadlines import Deadlines
+from totora.machines.containers.pages import PAGE_MAX
 from totora.machines.containers.sorted_keys import SortedKeys
 from totora.machines.objects import Objects
 

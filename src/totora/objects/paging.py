@@ -1,9 +1,9 @@
-"""Reads numbered items, such as jobs and holders, page by page."""
+"""Reads items, such as jobs and holders, page by page."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from ..errors import InvalidRequest, VersionTooNew
 from ..machines.replicated import Replicated
@@ -15,25 +15,26 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 PAGES_RULES: Final = 4
-"""The rules of the first release that has pages of jobs and holders."""
+"""The rules of the first release that has pages of jobs, holders and sets."""
 
 
 def pages(
     replica: Replicated,
-    page: Callable[[int], Awaitable[Sequence[T]]],
-    number: Callable[[T], int],
+    page: Callable[[Any], Awaitable[Sequence[T]]],
+    position: Callable[[T], int | bytes],
     convert: Callable[[T], R],
     rules: int = PAGES_RULES,
+    start: int | bytes = 0,
 ) -> Stream[R]:
-    """Iterate over all items. page: the query for the items after a number."""
-    after = 0
+    """Iterate over all items. page: the query for the items after a position."""
+    after = start
 
     async def read() -> Iterable[R] | None:
         nonlocal after
         items = await known(page(after), rules)
         if not items:
             return None
-        after = number(items[-1])
+        after = position(items[-1])
         return map(convert, items)
 
     return Stream(read, replica)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from itertools import islice, takewhile
+from itertools import takewhile
 from typing import Final
 
 import msgspec
@@ -13,6 +12,7 @@ from ...errors import Compacted
 from ...wire.value_forms import Form
 from ..containers.buckets import Buckets
 from ..containers.deadlines import Deadlines
+from ..containers.pages import page_of
 from ..containers.sorted_keys import SortedKeys
 from ..idle_prefixes import IdlePrefixes
 from ..replicated import Replicated, command, query
@@ -23,10 +23,6 @@ __all__ = ["CHANGES_MAX", "Dictionary", "Item"]
 CHANGES_MAX: Final = 16_384
 CHANGES_BYTES_MAX: Final = 4 << 20
 """Maximum number and size of the latest changes that are kept for watchers."""
-
-PAGE_MAX: Final = 1_024
-PAGE_BYTES_MAX: Final = 1 << 20
-"""A page ends with the item that reaches one of these limits."""
 
 PASSED_OVER: Final = 16
 """A watcher that asks again gets a new revision, even without a matching change, when more than 1/16 of the kept
@@ -65,7 +61,8 @@ class Dictionary(Replicated):
     changes: list[Item]
 
     def prepare(self) -> None:
-        self._deadlines = Deadlines({key: item.end_ns for key, item in self.items.items() if item.end_ns})
+        ends = Buckets((key, item.end_ns) for key, item in self.items.items() if item.end_ns)
+        self._deadlines = Deadlines(ends)
         self._keys = SortedKeys(self.items)
         self._changes_bytes = sum(map(_size, self.changes))
         self._idle = IdlePrefixes(self.__totora__)
@@ -124,7 +121,8 @@ class Dictionary(Replicated):
         key = item.key
         del self.items[key]
         self._keys.remove(key)
-        self._deadlines.drop(key)
+        if item.end_ns:
+            self._deadlines.drop(key)
         self._remember(Item(key, b"", self.revision + 1, is_gone=True))
 
     def _remember(self, change: Item) -> None:
@@ -195,7 +193,7 @@ class Dictionary(Replicated):
         """
         keys = self._keys.after(prefix, inclusive=True) if after is None else self._keys.after(after)
         found = takewhile(lambda key: key.startswith(prefix), keys)
-        return tuple(_page(self.items[key] for key in found))
+        return tuple(page_of((self.items[key] for key in found), _size))
 
     @query
     def changes_since(self, revision: int, prefix: str = "") -> tuple[int, tuple[Item, ...]]:
@@ -211,23 +209,13 @@ class Dictionary(Replicated):
         if start < first:
             raise Compacted(first)
         later = iter(self.changes[start - first :])
-        found = tuple(_page(change for change in later if change.key.startswith(prefix)))
+        found = tuple(page_of((change for change in later if change.key.startswith(prefix)), _size))
         reached = next((change.revision for change in later), self.revision + 1) - 1
         if reached == self.revision:
             self._idle.add(prefix, found[-1].revision if found else revision)
         if not found and (reached - revision) * PASSED_OVER <= len(self.changes):
             raise self._idle.not_yet(prefix, f"nothing changed since revision {revision}")
         return reached, found
-
-
-def _page(items: Iterator[Item]) -> Iterator[Item]:
-    """The first items, up to the limits of a page."""
-    size_bytes = 0
-    for item in islice(items, PAGE_MAX):
-        yield item
-        size_bytes += _size(item)
-        if size_bytes >= PAGE_BYTES_MAX:
-            return
 
 
 def _size(item: Item) -> int:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from ...wire.value_forms import Form
+from ..containers.pages import page_of
+from ..containers.sorted_keys import SortedKeys
 from ..replicated import Replicated, command, query
+from ..steps import Steps, collect, in_steps
 
 __all__ = ["Counter", "Members"]
 
@@ -35,12 +38,16 @@ class Members(Replicated):
 
     members: dict[bytes, None]
 
+    def prepare(self) -> None:
+        self._sorted = SortedKeys(self.members)
+
     @command
     def add(self, member: bytes) -> bool:
         """Add an element. Returns whether it is new."""
         if member in self.members:
             return False
         self.members[member] = None
+        self._sorted.add(member)
         return True
 
     @command
@@ -49,6 +56,7 @@ class Members(Replicated):
         if member not in self.members:
             return False
         del self.members[member]
+        self._sorted.remove(member)
         return True
 
     @query
@@ -62,6 +70,15 @@ class Members(Replicated):
         return len(self.members)
 
     @query
-    def all(self) -> list[bytes]:
+    @in_steps
+    def all(self) -> Steps[list[bytes]]:
         """All elements, the oldest first."""
-        return list(self.members)
+        return collect(self.members)
+
+    @query
+    def page(self, after: bytes = b"") -> tuple[bytes, ...]:
+        """The next elements in the order of their bytes, so that `after` is valid even if it was removed.
+
+        after: the last element of the previous page; empty: begin with the first.
+        """
+        return tuple(page_of(self._sorted.after(after), len))

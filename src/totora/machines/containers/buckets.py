@@ -47,6 +47,9 @@ class Buckets(MutableMapping[str, V]):
     def get(self, key: str, default: Any = None, /) -> Any:
         return self._buckets[crc32(key.encode()) % BUCKETS].get(key, default)
 
+    def __contains__(self, key: Any) -> bool:
+        return key in self._buckets[crc32(key.encode()) % BUCKETS]
+
     def __setitem__(self, key: str, value: V) -> None:
         self.exchange(key, value)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, MutableMapping
 from typing import Generic, Self, TypeVar
 
 from .sorted_keys import SortedKeys
@@ -15,16 +15,16 @@ K = TypeVar("K", int, str)
 class Deadlines(Generic[K]):
     """A priority queue of deadlines by key. Times are ages of the log (`Replicated.log_age_ns`).
 
-    ends: the deadlines by key. This dictionary may be part of the caller's state, and is changed in place.
+    ends: the deadlines by key. This mapping may be part of the caller's state, and is changed in place.
     """
 
-    def __init__(self, ends: dict[K, int]) -> None:
-        self._ends: dict[K, int] = ends
+    def __init__(self, ends: MutableMapping[K, int]) -> None:
+        self._ends: MutableMapping[K, int] = ends
         self._order: SortedKeys[tuple[int, K]] = SortedKeys((end_ns, key) for key, end_ns in ends.items())
 
     def __reduce__(self) -> tuple[type[Self], tuple[dict[K, int]]]:
         """Copy and compare only the deadlines."""
-        return type(self), (self._ends,)
+        return type(self), (dict(self._ends),)
 
     def __len__(self) -> int:
         return len(self._ends)
@@ -38,7 +38,8 @@ class Deadlines(Generic[K]):
 
     def drop(self, key: K) -> None:
         """Remove the deadline of a key, if it has one."""
-        if (end_ns := self._ends.pop(key, None)) is not None:
+        if (end_ns := self._ends.get(key)) is not None:
+            del self._ends[key]
             self._order.remove((end_ns, key))
 
     def take_due(self, age_ns: int) -> Iterator[K]:
