@@ -133,7 +133,7 @@ def test_what_makes_no_sense_is_an_error_and_a_line_on_stderr() -> None:
         assert node("write", key=1, value=1) in ("write_ok", 12)
         code, told = ended(node)
     assert code == 0
-    for words in ("is no message", "is not understood", "too long", "peer_trouble"):
+    for words in ("is not a message", "is not understood", "too long", "peer_trouble"):
         assert words in told
     assert "Traceback" not in told
 
