@@ -161,7 +161,9 @@ class Sender:
         reads, self._key_reads = self._key_reads, []
         for at in range(0, len(reads), KEY_READS_MAX):
             batch = reads[at : at + KEY_READS_MAX]
-            when_done(self._store.read_keys([each.arguments for each in batch]), partial(_finish_all, batch))
+            _ = when_done(
+                self._store.read_keys([each.arguments for each in batch]), partial(_finish_all, batch)
+            )
 
 
 class Pending:
@@ -229,7 +231,7 @@ class Pending:
         except Exception as error:
             asyncio.get_running_loop().call_soon(self.finish, error)
         else:
-            when_done(sent, self.finish)
+            _ = when_done(sent, self.finish)
 
     def finish(self, outcome: Answer | Exception) -> None:
         """Deliver the outcome of an attempt, or begin another one."""
