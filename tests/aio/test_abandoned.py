@@ -7,7 +7,7 @@ import pytest
 from totora.aio.system import real
 
 
-def test_another_thread_is_quicker(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_concurrent_release_is_safe(monkeypatch: pytest.MonkeyPatch) -> None:
     """While one thread looks at an entry, another one removes it."""
     held: list[object] = []
 

@@ -122,7 +122,7 @@ def test_each_call_gets_its_own_result_through_any_node() -> None:
     run(scenario())
 
 
-def test_a_query_sees_what_was_acknowledged_before_it_through_another_node() -> None:
+def test_query_sees_writes_through_other_nodes() -> None:
     async def scenario() -> None:
         async with cluster({id: Book() for id in (1, 2, 3)}) as nodes:
             for n in range(30):
@@ -133,7 +133,7 @@ def test_a_query_sees_what_was_acknowledged_before_it_through_another_node() -> 
     run(scenario())
 
 
-def test_entries_that_were_appended_as_entries_are_applied_too() -> None:
+def test_proposed_entries_are_applied() -> None:
     """`append` and `propose` return indexes, as without a state machine. The state machine applies their entries in log order."""
     book = Book()
 
@@ -155,7 +155,7 @@ def test_entries_that_were_appended_as_entries_are_applied_too() -> None:
     run(scenario())
 
 
-def test_with_callbacks_it_is_the_same() -> None:
+def test_calls_with_callbacks() -> None:
     told: list[Result[Any]] = []
 
     async def scenario() -> None:
@@ -183,7 +183,7 @@ def test_with_callbacks_it_is_the_same() -> None:
             result.unwrap()
 
 
-def test_a_follower_whose_answer_is_lost_tells_the_result_all_the_same() -> None:
+def test_follower_returns_result_despite_lost_response() -> None:
     """A follower that applies an entry knows that it was committed, so it does not need the response to its proposal."""
 
     def lose_answers(runtime: Runtime) -> None:
@@ -212,7 +212,7 @@ def test_a_follower_whose_answer_is_lost_tells_the_result_all_the_same() -> None
 # -- errors
 
 
-def test_an_error_in_apply_is_the_callers_and_the_log_goes_on() -> None:
+def test_apply_error_reaches_caller() -> None:
     """The error contains the index. All replicas have the same state, including the changes before the error."""
     books = {id: Book() for id in (1, 2, 3)}
 
@@ -243,7 +243,7 @@ def has_applied(node: Node[Any, Any, Any, Any], index: int) -> bool:
     return node.status().applied_index >= index
 
 
-def test_an_error_in_query_is_the_callers_alone() -> None:
+def test_query_error_reaches_caller() -> None:
     async def scenario() -> None:
         async with cluster({1: Book()}) as nodes:
             with pytest.raises(QueryFailed, match="IndexError") as failed:
@@ -266,7 +266,7 @@ def test_a_command_of_another_type_is_never_sent() -> None:
     run(scenario())
 
 
-def test_what_is_no_command_is_passed_over_on_every_node(caplog: pytest.LogCaptureFixture) -> None:
+def test_invalid_command_is_skipped(caplog: pytest.LogCaptureFixture) -> None:
     """A client can append any bytes, which must not stop the nodes. Each node logs this once a minute."""
     books = {id: Book() for id in (1, 2, 3)}
     outcomes: list[Appended | RaftError] = []
@@ -287,7 +287,7 @@ def test_what_is_no_command_is_passed_over_on_every_node(caplog: pytest.LogCaptu
     assert events(caplog).count("entry_passed_over") == 3
 
 
-def test_a_machine_without_memory_stops_its_node() -> None:
+def test_memory_error_stops_node() -> None:
     """The other nodes have applied the command, so this node cannot continue as if the command had failed."""
 
     def out_of_memory(order: Order) -> None:
@@ -304,7 +304,7 @@ def test_a_machine_without_memory_stops_its_node() -> None:
     run(scenario())
 
 
-def test_without_a_machine_there_is_nothing_to_call() -> None:
+def test_calls_require_a_machine() -> None:
     """In all other ways, the node works as usual. Committed entries count as applied."""
     told: list[Result[Any]] = []
 
@@ -323,7 +323,7 @@ def test_without_a_machine_there_is_nothing_to_call() -> None:
     run(scenario())
 
 
-def test_a_node_of_one_type_variable_can_be_named_at_run_time() -> None:
+def test_node_accepts_one_type_argument() -> None:
     """This must also work before Python 3.13, where type variables have no default."""
 
     class Named(Node[str]):
@@ -356,7 +356,7 @@ def test_a_restart_applies_the_log_from_its_start(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_what_is_known_to_be_committed_is_applied_without_a_leader(tmp_path: Path) -> None:
+def test_committed_entries_are_applied_without_leader(tmp_path: Path) -> None:
     """One of three nodes restarts alone. It applies the entries that it knows to be committed, but cannot answer reads."""
     nodes = free_addresses(3)
     first, alone = Book(), Book()
@@ -379,7 +379,7 @@ def test_what_is_known_to_be_committed_is_applied_without_a_leader(tmp_path: Pat
     run(scenario())
 
 
-def test_a_long_replay_leaves_the_loop_time_for_everything_else(tmp_path: Path) -> None:
+def test_long_replay_yields_to_event_loop(tmp_path: Path) -> None:
     """Each turn of the event loop applies a limited number of entries, even if they are in one batch."""
     nodes = free_addresses(1)
     turn = 0
@@ -409,7 +409,7 @@ def test_a_long_replay_leaves_the_loop_time_for_everything_else(tmp_path: Path) 
     assert max(applied.values()) <= applier.SLICE_STEPS_MAX
 
 
-def test_a_follower_applies_in_portions_unless_somebody_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_follower_batches_applies_unless_caller_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     """A follower delays applying entries, because the leader has already answered. A query ends the delay."""
     portion_s = 1.0
     monkeypatch.setattr(applier, "PORTION_NS", round(portion_s * 1e9))
@@ -431,7 +431,7 @@ def test_a_follower_applies_in_portions_unless_somebody_waits(monkeypatch: pytes
             assert (cluster.now - began < portion_s / 2) == (ends == "a question")
 
 
-def test_a_slow_machine_costs_no_leader_its_office() -> None:
+def test_slow_machine_causes_no_election() -> None:
     """The time of a slice is limited, too. Otherwise, thousands of slow commands would take longer than an election timeout."""
 
     async def scenario() -> None:
@@ -445,7 +445,7 @@ def test_a_slow_machine_costs_no_leader_its_office() -> None:
     run(scenario())
 
 
-def test_the_applied_index_is_what_was_really_applied() -> None:
+def test_applied_index_is_accurate() -> None:
     seen: list[tuple[int, int]] = []
     nodes: dict[NodeId, BookNode] = {}
 
@@ -475,7 +475,7 @@ def slow(order: Order) -> None:
     time.sleep(0.001)
 
 
-def test_calls_whose_time_is_over_before_this_node_has_applied_enough() -> None:
+def test_calls_time_out_on_lagging_node() -> None:
     """A command has an unknown outcome, because it is committed. A query is unavailable. Other calls continue to wait.
 
     Nothing else wakes this node in the meantime: it has no peers, and heartbeats are rare.
@@ -500,7 +500,7 @@ def test_calls_whose_time_is_over_before_this_node_has_applied_enough() -> None:
     run(scenario())
 
 
-def test_calls_that_nobody_waits_for_any_more_leave_nothing() -> None:
+def test_abandoned_calls_are_cleaned_up() -> None:
     """This covers commands and queries that are cancelled at different stages."""
 
     async def scenario() -> None:
@@ -519,7 +519,7 @@ def test_calls_that_nobody_waits_for_any_more_leave_nothing() -> None:
     run(scenario())
 
 
-def test_a_node_that_stops_gives_every_call_an_outcome() -> None:
+def test_stop_resolves_pending_calls() -> None:
     """This covers commands that are committed but not applied, uncommitted commands, and queries."""
 
     async def scenario() -> None:
@@ -548,7 +548,7 @@ def test_a_node_that_stops_gives_every_call_an_outcome() -> None:
     run(scenario())
 
 
-def test_without_a_majority_calls_end_as_requests_do() -> None:
+def test_calls_fail_without_quorum() -> None:
     async def scenario() -> None:
         nodes = free_addresses(3)
         async with node_of(Book(), 1, nodes) as node:
@@ -590,7 +590,7 @@ def test_calls_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 # -- the key-value state machine
 
 
-def test_the_reference_machine_of_three_nodes() -> None:
+def test_reference_machine_on_three_nodes() -> None:
     async def scenario() -> None:
         nodes = free_addresses(3)
         async with AsyncExitStack() as stack:

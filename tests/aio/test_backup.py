@@ -45,7 +45,7 @@ async def machines(
 
 
 @pytest.mark.parametrize("keep_bytes", [None, 20_000])
-def test_text_is_copied_and_restored_and_others_join(keep_bytes: int | None, tmp_path: Path) -> None:
+def test_restore_log_backup_and_add_members(keep_bytes: int | None, tmp_path: Path) -> None:
     """Without a state machine, the backup contains all entries that the node has, with and without compaction.
 
     The log is so long that a new node receives it in several messages.
@@ -85,7 +85,7 @@ def test_text_is_copied_and_restored_and_others_join(keep_bytes: int | None, tmp
     run(scenario())
 
 
-def test_a_machine_is_copied_with_its_sessions(tmp_path: Path) -> None:
+def test_backup_includes_state_and_sessions(tmp_path: Path) -> None:
     """The backup contains the newest snapshot and the entries after it. A new node also receives the state."""
     nodes, places = free_addresses(3), free_addresses(2)
 
@@ -119,7 +119,7 @@ def test_a_machine_is_copied_with_its_sessions(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_what_was_acknowledged_before_is_in_it(tmp_path: Path) -> None:
+def test_backup_includes_acknowledged_entries(tmp_path: Path) -> None:
     """This also applies to a follower, which confirms its read index with the leader, and while others append entries."""
     nodes = free_addresses(3)
 
@@ -159,9 +159,7 @@ class Watched(BackupWriter):
         self._happens()
 
 
-def test_what_gives_way_to_something_newer_is_copied_anew(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_backup_restarts_when_snapshot_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node replaces the snapshot while it is copied. The backup then starts again with the newer one."""
     nodes = free_addresses(1)
     monkeypatch.setattr(copying, "PIECE_BYTES", 100)
@@ -198,7 +196,7 @@ def test_what_gives_way_to_something_newer_is_copied_anew(
     run(scenario())
 
 
-def test_one_that_never_gets_to_an_end_gives_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backup_restarts_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     nodes = free_addresses(1)
     monkeypatch.setattr(copying, "RESTARTS_MAX", 2)
     monkeypatch.setattr(copying, "PIECE_BYTES", 100)
@@ -227,7 +225,7 @@ def test_one_that_never_gets_to_an_end_gives_up(tmp_path: Path, monkeypatch: pyt
     run(scenario())
 
 
-def test_another_node_is_asked_where_one_is_away(tmp_path: Path) -> None:
+def test_backup_skips_unreachable_node(tmp_path: Path) -> None:
     """If no node answers, the backup fails and leaves no file."""
     nodes = free_addresses(3)
 
@@ -253,7 +251,7 @@ def test_another_node_is_asked_where_one_is_away(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_who_gives_up_leaves_nothing(tmp_path: Path) -> None:
+def test_cancelled_backup_leaves_no_files(tmp_path: Path) -> None:
     """The backup is cancelled while it is being written."""
     nodes = free_addresses(1)
 
@@ -277,7 +275,7 @@ def test_who_gives_up_leaves_nothing(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_disk_that_fails_here_is_no_reason_to_ask_another_node(tmp_path: Path) -> None:
+def test_local_disk_error_is_not_retried(tmp_path: Path) -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:

@@ -38,7 +38,7 @@ from totora.wire.handshake import Welcome, encode_handshake
 
 
 @pytest.mark.parametrize("first", [1, 2, 3, 4])
-def test_it_finds_the_only_node_that_answers(first: NodeId) -> None:
+def test_finds_only_reachable_node(first: NodeId) -> None:
     """The other addresses refuse connections, close them, or belong to another kind of server."""
     nodes = free_addresses(4)
 
@@ -55,7 +55,7 @@ def test_it_finds_the_only_node_that_answers(first: NodeId) -> None:
     run(scenario())
 
 
-def test_it_leaves_a_node_that_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fails_over_from_silent_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """One server accepts connections and never answers.
 
     Another one accepts the client, but answers neither requests nor pings.
@@ -79,7 +79,7 @@ def test_it_leaves_a_node_that_says_nothing(monkeypatch: pytest.MonkeyPatch) -> 
 @pytest.mark.parametrize(
     ("second", "expected"), [(LATE, [1, 1, 2, 2, 4, 4]), ("connection refused", [1, 1, 1, 1, 1, 1])]
 )
-def test_it_waits_longer_each_time_that_all_nodes_are_late(
+def test_timeout_grows_when_all_nodes_are_slow(
     second: str, expected: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, a client could never connect if every handshake took longer than the first timeout."""
@@ -117,7 +117,7 @@ def test_it_waits_longer_each_time_that_all_nodes_are_late(
     ],
     ids=["a vote", "garbage", "another welcome"],
 )
-def test_it_leaves_a_node_that_says_what_no_node_says(answer: bytes) -> None:
+def test_fails_over_after_protocol_error(answer: bytes) -> None:
     nodes = free_addresses(2)
     welcome = b"".join(encode_handshake(Welcome(1, None, 1, b"", 1, 0)))
 
@@ -132,7 +132,7 @@ def test_it_leaves_a_node_that_says_what_no_node_says(answer: bytes) -> None:
     run(scenario())
 
 
-def test_it_leaves_a_node_that_is_cut_off_from_the_others() -> None:
+def test_fails_over_from_partitioned_node() -> None:
     """That node still answers, but knows no leader."""
     nodes = free_addresses(3)
     faults = udp.Faults()
@@ -155,7 +155,7 @@ def test_it_leaves_a_node_that_is_cut_off_from_the_others() -> None:
 # -- going on --------------------------------------------------------------------------------------
 
 
-def test_it_goes_on_when_its_node_dies_and_each_entry_stands_once(tmp_path: Path) -> None:
+def test_failover_appends_exactly_once(tmp_path: Path) -> None:
     """Each node in turn is stopped and restarted under load. Then the acknowledged entries are compared with every log."""
     nodes = free_addresses(3)
     rounds = by_level(quick=6, ci=30)
@@ -199,7 +199,7 @@ def test_it_goes_on_when_its_node_dies_and_each_entry_stands_once(tmp_path: Path
     run(scenario(), hang_s=4 * HANG_S)
 
 
-def test_an_idle_client_comes_back_to_a_node_that_was_away(tmp_path: Path) -> None:
+def test_idle_client_reconnects(tmp_path: Path) -> None:
     """There was no request in the meantime. The next one succeeds at once or waits for the node."""
     nodes = free_addresses(1)
 
@@ -246,7 +246,7 @@ def test_a_long_log_is_read_page_by_page() -> None:
 # -- statuses --------------------------------------------------------------------------------------
 
 
-def test_the_statuses_say_of_each_node_how_it_is_or_why_nobody_knows() -> None:
+def test_statuses_report_status_or_error_per_node() -> None:
     """There is a node, no server, a silent server, another kind of server, and a node with another entry type."""
     nodes = free_addresses(5)
 

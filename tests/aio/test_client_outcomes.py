@@ -36,7 +36,7 @@ from totora.wire.handshake import Refusal, Welcome, decode_hello, encode_handsha
 # -- what is certain -------------------------------------------------------------------------------
 
 
-def test_what_never_left_is_unavailable_and_says_why() -> None:
+def test_unsent_request_is_unavailable() -> None:
     """No node runs. The error contains the reason for each node, arrives in time, and means that the request had no effect."""
     nodes = free_addresses(2)
 
@@ -80,7 +80,7 @@ class Swallowing:
                     greeted = True
 
 
-def test_what_was_handed_over_and_never_answered_is_unknown() -> None:
+def test_unanswered_request_has_unknown_outcome() -> None:
     """A proposal may be in a log. A read has no effect, so it is only unavailable."""
     nodes = free_addresses(1)
     swallowing = Swallowing()
@@ -96,7 +96,7 @@ def test_what_was_handed_over_and_never_answered_is_unknown() -> None:
     run(scenario())
 
 
-def test_what_was_handed_over_travels_again_with_the_same_numbers_and_bytes() -> None:
+def test_retry_resends_identical_request() -> None:
     """This allows nodes to recognize a repeated request."""
     nodes = free_addresses(1)
     swallowing = Swallowing()
@@ -123,7 +123,7 @@ def test_what_was_handed_over_travels_again_with_the_same_numbers_and_bytes() ->
     run(scenario())
 
 
-def test_when_the_client_stops_every_request_gets_an_outcome() -> None:
+def test_stop_resolves_pending_requests() -> None:
     """Requests that were not sent certainly had no effect."""
     nodes = free_addresses(1)
     swallowing = Swallowing()
@@ -157,7 +157,7 @@ def refusing(code: Any) -> Answer:
 
 
 @pytest.mark.parametrize("code", ["version", "cluster", "entry_type", "certificate"])
-def test_who_is_refused_by_all_for_good_must_mend_its_settings(code: str) -> None:
+def test_permanent_refusal_by_all_nodes_is_an_error(code: str) -> None:
     """Pending requests fail as soon as all nodes have refused the client, and later ones fail at once."""
     nodes = free_addresses(2)
 
@@ -180,7 +180,7 @@ def test_who_is_refused_by_all_for_good_must_mend_its_settings(code: str) -> Non
 
 
 @pytest.mark.parametrize("code", ["full", "address"])
-def test_a_refusal_that_may_pass_is_waited_out(code: str) -> None:
+def test_temporary_refusal_is_retried(code: str) -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
@@ -196,7 +196,7 @@ def test_a_refusal_that_may_pass_is_waited_out(code: str) -> None:
     run(scenario())
 
 
-def test_one_node_that_refuses_for_good_is_passed_over() -> None:
+def test_permanently_refusing_node_is_skipped() -> None:
     """One member may have other settings than the rest, which is not an error of the client."""
     nodes = free_addresses(2)
 
@@ -211,7 +211,7 @@ def test_one_node_that_refuses_for_good_is_passed_over() -> None:
     run(scenario())
 
 
-def test_another_entry_type_than_the_clusters_is_refused_in_words() -> None:
+def test_entry_type_mismatch_is_reported() -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
@@ -228,7 +228,7 @@ def test_another_entry_type_than_the_clusters_is_refused_in_words() -> None:
     run(scenario())
 
 
-def test_a_client_keeps_to_the_cluster_that_it_found_first(tmp_path: Path) -> None:
+def test_client_pins_first_cluster_id(tmp_path: Path) -> None:
     """A new cluster at the same address has a different log from the one that the client has written to."""
     nodes = free_addresses(1)
 
@@ -289,7 +289,7 @@ async def waiting_for(calls: list[Any]) -> AsyncGenerator[None]:
         await asyncio.wait(tasks)
 
 
-def test_reads_that_wait_are_bounded() -> None:
+def test_pending_reads_are_bounded() -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
@@ -308,7 +308,7 @@ def test_reads_that_wait_are_bounded() -> None:
 @pytest.mark.parametrize(
     ("bound", "what"), [("PENDING_PROPOSALS_MAX", "10 requests"), ("PENDING_BYTES_MAX", "10 bytes")]
 )
-def test_appends_that_wait_are_bounded(bound: str, what: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pending_appends_are_bounded(bound: str, what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The number and the total size are limited, and this test lowers both limits. A single larger request is accepted."""
     monkeypatch.setattr(f"totora.session.proposals.{bound}", 10)
     nodes = free_addresses(1)

@@ -21,7 +21,7 @@ def digests_of(outcomes: Iterable[object]) -> bytes:
     return encode_with_digests(list(outcomes))[1]
 
 
-def test_equal_outcomes_are_equal_whatever_they_are() -> None:
+def test_equal_outcomes_have_equal_digests() -> None:
     """This includes errors, values that cannot be encoded, and sets, whose order differs between processes."""
 
     class Odd:
@@ -35,7 +35,7 @@ def test_equal_outcomes_are_equal_whatever_they_are() -> None:
     assert len(other) == 0, "what was compared is forgotten"
 
 
-def test_differences_are_found_at_their_place_across_batches_and_gaps() -> None:
+def test_difference_is_located_across_batches_and_gaps() -> None:
     one, other = Digests(), Digests()
     one.applied(2, digests_of([1, 2]))
     one.applied(6, digests_of([3, CommandFailed(7, KeyError("x"))]))
@@ -46,7 +46,7 @@ def test_differences_are_found_at_their_place_across_batches_and_gaps() -> None:
     assert len(other) == 1, "what is behind the leader's note waits for the next one"
 
 
-def test_what_another_state_stands_for_is_not_compared() -> None:
+def test_entries_covered_by_snapshot_are_not_compared() -> None:
     """This node has installed a snapshot, so it has not applied the earlier entries."""
     one, other = Digests(), Digests()
     one.applied(2, digests_of([1, 2, 3, 4, 5, 6]))

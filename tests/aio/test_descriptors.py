@@ -22,7 +22,7 @@ def count() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-def test_a_few_are_held_while_a_node_listens() -> None:
+def test_listening_node_reserves_descriptors() -> None:
     """The reserved descriptors are used when no others are left. Connections leave some of them for files."""
     before = count()
     assert refill()
@@ -47,7 +47,7 @@ def test_a_few_are_held_while_a_node_listens() -> None:
     assert count() == before
 
 
-def test_a_program_that_is_a_node_asks_for_more() -> None:
+def test_node_process_raises_descriptor_limit() -> None:
     """The node raises the limit of the process as far as the system allows, and never lowers it."""
     soft, hard = limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     most = max(LIMITS) if hard == resource.RLIM_INFINITY else min(max(LIMITS), hard)
@@ -61,7 +61,7 @@ def test_a_program_that_is_a_node_asks_for_more() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
-def test_other_errors_are_told_as_they_are() -> None:
+def test_other_errors_are_unchanged() -> None:
     hold()
     with pytest.raises(FileNotFoundError):
         opened(lambda: os.open("/nowhere/at/all", os.O_RDONLY))
@@ -69,9 +69,7 @@ def test_other_errors_are_told_as_they_are() -> None:
     release()
 
 
-def test_a_node_goes_on_without_a_descriptor_and_refuses_clients(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_node_survives_descriptor_exhaustion(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node starts new log segments and reads old ones, and tells clients why it refuses them."""
     monkeypatch.setattr(log, "TAIL_BYTES_MAX", 10_000)
     nodes = free_addresses(1)

@@ -86,7 +86,7 @@ async def connected(dialler: Dialler, address: Address) -> Any:
 
 
 @LOOPS
-def test_an_address_that_is_silent_does_not_hide_the_next_one(uvloop: bool, names: Names) -> None:
+def test_silent_address_does_not_block_the_next(uvloop: bool, names: Names) -> None:
     with silent() as dead, listening() as alive:
         names.places["raft-1"] = [dead, alive]
 
@@ -96,7 +96,7 @@ def test_an_address_that_is_silent_does_not_hide_the_next_one(uvloop: bool, name
         run_on(uvloop, scenario())
 
 
-def test_an_address_that_refuses_costs_no_head_start(names: Names, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refused_address_falls_back_immediately(names: Names, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dialling, "HEAD_START_S", 3_600.0)
     with listening() as alive:
         names.places["raft-1"] = [free_addresses(1)[1], alive]
@@ -107,7 +107,7 @@ def test_an_address_that_refuses_costs_no_head_start(names: Names, monkeypatch: 
         asyncio.run(scenario())
 
 
-def test_the_last_address_serves_while_no_name_server_answers(names: Names) -> None:
+def test_cached_address_is_used_during_dns_outage(names: Names) -> None:
     with listening() as alive:
         names.places["raft-1"] = [alive]
 
@@ -124,7 +124,7 @@ def test_the_last_address_serves_while_no_name_server_answers(names: Names) -> N
         asyncio.run(scenario())
 
 
-def test_lookups_of_one_name_share_a_thread_and_use_none_of_the_service(names: Names) -> None:
+def test_lookups_share_a_dedicated_thread(names: Names) -> None:
     """The threads of `asyncio.to_thread` stay available while lookups wait."""
     names.silent.set()
 
@@ -140,7 +140,7 @@ def test_lookups_of_one_name_share_a_thread_and_use_none_of_the_service(names: N
     asyncio.run(scenario())
 
 
-def test_a_name_that_is_none_is_an_error(names: Names) -> None:
+def test_invalid_host_name_is_an_error(names: Names) -> None:
     async def scenario() -> None:
         with pytest.raises(OSError, match="Name or service not known"):
             await connected(Dialler(), ("nowhere", 7000))
@@ -156,7 +156,7 @@ if eager := getattr(asyncio, "eager_task_factory", None):  # This exists from Py
 
 
 @pytest.mark.parametrize("factory", FACTORIES)
-def test_nodes_reach_each_other_whatever_makes_the_tasks(factory: Any, tmp_path: Path) -> None:
+def test_nodes_connect_with_any_task_factory(factory: Any, tmp_path: Path) -> None:
     async def scenario() -> None:
         asyncio.get_running_loop().set_task_factory(factory)
         async with running(free_addresses(3), tmp_path) as nodes:

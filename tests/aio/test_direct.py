@@ -74,7 +74,7 @@ CALLS: Final[list[tuple[str, Callable[[Audited], Any]]]] = [
 """All combinations of calling and called methods."""
 
 
-def test_a_command_and_a_query_are_told_to_use_direct() -> None:
+def test_nested_call_error_suggests_direct() -> None:
     """This applies to nodes and clients. The log contains only the commands that the test itself calls."""
 
     async def scenario() -> None:
@@ -99,7 +99,7 @@ def test_a_command_and_a_query_are_told_to_use_direct() -> None:
     run(scenario())
 
 
-def test_an_object_of_another_node_or_client_cannot_be_called_either() -> None:
+def test_nested_remote_call_is_rejected() -> None:
     async def scenario() -> None:
         nodes, others = free_addresses(1), free_addresses(1)
         stock = Audited()
@@ -136,9 +136,7 @@ class Eager(Replicated):
         self.total += 1
 
 
-def test_what_is_made_of_the_state_and_what_ends_with_time_call_nobody(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_hooks_cannot_call_objects(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         others = free_addresses(1)
         async with (
@@ -162,7 +160,7 @@ def test_what_is_made_of_the_state_and_what_ends_with_time_call_nobody(
     assert [record for record in caplog.records if "elsewhere.add is called within" in record.getMessage()]
 
 
-def test_the_simulation_says_the_same() -> None:
+def test_nested_call_is_rejected_in_simulator() -> None:
     with Cluster(3, seed=1, machine=Audited) as cluster:
         stock = cluster.start().attach(Audited())
         for call in (stock.add_more, stock.take, stock.is_empty):
@@ -183,7 +181,7 @@ class Slow(Replicated):
         return self.released.wait(30)
 
 
-def test_a_user_may_call_while_a_machine_runs_in_another_thread() -> None:
+def test_call_from_other_thread_is_allowed_during_apply() -> None:
     slow, counter = Slow(), Counter()
     with (
         Node(1, free_addresses(1), objects=[slow], settings=QUICK),

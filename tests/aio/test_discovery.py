@@ -50,14 +50,12 @@ async def all_start(nodes: Sequence[Node[str]]) -> None:
     await asyncio.gather(*(node.stop() for node in nodes))
 
 
-def test_three_begin_over_tls(tmp_path: Path) -> None:
+def test_bootstrap_over_tls(tmp_path: Path) -> None:
     authority, nodes = Authority(tmp_path / "authority"), free_addresses(3)
     run(all_start([looking(id, nodes, tmp_path, tls=authority.of_node(id)) for id in nodes]))
 
 
-def test_a_certificate_of_another_name_begins_nothing(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_wrong_certificate_prevents_bootstrap(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Neither node accepts the other, and both report the reason."""
     authority, nodes = Authority(tmp_path / "authority"), free_addresses(2)
 
@@ -84,9 +82,7 @@ def test_a_certificate_of_another_name_begins_nothing(
     run(scenario())
 
 
-def test_strangers_neither_hold_it_up_nor_get_more_than_an_answer(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """This covers silent connections, too many connections, random data, and an address that never answers.
 
     Then node 2 starts.
@@ -141,7 +137,7 @@ def test_strangers_neither_hold_it_up_nor_get_more_than_an_answer(
     run(scenario())
 
 
-def test_who_is_stopped_while_it_looks_leaves_nothing_open(tmp_path: Path) -> None:
+def test_stop_during_discovery_releases_resources(tmp_path: Path) -> None:
     nodes = free_addresses(2)
 
     async def scenario() -> None:
@@ -168,7 +164,7 @@ def test_who_is_stopped_while_it_looks_leaves_nothing_open(tmp_path: Path) -> No
     run(scenario())
 
 
-def test_the_system_is_asked_for_names(tmp_path: Path) -> None:
+def test_system_resolver_is_used(tmp_path: Path) -> None:
     """`localhost` can have two addresses. One of them belongs to this node, and the other one refuses connections."""
     (address,) = free_addresses(1).values()
 
@@ -180,7 +176,7 @@ def test_the_system_is_asked_for_names(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_what_cannot_work_is_said_before_anything_is_asked(tmp_path: Path) -> None:
+def test_invalid_settings_fail_early(tmp_path: Path) -> None:
     names = [("127.0.0.1", 7000)]
     for wrong, says in (
         (lambda: Discovery([], 1), "names holds 1 to 62"),
@@ -216,7 +212,7 @@ def test_what_cannot_work_is_said_before_anything_is_asked(tmp_path: Path) -> No
         (["web-0", "web-1"], "web-1.example.org", "web-1"),
     ],
 )
-def test_an_address_follows_from_the_hosts_name(
+def test_address_is_derived_from_host_name(
     names: list[str], host: str, address: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(socket, "gethostname", lambda: host)
@@ -226,7 +222,7 @@ def test_an_address_follows_from_the_hosts_name(
     assert discovery.listens_at() == ("" if everywhere else address, 7000)
 
 
-def test_an_id_follows_from_the_hosts_ordinal(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_id_is_derived_from_host_ordinal(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [id_of_host(name) for name in ("web-0", "web-12.raft.svc", "a-b-3")] == [1, 13, 4]
     monkeypatch.setattr(socket, "gethostname", lambda: "web-7")
     assert id_of_host() == 8

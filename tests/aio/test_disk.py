@@ -52,7 +52,7 @@ def descriptors() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
 
 
-def test_the_directory_is_made_for_its_owner_alone(tmp_path: Path) -> None:
+def test_new_directory_is_private(tmp_path: Path) -> None:
     """This includes missing parent directories, whatever the umask allows."""
     before = os.umask(0)
     try:
@@ -71,7 +71,7 @@ def test_a_new_directory_is_durable(tmp_path: Path, synced: list[str]) -> None:
     assert synced == [str(old), str(old / "a"), str(tmp_path)], "also of what one found, whoever made it"
 
 
-def test_nodes_that_start_together_make_the_directory_above_them_together(
+def test_concurrent_parent_directory_creation(
     tmp_path: Path, synced: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another node creates the directory first. This is no error, and this node still makes the directory durable."""
@@ -89,7 +89,7 @@ def test_nodes_that_start_together_make_the_directory_above_them_together(
     assert synced[:2] == [str(tmp_path), str(tmp_path / "a")]
 
 
-def test_a_directory_that_is_there_is_left_as_it_is(tmp_path: Path) -> None:
+def test_existing_directory_is_unchanged(tmp_path: Path) -> None:
     """Its permissions are not changed."""
     tmp_path.chmod(0o755)
     disk = RealDisk(str(tmp_path))
@@ -110,7 +110,7 @@ def test_the_path_is_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert disk.list() == []
 
 
-def test_a_file_in_the_way_is_an_error(tmp_path: Path) -> None:
+def test_file_at_directory_path_is_an_error(tmp_path: Path) -> None:
     """This applies to the directory itself and to its parents."""
     (tmp_path / "file").write_text("mine")
     with pytest.raises(FileExistsError):
@@ -119,7 +119,7 @@ def test_a_file_in_the_way_is_an_error(tmp_path: Path) -> None:
         RealDisk(str(tmp_path / "file" / "data")).prepare()
 
 
-def test_a_new_file_is_its_owners_alone_and_was_not_there(disk: RealDisk) -> None:
+def test_new_file_is_private_and_exclusive(disk: RealDisk) -> None:
     """Creating a file fails if it exists, and opening a file never creates it."""
     before = os.umask(0)
     try:
@@ -134,7 +134,7 @@ def test_a_new_file_is_its_owners_alone_and_was_not_there(disk: RealDisk) -> Non
     assert disk.list() == ["x"]
 
 
-def test_what_is_written_is_read(disk: RealDisk) -> None:
+def test_write_and_read(disk: RealDisk) -> None:
     """This covers several parts, overwritten data, a hole, and reads up to the end of the file."""
     file = disk.open("x", create=True)
     file.pwrite([b"abc", memoryview(b"def"), b""], 0)
@@ -153,9 +153,7 @@ def test_what_is_written_is_read(disk: RealDisk) -> None:
 
 
 @pytest.mark.parametrize("has_it", [True, False], ids=["posix_fallocate", "without"])
-def test_room_is_taken_and_nothing_is_changed(
-    has_it: bool, disk: RealDisk, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_allocate_preserves_content(has_it: bool, disk: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     if not has_it:
         monkeypatch.delattr(os, "posix_fallocate", raising=False)
     file = disk.open("new", create=True)
@@ -168,9 +166,7 @@ def test_room_is_taken_and_nothing_is_changed(
 
 
 @pytest.mark.parametrize("why", [errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS])
-def test_a_file_system_that_cannot_reserve_room_is_used_without(
-    why: int, disk: RealDisk, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unsupported_allocation_is_ignored(why: int, disk: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     """The C library musl returns this error. glibc writes to each block instead."""
 
     def unsupported(descriptor: int, offset: int, size_bytes: int) -> None:
@@ -186,9 +182,7 @@ def test_a_file_system_that_cannot_reserve_room_is_used_without(
 
 
 @pytest.mark.parametrize("why", [errno.ENOSPC, errno.EDQUOT, errno.EIO])
-def test_room_that_there_is_not_is_an_error(
-    why: int, disk: RealDisk, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_allocate_fails_without_space(why: int, disk: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(descriptor: int, offset: int, size_bytes: int) -> None:
         raise OSError(why, os.strerror(why))
 
@@ -200,7 +194,7 @@ def test_room_that_there_is_not_is_an_error(
     file.close()
 
 
-def test_nothing_is_written_by_no_parts(disk: RealDisk) -> None:
+def test_empty_write(disk: RealDisk) -> None:
     """This also applies to empty parts."""
     file = disk.open("x", create=True)
     file.pwrite([], 5)
@@ -211,7 +205,7 @@ def test_nothing_is_written_by_no_parts(disk: RealDisk) -> None:
 
 @pytest.mark.parametrize("sync", [False, True])
 @pytest.mark.parametrize("most", [1, 7, 1_000])
-def test_what_the_system_does_in_pieces_is_done_to_its_end(
+def test_short_reads_and_writes_are_completed(
     disk: RealDisk, monkeypatch: pytest.MonkeyPatch, most: int, sync: bool
 ) -> None:
     """A system call may write or read less than requested, for example after a signal. The disk then continues with the rest."""
@@ -229,9 +223,7 @@ def test_what_the_system_does_in_pieces_is_done_to_its_end(
 
 
 @pytest.mark.parametrize("most", [100, 70_000, 1 << 20])
-def test_large_parts_are_written_as_they_are(
-    disk: RealDisk, monkeypatch: pytest.MonkeyPatch, most: int
-) -> None:
+def test_large_parts_are_not_joined(disk: RealDisk, monkeypatch: pytest.MonkeyPatch, most: int) -> None:
     """They are written in one call. If it accepts only a part of them, the rest follows."""
     taken: list[int] = []
 
@@ -287,7 +279,7 @@ def test_a_write_may_be_synced_in_the_same_call(
     file.close()
 
 
-def test_a_write_is_synced_by_a_call_of_its_own_where_no_block_device_is_below(
+def test_separate_sync_without_block_device(
     disk: RealDisk, synced: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """FUSE and 9p pass `RWF_DSYNC` to a server or ignore it. Such file systems have devices with major number 0."""
@@ -308,7 +300,7 @@ def test_a_write_is_synced_by_a_call_of_its_own_where_no_block_device_is_below(
 
 
 @pytest.mark.parametrize("why", [errno.EIO, errno.ENOSPC])
-def test_a_synced_write_that_fails_is_not_tried_again(
+def test_failed_synced_write_is_not_retried(
     disk: RealDisk, monkeypatch: pytest.MonkeyPatch, why: int
 ) -> None:
     """The kernel reports a failed write only once, and then treats the data as written."""
@@ -326,7 +318,7 @@ def test_a_synced_write_that_fails_is_not_tried_again(
     file.close()
 
 
-def test_a_write_that_fails_on_its_way_says_so(disk: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_partial_write_failure_raises(disk: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     """The disk is full after half of the data, so the whole write fails."""
 
     def full_soon(descriptor: int, parts: list[bytes], offset: int, flags: int) -> int:
@@ -341,7 +333,7 @@ def test_a_write_that_fails_on_its_way_says_so(disk: RealDisk, monkeypatch: pyte
     file.close()
 
 
-def test_a_really_full_disk_says_so() -> None:
+def test_full_disk_raises() -> None:
     """This uses /dev/full, which accepts no data."""
     file = module.RealFile(os.open("/dev/full", os.O_RDWR))
     with pytest.raises(OSError, match="No space left on device"):
@@ -349,7 +341,7 @@ def test_a_really_full_disk_says_so() -> None:
     file.close()
 
 
-def test_a_sync_is_of_the_file_and_of_the_directory(disk: RealDisk, synced: list[str]) -> None:
+def test_file_and_directory_sync(disk: RealDisk, synced: list[str]) -> None:
     """Syncing a file makes its content durable. Syncing the directory makes its names durable."""
     file = disk.open("x", create=True)
     file.pwrite([b"x"], 0)
@@ -361,7 +353,7 @@ def test_a_sync_is_of_the_file_and_of_the_directory(disk: RealDisk, synced: list
 
 
 @pytest.mark.parametrize("unsupported", [None, errno.ENOTSUP, errno.ENOTTY, errno.EINVAL])
-def test_on_macos_the_drive_is_told_to_write_its_cache(
+def test_macos_uses_fullfsync(
     unsupported: int | None, disk: RealDisk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This applies to files and directories. Some file systems do not support the command, so `fsync` is used there."""
@@ -394,7 +386,7 @@ def test_on_macos_the_drive_is_told_to_write_its_cache(
     file.close()
 
 
-def test_what_cannot_be_synced_says_so(disk: RealDisk) -> None:
+def test_sync_failure_raises(disk: RealDisk) -> None:
     """A failed sync always raises an error."""
     file = disk.open("x", create=True)
     file.close()
@@ -404,7 +396,7 @@ def test_what_cannot_be_synced_says_so(disk: RealDisk) -> None:
         RealDisk(f"{disk.path}/gone").sync_dir()
 
 
-def test_names_change_at_once(disk: RealDisk) -> None:
+def test_rename_is_immediately_visible(disk: RealDisk) -> None:
     """A rename replaces an existing file. Open files stay readable after they were renamed, replaced or removed."""
     for name, data in (("old", b"1"), ("new", b"2")):
         file = disk.open(name, create=True)
@@ -427,7 +419,7 @@ def test_names_change_at_once(disk: RealDisk) -> None:
 
 
 @pytest.mark.parametrize("why", [None, errno.EPERM, errno.EOPNOTSUPP])
-def test_a_rename_that_may_replace_nothing_replaces_nothing(
+def test_exclusive_rename_does_not_overwrite(
     why: int | None, disk: RealDisk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If the file system supports hard links, this also applies to files that appear at the last moment."""
@@ -453,7 +445,7 @@ def test_a_rename_that_may_replace_nothing_replaces_nothing(
     }
 
 
-def test_the_names_are_sorted(disk: RealDisk) -> None:
+def test_listing_is_sorted(disk: RealDisk) -> None:
     """The order of the system's list does not matter."""
     names = ["b", "a", "c", "IDENTITY", "000000000010.log", "000000000002.log"]
     for name in names:
@@ -461,13 +453,13 @@ def test_the_names_are_sorted(disk: RealDisk) -> None:
     assert disk.list() == sorted(names)
 
 
-def test_the_folder_of_a_file_system_is_none_of_the_files(disk: RealDisk) -> None:
+def test_listing_omits_lost_and_found(disk: RealDisk) -> None:
     """The root of a volume contains `lost+found`."""
     (Path(disk.path) / "lost+found").mkdir()
     assert disk.list() == []
 
 
-def test_a_lock_is_held_once(disk: RealDisk) -> None:
+def test_lock_is_exclusive(disk: RealDisk) -> None:
     """Neither this process nor another one can get the lock until it is released. A refused attempt leaves no file open."""
     before = descriptors()
     for _ in range(by_level(quick=2, ci=5)):
@@ -481,7 +473,7 @@ def test_a_lock_is_held_once(disk: RealDisk) -> None:
     assert disk.list() == ["LOCK"]
 
 
-def test_a_lock_is_held_against_other_processes_and_ends_with_them(disk: RealDisk) -> None:
+def test_lock_excludes_other_processes_until_exit(disk: RealDisk) -> None:
     """The system releases the lock when the process ends, for any reason."""
     program = (
         "import os, sys\n"
@@ -504,7 +496,7 @@ def test_a_lock_is_held_against_other_processes_and_ends_with_them(disk: RealDis
     disk.lock("LOCK").release()
 
 
-def test_nothing_is_inherited(disk: RealDisk) -> None:
+def test_descriptors_are_not_inherited(disk: RealDisk) -> None:
     """Child processes inherit neither the open files nor the lock."""
     lock = disk.lock("LOCK")
     file = disk.open("x", create=True)

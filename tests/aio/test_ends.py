@@ -37,7 +37,7 @@ async def nothing_is_left() -> None:
 
 
 @LOOPS
-def test_a_client_that_reads_nothing_does_not_keep_its_stream(uvloop: bool) -> None:
+def test_stop_disconnects_stalled_client(uvloop: bool) -> None:
     """The node has megabytes of unsent data for the client when it stops, and discards them."""
     nodes = free_addresses(1)
 
@@ -69,7 +69,7 @@ def streams(node: Node[Any]) -> list[Stream]:
 
 
 @LOOPS
-def test_a_client_that_waits_for_an_answer_gets_it_before_the_stream_ends(uvloop: bool) -> None:
+def test_stop_responds_before_closing_stream(uvloop: bool) -> None:
     """The response says that the outcome is not known, so that the client asks another node."""
     nodes = free_addresses(3)
     call = Propose(7, 77, 1, 1, 0, 60 * SECOND_NS, join_payloads([b"entry"]))
@@ -100,7 +100,7 @@ def test_a_client_that_waits_for_an_answer_gets_it_before_the_stream_ends(uvloop
 
 @LOOPS
 @pytest.mark.parametrize("kind", ["silent", "greeted", "half a hello"])
-def test_connections_of_every_kind_end_with_the_node(kind: str, uvloop: bool) -> None:
+def test_stop_closes_incoming_connections(kind: str, uvloop: bool) -> None:
     """The other end of each connection sees that it was closed."""
     nodes = free_addresses(1)
 
@@ -138,7 +138,7 @@ async def of_a_client(address: Any) -> None:
 @LOOPS
 @pytest.mark.parametrize("use", [of_a_node, of_a_client])
 @pytest.mark.parametrize("answers", [False, True], ids=["nobody there", "somebody who says nothing"])
-def test_what_was_dialled_ends_too(
+def test_stop_closes_outgoing_connections(
     use: Callable[[Any], Awaitable[None]], answers: bool, uvloop: bool
 ) -> None:
     """This covers connections that are open, that are being opened, and that will be tried again."""
@@ -154,7 +154,7 @@ def test_what_was_dialled_ends_too(
 
 
 @LOOPS
-def test_a_node_that_is_stopped_while_it_starts_leaves_nothing_open(uvloop: bool, tmp_path: Path) -> None:
+def test_stop_during_start_releases_resources(uvloop: bool, tmp_path: Path) -> None:
     """This covers each moment of the start. Another node can then use the directory and the port."""
     nodes = free_addresses(1)
 
@@ -179,7 +179,7 @@ def test_a_node_that_is_stopped_while_it_starts_leaves_nothing_open(uvloop: bool
 
 
 @LOOPS
-def test_a_stopped_node_is_not_kept_by_its_loop(uvloop: bool) -> None:
+def test_stopped_node_is_collected(uvloop: bool) -> None:
     """No timer, reader or callback refers to the node, so a service can start and stop any number of nodes."""
     nodes = free_addresses(2)
 

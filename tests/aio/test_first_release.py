@@ -58,7 +58,7 @@ def of_first_release(node: Node[Any]) -> Node[Any]:
     return node
 
 
-def test_a_client_looks_at_the_latest_entries() -> None:
+def test_client_checks_types_against_latest_entries() -> None:
     """The client is refused first, and then compares its types with these entries.
 
     The error names the entry that does not fit.

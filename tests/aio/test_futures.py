@@ -21,7 +21,7 @@ Ask = Callable[[LogApi[bytes]], "asyncio.Future[Any]"]
 
 
 @KINDS
-def test_requests_are_under_way_when_the_call_returns_in_the_order_of_the_calls(kind: str) -> None:
+def test_requests_are_sent_eagerly_in_call_order(kind: str) -> None:
     async def scenario() -> None:
         async with face_of(kind) as face:
             one_by_one = [face.propose(b"%d" % n) for n in range(500)]
@@ -42,7 +42,7 @@ def test_requests_are_under_way_when_the_call_returns_in_the_order_of_the_calls(
 
 
 @KINDS
-def test_who_cancels_stops_waiting_and_the_request_goes_on(kind: str) -> None:
+def test_cancel_does_not_withdraw_request(kind: str) -> None:
     async def scenario() -> None:
         async with face_of(kind) as face:
             given_up = face.propose(b"given up")
@@ -71,7 +71,7 @@ WRONG: dict[str, tuple[Ask, type[RaftError]]] = {
 
 
 @KINDS
-def test_what_is_wrong_with_a_request_its_future_raises(kind: str) -> None:
+def test_invalid_request_fails_its_future(kind: str) -> None:
     async def scenario() -> None:
         async with face_of(kind) as face:
             for ask, error in WRONG.values():
@@ -83,7 +83,7 @@ def test_what_is_wrong_with_a_request_its_future_raises(kind: str) -> None:
 
 
 @pytest.mark.parametrize("ask", [ask for ask, _ in WRONG.values()], ids=list(WRONG))
-def test_so_it_does_where_nothing_runs(ask: Ask) -> None:
+def test_future_fails_when_not_running(ask: Ask) -> None:
     async def scenario() -> None:
         nodes = {1: ("127.0.0.1", 1)}
         for face in (Node(1, nodes, entry_type=bytes), Client(nodes, entry_type=bytes)):
@@ -94,7 +94,7 @@ def test_so_it_does_where_nothing_runs(ask: Ask) -> None:
     run(scenario())
 
 
-def test_requests_that_fail_together_have_an_exception_each() -> None:
+def test_failed_requests_get_separate_exceptions() -> None:
     """Otherwise, notes and tracebacks of one caller would appear in the errors of another one."""
 
     async def scenario() -> None:

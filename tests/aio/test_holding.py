@@ -18,7 +18,7 @@ from totora import Client, LeaseLost, Node
 from totora.objects import Dict, Locks, Queue
 
 
-def test_a_lock_goes_from_a_node_to_a_client() -> None:
+def test_lock_passes_from_node_to_client() -> None:
     async def scenario() -> None:
         addresses = free_addresses(1)
         ours, theirs = Locks(), Locks()
@@ -40,7 +40,7 @@ def test_a_lock_goes_from_a_node_to_a_client() -> None:
     run(scenario())
 
 
-def test_a_node_that_stops_holds_nothing() -> None:
+def test_stop_releases_locks() -> None:
     """The task that holds a lock is cancelled, and no task remains."""
 
     async def scenario() -> None:
@@ -64,7 +64,7 @@ def test_a_node_that_stops_holds_nothing() -> None:
     run(scenario())
 
 
-def test_a_thread_may_leave_with_a_lock(caplog: pytest.LogCaptureFixture) -> None:
+def test_thread_exit_with_held_lock(caplog: pytest.LogCaptureFixture) -> None:
     """The event loop ends while the lock is held, and there is no warning."""
     locks = Locks()
     with Node(1, free_addresses(1), objects=[locks], settings=QUICK) as node:
@@ -73,7 +73,7 @@ def test_a_thread_may_leave_with_a_lock(caplog: pytest.LogCaptureFixture) -> Non
     assert events(caplog) == ["volatile"]
 
 
-def test_a_lock_that_another_task_leaves_is_released() -> None:
+def test_lock_can_be_released_by_another_task() -> None:
     """A fixture's teardown and an application's exit stack can run in another task."""
 
     async def scenario() -> None:

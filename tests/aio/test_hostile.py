@@ -71,7 +71,7 @@ def open_files(count: int) -> Generator[None]:
 # -- silent connections ----------------------------------------------------------------------------
 
 
-def test_a_thousand_connections_that_say_nothing(caplog: pytest.LogCaptureFixture) -> None:
+def test_thousand_silent_connections(caplog: pytest.LogCaptureFixture) -> None:
     """Above the limit, the oldest connection is closed.
 
     The others are closed at the deadline. The node and its clients continue.
@@ -93,7 +93,7 @@ def test_a_thousand_connections_that_say_nothing(caplog: pytest.LogCaptureFixtur
         run(scenario())
 
 
-def test_without_file_descriptors_few_connections_may_say_nothing(
+def test_descriptor_limit_bounds_silent_connections(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, they would use the descriptors that other members need to connect again."""
@@ -109,7 +109,7 @@ def test_without_file_descriptors_few_connections_may_say_nothing(
     run(scenario())
 
 
-def test_at_the_handshakes_deadline_a_silent_connection_is_dropped(caplog: pytest.LogCaptureFixture) -> None:
+def test_silent_connection_times_out(caplog: pytest.LogCaptureFixture) -> None:
     """There are fewer connections than the limit, so only the deadline closes them."""
 
     async def scenario() -> None:
@@ -123,7 +123,7 @@ def test_at_the_handshakes_deadline_a_silent_connection_is_dropped(caplog: pytes
     run(scenario())
 
 
-def test_a_hello_that_comes_byte_by_byte_meets_the_same_deadline(caplog: pytest.LogCaptureFixture) -> None:
+def test_slow_hello_times_out(caplog: pytest.LogCaptureFixture) -> None:
     """A slow handshake has the same deadline as a silent connection."""
     greeting = b"".join(encode_handshake(hello()))
 
@@ -139,7 +139,7 @@ def test_a_hello_that_comes_byte_by_byte_meets_the_same_deadline(caplog: pytest.
     run(scenario())
 
 
-def test_a_client_that_came_before_many_silent_ones_keeps_its_stream(
+def test_silent_connections_do_not_evict_client(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """After the handshake, its deadline and the limit of unidentified connections no longer apply."""
@@ -159,7 +159,7 @@ def test_a_client_that_came_before_many_silent_ones_keeps_its_stream(
         run(scenario())
 
 
-def test_connections_that_end_at_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_immediately_closed_connections(caplog: pytest.LogCaptureFixture) -> None:
     """Port scanners connect and disconnect, with or without sending a few bytes."""
 
     async def scenario() -> None:
@@ -173,9 +173,7 @@ def test_connections_that_end_at_once(caplog: pytest.LogCaptureFixture) -> None:
     run(scenario())
 
 
-def test_beyond_a_bound_clients_are_refused(
-    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_client_count_is_limited(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
     """This test lowers the limit. When a client disconnects, another one can connect."""
     assert CLIENTS_MAX == 1_024
     monkeypatch.setattr("totora.aio.links.tcp.CLIENTS_MAX", 3)
@@ -214,7 +212,7 @@ def test_beyond_a_bound_clients_are_refused(
     ],
     ids=["4 GiB", "over the limit", "a header beyond its frame", "a wrong checksum", "http", "zeros"],
 )
-def test_what_is_no_frame_ends_the_connection_at_once(
+def test_invalid_frame_closes_connection(
     greeted: bool, data: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The node does not wait for a deadline or for more data, because the other end may be waiting, too."""
@@ -231,7 +229,7 @@ def test_what_is_no_frame_ends_the_connection_at_once(
     run(scenario())
 
 
-def test_before_the_handshake_a_frame_is_small(caplog: pytest.LogCaptureFixture) -> None:
+def test_frame_size_is_limited_before_handshake(caplog: pytest.LogCaptureFixture) -> None:
     """Larger frames are allowed only after a valid Hello."""
 
     async def scenario() -> None:
@@ -274,7 +272,7 @@ def test_nesting_in_a_hello_ends_the_connection(caplog: pytest.LogCaptureFixture
     run(scenario())
 
 
-def test_a_frame_as_large_as_allowed_may_come_slowly(caplog: pytest.LogCaptureFixture) -> None:
+def test_largest_frame_may_arrive_slowly(caplog: pytest.LogCaptureFixture) -> None:
     """A client announces a frame of 16 MiB and sends only a part of it. There is no deadline for the rest."""
 
     async def scenario() -> None:
@@ -425,7 +423,7 @@ def peer(**fields: Any) -> dict[str, Any]:
     ],
     ids=lambda value: value if isinstance(value, str) else "peer" if "role" in value else "client",
 )
-def test_who_does_not_belong_here_is_told_so(
+def test_foreign_peer_gets_refusal(
     fields: dict[str, Any], code: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The node sends the reason and closes the connection. Data after the Hello is ignored."""
@@ -449,7 +447,7 @@ def test_who_does_not_belong_here_is_told_so(
     run(scenario())
 
 
-def test_a_stranger_that_is_refused_again_and_again_fills_no_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_refusal_logs_are_rate_limited(caplog: pytest.LogCaptureFixture) -> None:
     """The node logs each cause at most once per minute and peer."""
 
     async def scenario() -> None:
@@ -463,7 +461,7 @@ def test_a_stranger_that_is_refused_again_and_again_fills_no_log(caplog: pytest.
     assert events(caplog).count("peer_trouble") < 10
 
 
-def test_a_stranger_that_sends_garbage_again_and_again_fills_no_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_garbage_logs_are_rate_limited(caplog: pytest.LogCaptureFixture) -> None:
     """The node logs each cause at most once per minute and peer, even if the message has different numbers."""
 
     async def scenario() -> None:
@@ -490,7 +488,7 @@ def test_a_stranger_that_sends_garbage_again_and_again_fills_no_log(caplog: pyte
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_what_no_client_sends_ends_its_stream(message: WireMessage, caplog: pytest.LogCaptureFixture) -> None:
+def test_unexpected_message_closes_stream(message: WireMessage, caplog: pytest.LogCaptureFixture) -> None:
     """This includes votes and entries, which only members may send."""
 
     async def scenario() -> None:
@@ -538,9 +536,7 @@ def test_a_second_hello_ends_the_stream(caplog: pytest.LogCaptureFixture) -> Non
     ],
     ids=str,
 )
-def test_a_proposal_that_makes_no_sense_ends_the_stream(
-    fields: dict[str, Any], caplog: pytest.LogCaptureFixture
-) -> None:
+def test_invalid_proposal_closes_stream(fields: dict[str, Any], caplog: pytest.LogCaptureFixture) -> None:
     """Such a proposal would create a batch that cannot be decoded, or a number that the disk format does not support."""
     sound = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"entry"]))
 
@@ -565,7 +561,7 @@ def test_a_proposal_that_makes_no_sense_ends_the_stream(
     ],
     ids=str,
 )
-def test_a_proposal_with_odd_numbers_gets_an_answer(
+def test_unusual_proposal_numbers_get_response(
     fields: dict[str, Any], answer: type[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     sound = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"entry"]))
@@ -584,7 +580,7 @@ def test_a_proposal_with_odd_numbers_gets_an_answer(
     run(scenario())
 
 
-def test_a_client_that_reads_nothing_loses_its_stream(caplog: pytest.LogCaptureFixture) -> None:
+def test_stalled_client_is_disconnected(caplog: pytest.LogCaptureFixture) -> None:
     """A request of 20 bytes can ask for 8 MiB.
 
     The unsent data of a connection is limited, also within one turn of the event loop.
@@ -607,7 +603,7 @@ def test_a_client_that_reads_nothing_loses_its_stream(caplog: pytest.LogCaptureF
     run(scenario())
 
 
-def test_an_entry_that_is_none_harms_only_its_reader(caplog: pytest.LogCaptureFixture) -> None:
+def test_undecodable_entry_fails_only_its_reader(caplog: pytest.LogCaptureFixture) -> None:
     """The client appended bytes that are not valid text. Only a reader of this entry gets an error."""
     call = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"\xff"]))
 
@@ -627,7 +623,7 @@ def test_an_entry_that_is_none_harms_only_its_reader(caplog: pytest.LogCaptureFi
 # -- invalid members -------------------------------------------------------------------------------
 
 
-def test_a_member_that_leads_in_the_last_of_all_terms_stops_nobody() -> None:
+def test_maximum_term_stops_no_node() -> None:
     """The receiver counts the invalid message and closes the connection, but continues to run."""
     nodes = free_addresses(3)
     settings = Settings(heartbeat_s=0.01, election_min_s=0.05, election_max_s=0.1)

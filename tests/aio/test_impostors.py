@@ -122,7 +122,7 @@ def test_a_wrong_answer_is_shown_and_logged_once(
 
 
 @pytest.mark.parametrize("then", ["waits", "closes"])
-def test_who_takes_connections_and_says_nothing_is_shown(then: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_silent_server_is_reported(then: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The server closes the connection at once, or never answers.
 
     A single closed connection could also come from a stopping node.
@@ -144,7 +144,7 @@ def test_who_takes_connections_and_says_nothing_is_shown(then: str, monkeypatch:
     run(scenario())
 
 
-def test_a_node_that_comes_in_place_of_an_impostor_is_linked() -> None:
+def test_real_node_replaces_impostor() -> None:
     """The status then no longer contains the reason."""
     nodes = free_addresses(3)
 
@@ -162,7 +162,7 @@ def test_a_node_that_comes_in_place_of_an_impostor_is_linked() -> None:
     run(scenario())
 
 
-def test_a_member_that_is_away_is_not_said_to_refuse() -> None:
+def test_unreachable_member_is_not_reported_as_refusing() -> None:
     """No process listens at the address. This is not a refusal by a node, and does not increase the time between attempts."""
     nodes = free_addresses(3)
 
@@ -178,7 +178,7 @@ def test_a_member_that_is_away_is_not_said_to_refuse() -> None:
     run(scenario())
 
 
-def test_an_answer_that_goes_on_ends_the_link_and_is_shown_in_the_log(
+def test_data_after_welcome_closes_link(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """The receiver of a connection sends only a Welcome. If it sends more, it is not a node."""

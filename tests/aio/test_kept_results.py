@@ -17,7 +17,7 @@ def kept(outcome: object, batches: int) -> int:
     return sum(results.find(index, 1, frozenset()) is not None for index in range(1, batches + 1))
 
 
-def test_large_values_and_large_errors_use_up_the_same_room() -> None:
+def test_values_and_errors_share_size_limit() -> None:
     assert kept(7, 40) == 40
     assert kept(LARGE, 40) == 16
     assert kept(CommandFailed(0, ValueError(LARGE)), 40) <= 16

@@ -51,7 +51,7 @@ def test_every_role_has_a_sentence(role: str) -> None:
     assert "term 7" in message
 
 
-def test_lists_and_missing_leaders_are_spelled_out() -> None:
+def test_lists_and_missing_leaders_are_formatted() -> None:
     assert message_of("members", {"node": 1, "voters": [1, 2], "learners": []}) == (
         "node 1 is in a cluster with voters 1, 2"
     )
@@ -80,7 +80,7 @@ with Node(1, {1: ("127.0.0.1", int(sys.argv[1]))}, entry_type=str) as node:
 """
 
 
-def test_a_program_with_basic_logging_reads_sentences() -> None:
+def test_basic_logging_shows_messages() -> None:
     words = [sys.executable, "-c", PROGRAM, str(free_addresses(1)[1][1])]
     printed = subprocess.run(words, capture_output=True, text=True, check=True).stderr
     assert (
@@ -90,7 +90,7 @@ def test_a_program_with_basic_logging_reads_sentences() -> None:
     assert "INFO:totora:node 1 became the leader in term 1\n" in printed
 
 
-def test_a_node_that_joins_says_how_to_add_it(caplog: pytest.LogCaptureFixture) -> None:
+def test_joining_node_logs_how_to_add_it(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with Node(4, free_addresses(4), entry_type=str, join=True):
             pass

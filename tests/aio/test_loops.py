@@ -44,7 +44,7 @@ def test_a_request_on_another_event_loop_is_an_error_at_once() -> None:
         assert remote.add.wait(1) == 3
 
 
-def test_a_node_that_was_started_by_hand_can_be_asked_from_threads() -> None:
+def test_manually_started_node_accepts_thread_calls() -> None:
     async def scenario() -> None:
         node = Node(1, free_addresses(1), entry_type=str)
         await node.start()
@@ -55,7 +55,7 @@ def test_a_node_that_was_started_by_hand_can_be_asked_from_threads() -> None:
     run(scenario())
 
 
-def test_a_node_whose_event_loop_does_not_run_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stopped_event_loop_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens if a pytest-asyncio fixture and its test use different loops.
 
     Without the error, the call would never return.
@@ -108,7 +108,7 @@ def test_a_closed_loop_leaves_the_directory_and_the_port_free(is_stopped: bool, 
     assert run(go_on()) == ["kept"]
 
 
-def test_requests_fit_into_a_task_group() -> None:
+def test_requests_work_in_task_group() -> None:
     """A task group accepts only coroutines, not futures."""
 
     async def scenario() -> None:
@@ -136,7 +136,7 @@ class Disk(RuntimeError):
 
 
 @pytest.mark.parametrize("cancel_on_stop", [False, True])
-def test_the_body_of_a_node_that_stops_is_cancelled_if_that_is_asked_for(cancel_on_stop: bool) -> None:
+def test_stop_optionally_cancels_body(cancel_on_stop: bool) -> None:
     async def scenario() -> str:
         try:
             async with Node(1, free_addresses(1), entry_type=str, cancel_on_stop=cancel_on_stop) as node:
@@ -150,7 +150,7 @@ def test_the_body_of_a_node_that_stops_is_cancelled_if_that_is_asked_for(cancel_
     assert run(scenario()) == ("cancelled because it is broken" if cancel_on_stop else "went on")
 
 
-def test_a_task_that_is_cancelled_beside_a_stop_stays_cancelled() -> None:
+def test_cancellation_during_stop_propagates() -> None:
     async def serve() -> None:
         async with Node(1, free_addresses(1), entry_type=str, cancel_on_stop=True) as node:
             node._started().fail(Disk("broken"))

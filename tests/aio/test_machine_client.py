@@ -102,7 +102,7 @@ async def cluster(
         yield started
 
 
-def test_commands_and_queries_come_back_with_their_types() -> None:
+def test_results_keep_their_types() -> None:
     async def scenario() -> None:
         nodes = free_addresses(3)
         async with cluster(nodes) as members:
@@ -119,7 +119,7 @@ def test_commands_and_queries_come_back_with_their_types() -> None:
     run(scenario())
 
 
-def test_what_the_machine_raises_is_raised_at_the_client() -> None:
+def test_machine_error_reaches_client() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)
         async with cluster(nodes), Client(nodes, machine=Stock, settings=QUICK) as client:
@@ -142,7 +142,7 @@ def test_what_the_machine_raises_is_raised_at_the_client() -> None:
     run(scenario())
 
 
-def test_an_error_of_another_package_is_told_as_text() -> None:
+def test_third_party_error_arrives_as_text() -> None:
     class Other(Stock):
         pass
 
@@ -158,7 +158,7 @@ def test_an_error_of_another_package_is_told_as_text() -> None:
     run(scenario())
 
 
-def test_a_query_waits_for_what_is_not_yet() -> None:
+def test_query_waits_after_not_yet() -> None:
     """A query of a client can wait longer than the client's timeout for one node.
 
     After the query's own timeout, it raises NotYet.
@@ -216,7 +216,7 @@ def has_committed(node: StockNode, index: int) -> bool:
     return node.status().commit_index >= index
 
 
-def test_without_a_machine_there_is_nothing_to_ask() -> None:
+def test_calls_require_a_machine() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)
         logs: Client[Command] = Client(nodes, entry_type=Command, settings=QUICK)

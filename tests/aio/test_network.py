@@ -61,9 +61,7 @@ async def ended(handler: Handler) -> None:
 @LOOPS
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 @pytest.mark.parametrize("tls", [False, True], ids=["plaintext", "tls"])
-def test_what_is_written_arrives_and_both_ends_are_told_of_the_end(
-    host: str, tls: bool, uvloop: bool, tmp_path: Any
-) -> None:
+def test_data_and_close_reach_both_ends(host: str, tls: bool, uvloop: bool, tmp_path: Any) -> None:
     """The data has several parts. When the listener is closed, its port can be used again at once."""
     contexts = Authority(tmp_path / "authority").of_node(1) if tls else None
     address = host, free_addresses(1)[1][1]
@@ -102,7 +100,7 @@ def test_what_is_written_arrives_and_both_ends_are_told_of_the_end(
 
 
 @LOOPS
-def test_what_cannot_be_connected_is_told_once(uvloop: bool) -> None:
+def test_connect_failure_is_reported_once(uvloop: bool) -> None:
     """This covers a refused connection, an invalid name and an invalid port. Without a call, the handler would wait forever."""
 
     async def scenario() -> None:
@@ -118,7 +116,7 @@ def test_what_cannot_be_connected_is_told_once(uvloop: bool) -> None:
 
 
 @LOOPS
-def test_a_fault_in_a_handler_costs_its_stream_alone(uvloop: bool, caplog: pytest.LogCaptureFixture) -> None:
+def test_handler_error_closes_only_its_stream(uvloop: bool, caplog: pytest.LogCaptureFixture) -> None:
     """The event loop and the other stream continue."""
 
     async def scenario() -> None:
@@ -154,7 +152,7 @@ def test_a_fault_in_a_handler_costs_its_stream_alone(uvloop: bool, caplog: pytes
 @LOOPS
 @pytest.mark.parametrize("kind", ["listen", "datagrams"])
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
-def test_who_gives_up_binding_leaves_nothing_bound(kind: str, host: str, uvloop: bool) -> None:
+def test_cancelled_bind_releases_ports(kind: str, host: str, uvloop: bool) -> None:
     """The attempt is cancelled at different moments. The port is free afterwards, and there are no warnings."""
     address: Address = host, free_addresses(1)[1][1]
 
@@ -197,7 +195,7 @@ def family_of(host: str) -> socket.AddressFamily:
 
 
 @LOOPS
-def test_a_name_of_which_one_address_is_taken_is_not_bound_at_all(uvloop: bool) -> None:
+def test_partial_bind_failure_releases_all_addresses(uvloop: bool) -> None:
     """This applies to each address of the name. The other addresses are released."""
     port = free_addresses(1)[1][1]
     found = socket.getaddrinfo("localhost", port, type=socket.SOCK_STREAM)
@@ -225,7 +223,7 @@ def binds(sock: socket.socket, address: tuple[str, int]) -> bool:
 
 
 @LOOPS
-def test_a_port_that_another_program_has_is_not_bound(uvloop: bool) -> None:
+def test_bind_fails_on_used_port(uvloop: bool) -> None:
     """This includes a port that is bound but does not listen. TCP and UDP ports are independent."""
     address = free_addresses(1)[1]
 
@@ -250,7 +248,7 @@ def test_a_port_that_another_program_has_is_not_bound(uvloop: bool) -> None:
 
 @LOOPS
 @pytest.mark.parametrize("turns", range(6))
-def test_whoever_calls_as_the_listener_closes_is_not_left_hanging(turns: int, uvloop: bool) -> None:
+def test_connection_during_listener_close_is_closed(turns: int, uvloop: bool) -> None:
     """The connection arrives in different turns of the event loop. Either a handler gets the stream, or it is closed."""
     handlers: list[Handler] = []
 

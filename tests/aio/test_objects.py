@@ -60,7 +60,7 @@ class Inventory(Replicated):
         return self.stock[sku]
 
 
-def test_a_node_and_a_client_call_alike_and_get_what_was_raised() -> None:
+def test_node_and_client_get_same_results_and_errors() -> None:
     """Errors of the user's own package are restored, even if there are also objects of totora."""
 
     async def scenario() -> None:
@@ -192,7 +192,7 @@ def test_a_node_takes_arguments_that_cannot_be_sent() -> None:
     run(scenario())
 
 
-def test_threads_wait_for_a_call() -> None:
+def test_blocking_calls_from_threads() -> None:
     nodes = free_addresses(1)
     here, there = Inventory(), Inventory()
     with Node(1, nodes, objects=[here], settings=QUICK), Client(nodes, objects=[there], settings=QUICK):
@@ -203,7 +203,7 @@ def test_threads_wait_for_a_call() -> None:
             there.take.wait("plum")
 
 
-def test_threads_wait_while_a_loop_of_ones_own_runs_the_node() -> None:
+def test_blocking_calls_with_user_event_loop() -> None:
     async def scenario() -> None:
         inventory = Inventory()
         async with Node(1, free_addresses(1), objects=[inventory], settings=QUICK):
@@ -256,7 +256,7 @@ def test_a_dictionary_of_typed_values() -> None:
     run(scenario())
 
 
-def test_who_watches_from_too_long_ago_is_told_where_to_begin() -> None:
+def test_stale_watch_reports_oldest_revision() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)
         here, there = Dict(bytes), Dict(bytes)
@@ -274,7 +274,7 @@ def test_who_watches_from_too_long_ago_is_told_where_to_begin() -> None:
     run(scenario())
 
 
-def test_a_value_ends_with_its_time() -> None:
+def test_value_expires() -> None:
     async def scenario() -> None:
         prices = Dict(int)
         async with Node(1, free_addresses(1), objects=[prices], settings=QUICK):
@@ -331,7 +331,7 @@ def test_values_of_another_type_are_refused_before_they_are_mixed(kind: Any) -> 
     run(scenario())
 
 
-def test_a_node_that_gives_values_another_type_is_not_let_in() -> None:
+def test_peer_with_other_value_type_is_refused() -> None:
     async def scenario() -> None:
         nodes = free_addresses(2)
         async with (
@@ -343,7 +343,7 @@ def test_a_node_that_gives_values_another_type_is_not_let_in() -> None:
     run(scenario())
 
 
-def test_a_value_that_cannot_be_read_is_named() -> None:
+def test_undecodable_value_is_reported() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)
         numbers, texts = Dict(float, "prices"), Dict(int, "prices")

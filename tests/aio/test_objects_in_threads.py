@@ -55,7 +55,7 @@ def test_threads_use_a_set_and_a_barrier() -> None:
         assert other.result() is None
 
 
-def test_one_thread_at_a_time_is_under_a_lock() -> None:
+def test_lock_excludes_other_threads() -> None:
     """Several threads use the same handle, and another process competes for the lock."""
     here, there = Locks(), Locks()
     inside: list[int] = []
@@ -112,7 +112,7 @@ def test_a_thread_learns_that_its_lock_is_lost() -> None:
     assert steps == ["end", "end"]
 
 
-def test_a_block_that_ends_after_its_node_says_whether_it_was_protected() -> None:
+def test_block_exit_after_stop_reports_lock_loss() -> None:
     locks = Locks()
     with Node(1, free_addresses(1), objects=[locks], settings=QUICK):
         safe, short = locks.lock("x").acquire.wait(), locks.lock("y", ttl_s=0.4).acquire.wait()
@@ -126,7 +126,7 @@ def test_a_block_that_ends_after_its_node_says_whether_it_was_protected() -> Non
         blocks[1].close()
 
 
-def test_threads_do_jobs() -> None:
+def test_threads_process_jobs() -> None:
     """A failed job is delivered again. A job that cannot be decoded is set aside."""
     here, there = Queue(str), Queue(str)
     with shared(here, there):
@@ -145,7 +145,7 @@ def test_threads_do_jobs() -> None:
         assert here.count.wait() == Jobs(waiting=0, taken=0)
 
 
-def test_a_thread_that_forgets_to_wait_is_told_what_to_call() -> None:
+def test_missing_wait_in_thread_gives_hint() -> None:
     counter = Counter()
     with Node(1, free_addresses(1), objects=[counter], settings=QUICK) as node:
         for ask in (counter.add, counter.get, node.snapshot):
@@ -154,7 +154,7 @@ def test_a_thread_that_forgets_to_wait_is_told_what_to_call() -> None:
         assert counter.add.wait() == 1
 
 
-def test_on_the_event_loop_threads_methods_say_what_to_use_there() -> None:
+def test_blocking_call_on_event_loop_gives_hint() -> None:
     async def scenario() -> None:
         store, locks = Dict(str), Locks()
         async with Node(1, free_addresses(1), objects=[store, locks], settings=QUICK):
@@ -173,7 +173,7 @@ def test_on_the_event_loop_threads_methods_say_what_to_use_there() -> None:
     run(scenario())
 
 
-def test_a_method_of_a_handle_looks_like_any_method() -> None:
+def test_handle_methods_support_introspection() -> None:
     """Frameworks, editors and tests inspect these attributes, and subclasses call `super()`."""
 
     class Loud(Dict[str]):

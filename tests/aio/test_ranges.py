@@ -48,7 +48,7 @@ def test_each_reader_gets_its_own_range(kind: str) -> None:
 
 
 @KINDS
-def test_what_exceeds_an_answer_comes_in_several(kind: str) -> None:
+def test_large_range_spans_several_responses(kind: str) -> None:
     """Each range nearly fills a response. A range that exceeds it is refused, and the error contains the next index."""
     entry = bytes(250_000)
     most = RANGE_BYTES_MAX // (len(entry) + 4 + HEADER_BYTES)
@@ -73,7 +73,7 @@ def test_what_exceeds_an_answer_comes_in_several(kind: str) -> None:
     run(scenario())
 
 
-def test_reads_of_one_turn_are_one_question(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reads_in_one_iteration_share_a_request(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reads with their own timeout are sent separately."""
     asked: list[ReadRanges] = []
     outgoing = Pending.outgoing
@@ -116,7 +116,7 @@ def test_the_reads_of_a_node_are_bounded(monkeypatch: pytest.MonkeyPatch) -> Non
     run(scenario())
 
 
-def test_what_is_no_entry_harms_only_its_reader() -> None:
+def test_undecodable_entry_fails_only_its_reader() -> None:
     """The other reads in the same response succeed."""
     nodes = free_addresses(1)
 
@@ -154,7 +154,7 @@ class Kept(msgspec.Struct, weakref=True):
     text: str
 
 
-def test_nothing_of_a_lot_waits_for_a_garbage_collection() -> None:
+def test_groups_have_no_reference_cycles() -> None:
     """With hundreds of thousands of entries per second, garbage collections would take too much time."""
     nodes = free_addresses(1)
 
@@ -187,7 +187,7 @@ def test_nothing_of_a_lot_waits_for_a_garbage_collection() -> None:
     run(scenario())
 
 
-def test_of_very_many_some_wake_in_the_next_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_writer_wakeups_per_iteration_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each caller still gets its own index."""
     monkeypatch.setattr(face_module, "WAKE_MAX", 10)
 
@@ -217,7 +217,7 @@ def test_of_very_many_some_wake_in_the_next_turn(monkeypatch: pytest.MonkeyPatch
 
 
 @KINDS
-def test_of_many_readers_half_wake_in_the_next_turn(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reader_wakeups_are_spread_over_iterations(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Requests that the first readers send next are then already in flight. Each reader still gets its own entries."""
     monkeypatch.setattr(ranges_module, "WAKE_MIN", 10)
 
@@ -248,7 +248,7 @@ def test_of_many_readers_half_wake_in_the_next_turn(kind: str, monkeypatch: pyte
 
 
 @KINDS
-def test_a_read_of_the_next_turn_is_another_question(kind: str) -> None:
+def test_read_in_next_iteration_gets_new_request(kind: str) -> None:
     """The read must see entries that were acknowledged in the meantime, so it cannot join a group that has been sent."""
 
     async def scenario() -> None:

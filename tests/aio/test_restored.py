@@ -41,7 +41,7 @@ class Objects:
             return await self.prices.put("pear", "new"), held.token, await self.jobs.put("new")
 
 
-def test_numbers_that_a_cluster_gave_out_after_its_copy_are_not_given_out_again(tmp_path: Path) -> None:
+def test_numbers_issued_after_backup_are_not_reused(tmp_path: Path) -> None:
     """This also applies to a new member, to a second backup, and to another cluster from the same backup."""
 
     async def scenario() -> None:
@@ -85,7 +85,7 @@ def test_numbers_that_a_cluster_gave_out_after_its_copy_are_not_given_out_again(
     run(scenario())
 
 
-def test_whoever_reads_a_log_goes_on_or_is_told_that_it_cannot(tmp_path: Path) -> None:
+def test_reader_continues_or_gets_compacted(tmp_path: Path) -> None:
     """A reader that has read only entries of the backup misses nothing. Otherwise, it gets an error and must start again."""
 
     async def scenario() -> None:
@@ -117,7 +117,7 @@ def test_whoever_reads_a_log_goes_on_or_is_told_that_it_cannot(tmp_path: Path) -
     run(scenario())
 
 
-def test_a_recovered_cluster_goes_on_above_what_the_lost_members_had(tmp_path: Path) -> None:
+def test_recovery_skips_numbers_of_lost_members(tmp_path: Path) -> None:
     async def scenario() -> None:
         places = free_addresses(1)
         objects = Objects()
@@ -134,7 +134,7 @@ def test_a_recovered_cluster_goes_on_above_what_the_lost_members_had(tmp_path: P
     run(scenario())
 
 
-def test_a_watcher_that_meets_the_restored_cluster_is_told_so(tmp_path: Path) -> None:
+def test_watcher_detects_restore(tmp_path: Path) -> None:
     async def scenario() -> None:
         places = free_addresses(1)
         here, there = Objects(), Objects()

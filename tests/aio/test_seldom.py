@@ -5,7 +5,7 @@ from __future__ import annotations
 from totora.aio.system.rate_limit import CAUSES_MAX, RateLimiter
 
 
-def test_each_cause_passes_once_per_interval() -> None:
+def test_each_cause_is_allowed_once_per_interval() -> None:
     seldom = RateLimiter(every_ns=10)
     assert seldom.allows("a", 0)
     assert seldom.allows("b", 5)
@@ -14,7 +14,7 @@ def test_each_cause_passes_once_per_interval() -> None:
     assert not seldom.allows("b", 14)
 
 
-def test_a_flood_of_causes_is_bounded_and_passes_again_when_it_is_old() -> None:
+def test_causes_are_bounded_and_expire() -> None:
     """While the table is full of recent causes, new causes are suppressed."""
     seldom = RateLimiter(every_ns=10)
     assert all(seldom.allows(cause, 0) for cause in range(CAUSES_MAX))

@@ -46,7 +46,7 @@ class Endless(Plain):
         """This is not called, because no snapshot is ever complete."""
 
 
-def test_a_node_takes_a_snapshot_when_it_is_asked_to(tmp_path: Path) -> None:
+def test_snapshot_on_request(tmp_path: Path) -> None:
     """A snapshot contains all committed entries. The second one removes the entries that the first one contains.
 
     A restart uses the snapshot.
@@ -78,7 +78,7 @@ def test_a_node_takes_a_snapshot_when_it_is_asked_to(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_any_client_may_ask_any_node(tmp_path: Path) -> None:
+def test_client_requests_snapshot_at_any_node(tmp_path: Path) -> None:
     """Each node takes its own snapshot. The entry type of the client does not matter."""
     nodes = free_addresses(3)
 
@@ -110,7 +110,7 @@ def test_any_client_may_ask_any_node(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_what_cannot_be_taken_is_said() -> None:
+def test_snapshot_failure_is_reported() -> None:
     """This covers a node without a state machine, and a state machine without `snapshot`."""
     nodes = free_addresses(1)
 

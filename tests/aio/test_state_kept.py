@@ -54,7 +54,7 @@ class Corrected(Replicated):
         return self.balance
 
 
-def test_a_value_of_another_type_is_named_before_the_log_goes(
+def test_mistyped_value_is_reported_before_compaction(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:
@@ -77,9 +77,7 @@ def test_a_value_of_another_type_is_named_before_the_log_goes(
     assert "Account.balance is annotated as int" in message
 
 
-def test_a_directory_with_such_a_snapshot_opens_once_the_annotation_is_corrected(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_snapshot_opens_after_annotation_is_fixed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The first release did not check the types when it wrote a snapshot."""
 
     async def scenario() -> None:
@@ -122,9 +120,7 @@ class Annotated(Replicated):
         return self.stock[sku]
 
 
-def test_an_attribute_that_the_class_does_not_annotate_is_not_lost(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_unannotated_attribute_is_not_lost(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """The first command that changes the attribute logs a warning. Snapshots fail until the attribute is annotated."""
 
     async def scenario() -> None:
@@ -158,7 +154,7 @@ class People(Replicated):
         return len(self.people)
 
 
-def test_a_type_that_cannot_be_written_down_is_refused_in_a_new_directory_alone(
+def test_unserializable_type_is_rejected_only_in_new_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:
@@ -199,7 +195,7 @@ class Seeded(Replicated):
         return self.stock[sku]
 
 
-def test_an_object_begins_anew_with_each_node(tmp_path: Path) -> None:
+def test_object_is_reset_for_each_node(tmp_path: Path) -> None:
     """Without a data directory, the object starts with its initial state. With one, it continues with the saved state."""
 
     async def scenario() -> None:
@@ -215,7 +211,7 @@ def test_an_object_begins_anew_with_each_node(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_an_object_is_free_after_a_start_that_failed() -> None:
+def test_failed_start_detaches_object() -> None:
     async def scenario() -> None:
         seeded, nodes = Seeded(), free_addresses(1)
         with pytest.raises(ConfigurationError, match="from 1 to 65535"):
@@ -232,7 +228,7 @@ def test_an_object_is_free_after_a_start_that_failed() -> None:
     run(scenario())
 
 
-def test_of_two_nodes_with_one_object_the_first_that_starts_has_it() -> None:
+def test_first_started_node_owns_shared_object() -> None:
     async def scenario() -> None:
         seeded = Seeded()
         first, second = (Node(1, free_addresses(1), objects=[seeded], settings=QUICK) for _ in range(2))
@@ -245,7 +241,7 @@ def test_of_two_nodes_with_one_object_the_first_that_starts_has_it() -> None:
     run(scenario())
 
 
-def test_a_node_that_was_left_behind_by_its_loop_keeps_no_object(caplog: pytest.LogCaptureFixture) -> None:
+def test_abandoned_node_detaches_objects(caplog: pytest.LogCaptureFixture) -> None:
     seeded = Seeded()
     left = Node(1, free_addresses(1), objects=[seeded], settings=QUICK)
 
@@ -265,7 +261,7 @@ def test_a_node_that_was_left_behind_by_its_loop_keeps_no_object(caplog: pytest.
         worker.close()
 
 
-def test_what_cannot_begin_anew_says_why() -> None:
+def test_reset_failure_is_reported() -> None:
     async def scenario() -> None:
         inventory = Inventory()
         async with Node(1, free_addresses(1), objects=[inventory], settings=QUICK):

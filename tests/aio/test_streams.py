@@ -16,7 +16,7 @@ from totora.wire.frames import frame
 from totora.wire.handshake import Hello, encode_handshake
 
 
-def test_what_is_queued_in_one_turn_leaves_in_one_write() -> None:
+def test_writes_in_one_iteration_are_coalesced() -> None:
     owner = End()
     for sample in SAMPLES:
         owner.end.send(sample)
@@ -28,7 +28,7 @@ def test_what_is_queued_in_one_turn_leaves_in_one_write() -> None:
     assert len(owner.wire.writes) == 1
 
 
-def test_more_than_the_bound_is_not_even_joined() -> None:
+def test_oversized_queue_is_not_joined() -> None:
     """Many small requests can ask for the same large data. Joining it would create copies."""
     owner = End()
     large = bytes(4 << 20)
@@ -42,7 +42,7 @@ def test_more_than_the_bound_is_not_even_joined() -> None:
     assert owner.wire.writes == []
 
 
-def test_a_receiver_that_reads_nothing_loses_its_stream() -> None:
+def test_stalled_receiver_is_disconnected() -> None:
     """This also applies if each turn of the event loop sends only a little."""
     owner = End()
     large = bytes(4 << 20)
@@ -53,7 +53,7 @@ def test_a_receiver_that_reads_nothing_loses_its_stream() -> None:
     assert owner.wire.aborted
 
 
-def test_a_receiver_that_reads_may_be_sent_any_amount() -> None:
+def test_active_receiver_has_no_total_limit() -> None:
     owner = End()
     large = bytes(8 << 20)
     for _ in range(3 * BUFFERED_BYTES_MAX // len(large)):
@@ -64,7 +64,7 @@ def test_a_receiver_that_reads_may_be_sent_any_amount() -> None:
     assert not owner.end.closed
 
 
-def test_the_deadline_ends_who_says_nothing() -> None:
+def test_silent_peer_times_out() -> None:
     owner = End()
     (timer,) = owner.clock.timers
     assert timer.when_ns == TIMEOUT_NS
@@ -73,7 +73,7 @@ def test_the_deadline_ends_who_says_nothing() -> None:
     assert owner.end.closed
 
 
-def test_the_deadline_ends_with_the_handshake() -> None:
+def test_handshake_cancels_deadline() -> None:
     owner = End()
     owner.end.received(HELLO[:-1])
     assert not owner.clock.timers[0].cancelled, "a part of a Hello is none"
@@ -82,14 +82,14 @@ def test_the_deadline_ends_with_the_handshake() -> None:
     assert owner.events == [hello()]
 
 
-def test_the_deadline_ends_with_the_stream() -> None:
+def test_close_cancels_deadline() -> None:
     owner = End()
     owner.end.lost(None)
     assert owner.clock.timers[0].cancelled
     assert owner.events == ["lost"]
 
 
-def test_what_stands_behind_a_hello_is_delivered_in_order() -> None:
+def test_data_after_hello_is_delivered_in_order() -> None:
     """The messages arrive together with the Hello, and may be larger than a Hello."""
     owner = End()
     messages = [RequestRead(1), *SAMPLES, RangesRead(1, 1, 1, ())]
@@ -97,7 +97,7 @@ def test_what_stands_behind_a_hello_is_delivered_in_order() -> None:
     assert owner.events == [hello(), *messages]
 
 
-def test_what_stands_behind_a_refused_hello_is_not_looked_at() -> None:
+def test_data_after_refused_hello_is_ignored() -> None:
     """It does not matter whether the data is valid."""
     owner = End(welcome=False)
     owner.end.received(HELLO + framed(RequestRead(1)) + b"\xff" * 64)
@@ -105,7 +105,7 @@ def test_what_stands_behind_a_refused_hello_is_not_looked_at() -> None:
     assert owner.wire.closed
 
 
-def test_garbage_is_told_once_and_ends_the_stream() -> None:
+def test_garbage_is_reported_once_and_closes_stream() -> None:
     """Messages before the invalid data are delivered, and later ones are not."""
     owner = End()
     owner.end.received(HELLO + framed(RequestRead(1)) + b"".join(frame(b"\xc1")) + framed(RequestRead(2)))
@@ -115,7 +115,7 @@ def test_garbage_is_told_once_and_ends_the_stream() -> None:
     assert owner.wire.aborted
 
 
-def test_a_stream_that_was_dropped_before_it_opened_is_closed_when_it_does() -> None:
+def test_stream_dropped_before_open_is_closed() -> None:
     """If there are too many connections, the oldest one may not be open yet when it is closed."""
     owner = End()
     owner.end.abort()
@@ -133,7 +133,7 @@ def test_nothing_is_sent_over_a_closed_stream() -> None:
     assert owner.wire.writes == []
 
 
-def test_closing_sends_what_is_queued() -> None:
+def test_close_flushes_queue() -> None:
     """A refusal must reach the other end."""
     owner = End()
     owner.end.write(frame(b"last words"))
@@ -143,7 +143,7 @@ def test_closing_sends_what_is_queued() -> None:
 
 
 @pytest.mark.parametrize("size", [64, 65])
-def test_a_hello_at_its_limit(size: int) -> None:
+def test_hello_at_size_limit(size: int) -> None:
     owner = End()
     greeting = msgspec.structs.replace(hello(), store_id=b"s" * size)
     owner.end.received(b"".join(encode_handshake(greeting)))

@@ -140,7 +140,7 @@ UNANSWERED: Final = "accepts connections but does not answer: does it use tls, o
     ],
     ids=lambda value: value if value.startswith(("an", "no", "pl", "tls a")) else "",
 )
-def test_a_node_with_a_wrong_certificate_is_refused_and_the_others_go_on(
+def test_wrong_certificate_excludes_only_that_node(
     kind: str,
     at_the_others: str,
     at_the_third: str,
@@ -217,7 +217,7 @@ def test_a_dialler_without_a_certificate_is_refused(
     ],
     ids=["a plaintext Hello", "http", "zeros", "a long ClientHello", "a short ClientHello"],
 )
-def test_what_is_no_tls_ends_the_connection_at_once(
+def test_non_tls_data_closes_connection(
     data: bytes, uvloop: bool, authority: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The node does not wait for a deadline."""
@@ -239,7 +239,7 @@ def test_what_is_no_tls_ends_the_connection_at_once(
     assert len(complaints(caplog.records)) == 1
 
 
-def test_a_clienthello_at_a_plaintext_port_is_called_so(caplog: pytest.LogCaptureFixture) -> None:
+def test_tls_on_plaintext_port_is_diagnosed(caplog: pytest.LogCaptureFixture) -> None:
     """A message about an exceeded frame limit would not help the user."""
     nodes = free_addresses(1)
 
@@ -261,7 +261,7 @@ def test_a_clienthello_at_a_plaintext_port_is_called_so(caplog: pytest.LogCaptur
 
 
 @LOOPS
-def test_connections_that_say_nothing_of_tls_are_bounded_and_end(
+def test_pending_tls_handshakes_are_bounded_and_time_out(
     uvloop: bool, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Above the limit, the oldest connection is closed. The others are closed at the deadline. The node and a client continue."""
@@ -287,7 +287,7 @@ def test_connections_that_say_nothing_of_tls_are_bounded_and_end(
     run_on(uvloop, scenario())
 
 
-def test_who_says_nothing_within_tls_meets_the_nodes_deadline(authority: Authority) -> None:
+def test_silent_tls_peer_times_out(authority: Authority) -> None:
     """The deadline for the Hello also applies after a complete TLS handshake."""
     nodes = free_addresses(1)
     settings = Settings(handshake_timeout_s=0.3)
@@ -307,7 +307,7 @@ def test_who_says_nothing_within_tls_meets_the_nodes_deadline(authority: Authori
 
 
 @LOOPS
-def test_a_node_stops_although_handshakes_are_under_way(uvloop: bool, authority: Authority) -> None:
+def test_stop_during_handshakes(uvloop: bool, authority: Authority) -> None:
     """The node keeps nothing of them, and its port is free at once."""
     nodes = free_addresses(1)
 
@@ -333,7 +333,7 @@ def test_a_node_stops_although_handshakes_are_under_way(uvloop: bool, authority:
         ("plaintext", "closed the connection without an answer: does it use tls?"),
     ],
 )
-def test_a_client_that_does_not_fit_is_told_why(
+def test_rejected_client_gets_reason(
     kind: str, why: str, uvloop: bool, authority: Authority, another: Authority
 ) -> None:
     """The request was not sent. Status requests report the same reason."""
@@ -355,7 +355,7 @@ def test_a_client_that_does_not_fit_is_told_why(
     run_on(uvloop, scenario())
 
 
-def test_a_client_under_tls_is_told_that_a_node_is_not(authority: Authority) -> None:
+def test_tls_client_detects_plaintext_node(authority: Authority) -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
@@ -367,7 +367,7 @@ def test_a_client_under_tls_is_told_that_a_node_is_not(authority: Authority) -> 
     run(scenario())
 
 
-def test_a_client_does_not_talk_to_a_node_with_another_nodes_certificate(authority: Authority) -> None:
+def test_client_rejects_certificate_of_other_node(authority: Authority) -> None:
     """All nodes have wrong certificates, so the client reports invalid settings."""
     nodes = free_addresses(1)
 
@@ -387,9 +387,7 @@ def test_a_client_does_not_talk_to_a_node_with_another_nodes_certificate(authori
 
 @pytest.mark.parametrize("place", [0, 1])
 @pytest.mark.parametrize("mode", [ssl.CERT_NONE, ssl.CERT_OPTIONAL])
-def test_contexts_that_do_not_demand_certificates_are_refused_at_the_start(
-    place: int, mode: ssl.VerifyMode, authority: Authority
-) -> None:
+def test_contexts_must_require_certificates(place: int, mode: ssl.VerifyMode, authority: Authority) -> None:
     """Nodes and clients check this before they listen or connect."""
     nodes = free_addresses(1)
     contexts = authority.of_node(1)

@@ -48,7 +48,7 @@ def test_both_contexts_demand_a_certificate_and_the_newest_tls(files: list[Path]
 
 
 @pytest.mark.parametrize("name", PLACES)
-def test_a_file_that_is_missing_is_named(name: str, files: list[Path]) -> None:
+def test_missing_file_is_reported(name: str, files: list[Path]) -> None:
     file = files[PLACES[name]]
     file.unlink()
     assert (
@@ -57,7 +57,7 @@ def test_a_file_that_is_missing_is_named(name: str, files: list[Path]) -> None:
 
 
 @pytest.mark.parametrize("name", PLACES)
-def test_a_directory_is_no_file(name: str, files: list[Path], tmp_path: Path) -> None:
+def test_directory_is_rejected(name: str, files: list[Path], tmp_path: Path) -> None:
     files[PLACES[name]] = tmp_path
     assert refusal(files) == f"tls: the {name} {tmp_path} cannot be read: Is a directory: give a PEM file"
 
@@ -68,21 +68,21 @@ def test_a_directory_is_no_file(name: str, files: list[Path], tmp_path: Path) ->
     [b"", os.urandom(1_000), b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", b"text"],
     ids=["empty", "random", "a frame around nothing", "text"],
 )
-def test_a_file_that_holds_something_else_is_named(name: str, garbage: bytes, files: list[Path]) -> None:
+def test_invalid_file_is_reported(name: str, garbage: bytes, files: list[Path]) -> None:
     """The message does not name the other files."""
     file = files[PLACES[name]]
     file.write_bytes(garbage)
     assert refusal(files) == f"tls: the {name} {file} holds none that can be used: give a PEM file"
 
 
-def test_files_in_each_others_place_are_named(files: list[Path]) -> None:
+def test_swapped_files_are_reported(files: list[Path]) -> None:
     certificate, key, authority = files
     assert f"the certificate {key} holds none" in refusal([key, certificate, authority])
     assert f"the key {certificate} holds none" in refusal([certificate, certificate, authority])
     assert f"the authority {key} holds none" in refusal([certificate, key, key])
 
 
-def test_a_key_of_another_certificate_is_told_apart(files: list[Path], tmp_path: Path) -> None:
+def test_mismatched_key_is_reported(files: list[Path], tmp_path: Path) -> None:
     certificate, _, authority = files
     _, other_key = Authority(tmp_path / "another").files("node-1")
     assert refusal([certificate, other_key, authority]) == (
@@ -90,7 +90,7 @@ def test_a_key_of_another_certificate_is_told_apart(files: list[Path], tmp_path:
     )
 
 
-def test_nobody_is_asked_for_a_password(files: list[Path]) -> None:
+def test_encrypted_key_does_not_prompt(files: list[Path]) -> None:
     """Otherwise, a service would wait for input at its terminal."""
     _, file, _ = files
     key = load_pem_private_key(file.read_bytes(), None)

@@ -61,7 +61,7 @@ def test_new_connections_use_the_renewed_certificate(
     assert events(caplog) == ["certificate_not_renewed"]
 
 
-def test_a_cluster_goes_on_with_renewed_certificates(tmp_path: Path) -> None:
+def test_cluster_survives_certificate_renewal(tmp_path: Path) -> None:
     """The authority is replaced, too, so only the new files are valid. No node is restarted."""
     old, new = Authority(tmp_path / "old"), Authority(tmp_path / "new")
     paths = {name: tmp_path / name for name in ("certificate", "key", "authority")}
@@ -134,7 +134,7 @@ def test_a_certificate_that_is_about_to_expire_is_logged(
     assert caplog.messages == (told if warned else [])
 
 
-def test_a_refused_certificate_comes_with_its_remedy(tmp_path: Path) -> None:
+def test_certificate_error_includes_hint(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "authority")
     expired = authority.ca.issue_cert("node-2", not_after=now() - DAY)
     certificate, key = tmp_path / "expired.pem", tmp_path / "expired.key"
@@ -150,7 +150,7 @@ def test_a_refused_certificate_comes_with_its_remedy(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_certificate_for_servers_alone_is_named_as_such() -> None:
+def test_server_only_certificate_is_diagnosed() -> None:
     error = ssl.SSLCertVerificationError(1, "certificate verify failed")
     error.verify_code, error.verify_message = 26, "unsuitable certificate purpose"
     assert str(tls_failure("node", error)).endswith(

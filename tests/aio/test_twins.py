@@ -46,9 +46,7 @@ async def node_1() -> AsyncGenerator[tuple[Node[str], Links]]:
 
 @pytest.mark.parametrize("first", ROLES)
 @pytest.mark.parametrize("second", ROLES)
-def test_a_second_directory_is_refused_while_the_first_is_there(
-    first: StreamRole, second: StreamRole
-) -> None:
+def test_duplicate_member_is_refused_while_first_is_connected(first: StreamRole, second: StreamRole) -> None:
     """The first one is accepted with both kinds of streams. When it has disconnected, the other one is accepted."""
 
     async def scenario() -> None:
@@ -77,7 +75,7 @@ def test_a_second_directory_is_refused_while_the_first_is_there(
     run(scenario())
 
 
-def test_a_client_is_nobodys_twin() -> None:
+def test_client_is_not_a_duplicate_member() -> None:
     """A client has no ID and no data directory, and there may be many clients."""
 
     async def scenario() -> None:

@@ -19,7 +19,7 @@ class Shop:
         return len(query)
 
 
-def test_a_class_is_no_state_machine() -> None:
+def test_machine_class_instead_of_instance_is_rejected() -> None:
     machine: Any = Shop
     with pytest.raises(ConfigurationError, match=r"machine=Shop is a class: pass an object, Shop\(\)"):
         Node(1, free_addresses(1), machine=machine)
@@ -31,7 +31,7 @@ def test_objects_need_no_entry_type() -> None:
 
 
 @pytest.mark.parametrize("kind", [int, str, bytes])
-def test_a_wrong_value_is_called_a_value(kind: type) -> None:
+def test_type_error_mentions_value(kind: type) -> None:
     value: Any = object()
     prices: Dict[Any] = Dict(kind)
     with Node(1, free_addresses(1), objects=[prices]), pytest.raises(InvalidRequest, match=r"^a value is "):

@@ -14,7 +14,7 @@ def values(*words: str | Path) -> list[str]:
     return [entry["value"] for entry in totora("log", *words, "--json").objects]
 
 
-def test_a_cluster_begins_from_a_copy_of_another(tmp_path: Path) -> None:
+def test_restore_starts_new_cluster(tmp_path: Path) -> None:
     """Without --write, the command only prints what it would do.
 
     The old cluster keeps running, and the new one does not affect it.
@@ -60,7 +60,7 @@ def test_a_cluster_begins_from_a_copy_of_another(tmp_path: Path) -> None:
         assert values("--nodes", cluster.spelled) == ["one", "two", "three"]
 
 
-def test_a_file_is_not_overwritten_unless_that_is_asked_for(tmp_path: Path) -> None:
+def test_overwrite_is_opt_in(tmp_path: Path) -> None:
     """If the new backup fails, the old file stays. --id selects the node."""
     file = tmp_path / "copy"
     with running_cluster(tmp_path) as cluster:
@@ -82,7 +82,7 @@ def test_a_file_is_not_overwritten_unless_that_is_asked_for(tmp_path: Path) -> N
     assert [path.name for path in tmp_path.glob("copy*")] == ["copy"]
 
 
-def test_damage_is_named_and_nothing_is_written(tmp_path: Path) -> None:
+def test_corrupt_backup_is_not_restored(tmp_path: Path) -> None:
     """This covers a damaged batch and a truncated file, for `backup --verify` and for `restore`."""
     file, data = tmp_path / "copy", tmp_path / "restored"
     cluster = Cluster(tmp_path, 1)
@@ -104,7 +104,7 @@ def test_damage_is_named_and_nothing_is_written(tmp_path: Path) -> None:
     assert not data.exists()
 
 
-def test_what_cannot_be_is_said(tmp_path: Path) -> None:
+def test_invalid_arguments(tmp_path: Path) -> None:
     file = tmp_path / "copy"
     assert totora("backup", "--verify", file).failed() == f"totora backup: {file} is not a file"
     assert totora("restore", file, "--data", tmp_path / "x", "--id", "1").failed() == (
@@ -126,7 +126,7 @@ def test_what_cannot_be_is_said(tmp_path: Path) -> None:
         assert (ended.code, says in ended.err) == (2, True), ended
 
 
-def test_a_directory_that_holds_something_is_left_alone(tmp_path: Path) -> None:
+def test_nonempty_directory_is_untouched(tmp_path: Path) -> None:
     """A node that is not in the backup needs --address."""
     file = tmp_path / "copy"
     with running_cluster(tmp_path, 1) as cluster:

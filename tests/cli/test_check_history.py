@@ -31,7 +31,7 @@ SOUND: Final = [op("put", 1, 1, 2), op("get", 1, 3, 4), op("get", None, 1, 2, ke
 STALE: Final = [op("put", 1, 1, 2), op("put", 2, 3, 4, client=10), op("get", 1, 5, 6.5)]
 
 
-def test_a_linearizable_history_is_one_line_and_exit_code_0() -> None:
+def test_linearizable_history_exits_with_0() -> None:
     ended = check(SOUND)
     assert (ended.exit_code, ended.stdout, ended.stderr) == (
         0,
@@ -40,7 +40,7 @@ def test_a_linearizable_history_is_one_line_and_exit_code_0() -> None:
     )
 
 
-def test_the_smallest_part_is_shown_with_its_times() -> None:
+def test_minimal_counterexample_is_shown() -> None:
     ended = check([*SOUND[2:], *STALE])
     assert ended.exit_code == 1
     assert ended.stdout.splitlines() == [
@@ -52,7 +52,7 @@ def test_the_smallest_part_is_shown_with_its_times() -> None:
     ]
 
 
-def test_each_kind_of_operation_is_spelled() -> None:
+def test_each_operation_kind_is_formatted() -> None:
     missed: dict[str, Any] = {"status": "fail", "mismatch": True}
     history = [
         op("put", 1, 0, 1, key="a"),
@@ -76,7 +76,7 @@ def test_each_kind_of_operation_is_spelled() -> None:
         assert f"  {words}\n" in said, words
 
 
-def test_many_wrong_keys_are_named_and_three_are_shown() -> None:
+def test_at_most_three_failing_keys_are_detailed() -> None:
     keys = [f"k{n}" for n in range(5)]
     ended = check([line | {"key": key} for key in keys for line in STALE])
     assert "NOT linearizable: 5 keys of 5" in ended.stdout
@@ -84,7 +84,7 @@ def test_many_wrong_keys_are_named_and_three_are_shown() -> None:
     assert ended.stdout.splitlines()[-1] == 'likewise: "k3", "k4"'
 
 
-def test_json_tells_the_same() -> None:
+def test_json_output() -> None:
     ended = check(STALE, "--json")
     assert ended.exit_code == 1
     report = json.loads(ended.stdout)
@@ -96,7 +96,7 @@ def test_json_tells_the_same() -> None:
     assert json.loads(check(SOUND, "--json").stdout)["linearizable"] is True
 
 
-def test_what_cannot_be_decided_is_not_passed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_undecided_history_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     """The checker would have to try all orders of these appends, and stops at its limit."""
     monkeypatch.setattr(linearizability, "STEPS_MAX", 100)
     puzzle = [op("append", chr(97 + n), 1, 100) for n in range(6)] + [op("get", "?", 101, 102)]
@@ -116,7 +116,7 @@ def test_what_cannot_be_decided_is_not_passed(monkeypatch: pytest.MonkeyPatch) -
         ("\xff\x00", "line 2: "),
     ],
 )
-def test_a_line_that_makes_no_sense_is_named_and_exit_code_2(line: str, says: str, tmp_path: Path) -> None:
+def test_invalid_line_exits_with_2(line: str, says: str, tmp_path: Path) -> None:
     file = tmp_path / "history"
     file.write_bytes(json.dumps(SOUND[0]).encode() + b"\n" + line.encode("latin-1") + b"\n")
     ended = totora("check-history", file)
@@ -126,7 +126,7 @@ def test_a_line_that_makes_no_sense_is_named_and_exit_code_2(line: str, says: st
     assert said.startswith(f"totora check-history: {file}: {says}")
 
 
-def test_a_file_that_is_not_there_is_named_and_exit_code_2(tmp_path: Path) -> None:
+def test_missing_file_exits_with_2(tmp_path: Path) -> None:
     ended = totora("check-history", tmp_path / "none")
     assert (ended.code, ended.out) == (2, "")
     assert ended.err == f"totora check-history: {tmp_path / 'none'}: No such file or directory\n"

@@ -45,7 +45,7 @@ def values(cluster: Cluster, first: int, last: int | None = None) -> list[str]:
 # -- append
 
 
-def test_lines_of_a_file_and_of_a_pipe(cluster: Cluster, tmp_path: Path) -> None:
+def test_append_from_file_and_pipe(cluster: Cluster, tmp_path: Path) -> None:
     """The input has lines that end in LF and CR LF, an empty line, and a last line without an end."""
     file = tmp_path / "text"
     file.write_bytes("zürich\n\nlast".encode())
@@ -54,7 +54,7 @@ def test_lines_of_a_file_and_of_a_pipe(cluster: Cluster, tmp_path: Path) -> None
     assert values(cluster, *appended(cluster, "-", stdin="-")) == ["-"]
 
 
-def test_what_it_tells_people(cluster: Cluster) -> None:
+def test_append_summary(cluster: Cluster) -> None:
     one = cluster("append", stdin="a")
     assert (one.code, one.err) == (0, "")
     assert one.out.startswith("1 line appended, index ")
@@ -66,7 +66,7 @@ def test_what_it_tells_people(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("source", ["/dev/null", "<&-"])
-def test_an_empty_source(cluster: Cluster, source: str) -> None:
+def test_append_empty_input(cluster: Cluster, source: str) -> None:
     """/dev/null is neither a file nor a pipe, and standard input can be closed."""
     redirection = source if source == "<&-" else f"<{source}"
     command = f"{' '.join(TOTORA)} append --json --nodes {cluster.spelled} {redirection}"
@@ -89,7 +89,7 @@ def test_many_lines_of_all_lengths_keep_their_order(cluster: Cluster, tmp_path: 
     assert values(cluster, first + 4_999, first + 5_001) == lines[4_999:5_002]
 
 
-def test_the_longest_line_is_carried(cluster: Cluster) -> None:
+def test_append_longest_line(cluster: Cluster) -> None:
     longest = "x" * LARGEST
     first, last = appended(cluster, stdin=f"before\n{longest}\nafter")
     assert values(cluster, first, last) == ["before", longest, "after"]
@@ -102,9 +102,7 @@ def test_the_longest_line_is_carried(cluster: Cluster) -> None:
         (b"abc\xff\xfe", "line 301 is not UTF-8: byte 4 of it is 0xff"),
     ],
 )
-def test_a_bad_line_ends_it_behind_those_before_and_nothing_follows(
-    cluster: Cluster, tmp_path: Path, bad: bytes, says: str
-) -> None:
+def test_append_stops_at_invalid_line(cluster: Cluster, tmp_path: Path, bad: bytes, says: str) -> None:
     good = b"".join(b"%d\n" % n for n in range(300))
     file = tmp_path / "text"
     file.write_bytes(good + bad + b"\nnever\n")
@@ -115,7 +113,7 @@ def test_a_bad_line_ends_it_behind_those_before_and_nothing_follows(
     assert "never" not in values(cluster, marker - 301)
 
 
-def test_a_source_that_cannot_be_read(cluster: Cluster, tmp_path: Path) -> None:
+def test_append_unreadable_input(cluster: Cluster, tmp_path: Path) -> None:
     missing = tmp_path / "missing"
     assert cluster("append", missing).failed() == f"totora append: {missing}: No such file or directory"
     folder = cluster("append", tmp_path).failed()
@@ -185,7 +183,7 @@ def test_control_characters_are_shown_in_rows_and_kept_in_json(cluster: Cluster)
     assert values(cluster, first, first) == [nasty]
 
 
-def test_what_the_locale_cannot_spell_is_escaped(cluster: Cluster) -> None:
+def test_unencodable_text_is_escaped(cluster: Cluster) -> None:
     first, _ = appended(cluster, stdin="zürich \N{THUMBS UP SIGN}")
     shown = totora("log", "--nodes", cluster.spelled, "--from", str(first), PYTHONIOENCODING="ascii")
     assert shown.out.endswith("z\\u00fcrich \\ud83d\\udc4d\n")
@@ -214,7 +212,7 @@ def test_status_of_all_nodes(cluster: Cluster) -> None:
     assert ended.objects[leader - 1]["commit_index"] >= last
 
 
-def test_status_for_people(cluster: Cluster) -> None:
+def test_status_text_output(cluster: Cluster) -> None:
     ended = cluster("status")
     assert (ended.code, ended.err) == (0, "")
     header, *rows = ended.lines
@@ -224,7 +222,7 @@ def test_status_for_people(cluster: Cluster) -> None:
     assert {row.split()[3] for row in rows} == {str(term)}
 
 
-def test_status_finds_addresses_that_were_mixed_up(cluster: Cluster) -> None:
+def test_status_detects_swapped_addresses(cluster: Cluster) -> None:
     (host, one), (_, two) = cluster.addresses[1], cluster.addresses[2]
     mixed = totora("status", "--nodes", f"1={host}:{two},2={host}:{one}")
     assert mixed.code == 0
@@ -235,7 +233,7 @@ def test_status_finds_addresses_that_were_mixed_up(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("words", [["log"], ["status"], ["append", "/dev/null"]])
-def test_a_broken_pipe_is_no_news(cluster: Cluster, words: list[str]) -> None:
+def test_broken_pipe_is_silent(cluster: Cluster, words: list[str]) -> None:
     """The reader has closed the pipe before the command writes, as `head` does."""
     appended(cluster, stdin="x" * 200_000)
     reading, writing = os.pipe()
@@ -274,7 +272,7 @@ def test_a_full_disk_is_an_error_in_one_line(cluster: Cluster, command: str) -> 
 # -- the nodes themselves
 
 
-def test_a_node_tells_what_happens_to_it(cluster: Cluster) -> None:
+def test_node_logs_events(cluster: Cluster) -> None:
     for id, (host, port) in cluster.addresses.items():
         first, *_ = told = cluster.events(id)
         assert first["event"] == "started"
@@ -284,7 +282,7 @@ def test_a_node_tells_what_happens_to_it(cluster: Cluster) -> None:
         assert cluster.complaints(id) == ""
 
 
-def test_what_was_appended_stands_on_every_disk(tmp_path: Path) -> None:
+def test_appended_lines_reach_every_disk(tmp_path: Path) -> None:
     """This test has its own cluster, because the nodes must be stopped before their logs are read."""
     lines = [str(n) for n in range(1_000)]
     with running_cluster(tmp_path) as cluster:

@@ -52,7 +52,7 @@ def demo_processes(folder: Path) -> list[int]:
 
 
 @pytest.mark.ci
-def test_the_whole_story_for_programs(folder: Path) -> None:
+def test_json_output(folder: Path) -> None:
     ended = totora("demo", "--entries", str(ENTRIES), "--json", TMPDIR=str(folder))
     assert (ended.code, ended.err) == (0, ""), ended
     assert all({"event", "at_s"} <= set(event) for event in ended.objects)
@@ -82,7 +82,7 @@ def test_the_whole_story_for_programs(folder: Path) -> None:
 
 
 @pytest.mark.ci
-def test_the_whole_story_of_a_file_in_a_pipe(folder: Path) -> None:
+def test_plain_output_for_file(folder: Path) -> None:
     """The lines of this file include equal and empty ones."""
     ended = totora("demo", __file__, TMPDIR=str(folder))
     assert (ended.code, ended.err) == (0, ""), ended
@@ -110,9 +110,7 @@ def test_the_whole_story_of_a_file_in_a_pipe(folder: Path) -> None:
 
 @pytest.mark.ci
 @pytest.mark.parametrize("text", ["one", "one\ntwo", "\n\n\n"])
-def test_short_texts_have_the_same_story(
-    folder: Path, tmp_path_factory: pytest.TempPathFactory, text: str
-) -> None:
+def test_short_input(folder: Path, tmp_path_factory: pytest.TempPathFactory, text: str) -> None:
     """Some lines are always sent after the leader was killed, so that the next leader acknowledges them."""
     file = tmp_path_factory.mktemp("text") / "short"
     file.write_text(text)
@@ -129,7 +127,7 @@ def test_short_texts_have_the_same_story(
         (b"a\n" + b"x" * ((1 << 20) + 1), "line 2 is longer than 1,048,576 bytes"),
     ],
 )
-def test_a_text_that_cannot_be_one(
+def test_invalid_input(
     folder: Path, tmp_path_factory: pytest.TempPathFactory, data: bytes, says: str
 ) -> None:
     file = tmp_path_factory.mktemp("text") / "bad"
@@ -174,7 +172,7 @@ def doubled(log: Log) -> None:
         (doubled, "node 2, index {index}: follows index {index}: found 'line 41'"),
     ],
 )
-def test_a_log_that_is_wrong_fails_the_demo(
+def test_wrong_log_fails_demo(
     folder: Path,
     tmp_path_factory: pytest.TempPathFactory,
     capsys: pytest.CaptureFixture[str],
@@ -215,7 +213,7 @@ main()
 """
 
 
-def test_a_demo_that_fails_ends_with_1_and_says_why_in_one_line(folder: Path) -> None:
+def test_failure_exits_with_1_and_one_line(folder: Path) -> None:
     """The first line is missing on node 3."""
     ended = python("-c", PLANTED, TMPDIR=str(folder))
     assert re.search(
@@ -229,7 +227,7 @@ def test_a_demo_that_fails_ends_with_1_and_says_why_in_one_line(folder: Path) ->
 
 
 @pytest.mark.ci
-def test_a_node_that_dies_by_itself_fails_the_demo_at_once(folder: Path) -> None:
+def test_unexpected_node_exit_fails_demo(folder: Path) -> None:
     with started("demo", "--json", TMPDIR=str(folder)) as process:
         assert process.stdout is not None
         assert process.stderr is not None
@@ -284,7 +282,7 @@ def test_kill_9_of_the_demo_leaves_no_process(tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_nobody_reads_the_story_to_its_end(folder: Path) -> None:
+def test_closed_output_pipe(folder: Path) -> None:
     command = f"{' '.join(TOTORA)} demo --entries 3000 | head -n 2"
     ended = subprocess.run(
         ["/bin/sh", "-c", command],

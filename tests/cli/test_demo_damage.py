@@ -26,7 +26,7 @@ def judge(damaged: Log, *, unanswered: tuple[int, ...] = ()) -> list[str]:
     return [str(finding) for finding in compare(logs, LINES, acknowledged)]
 
 
-def test_whole_logs_are_accepted() -> None:
+def test_intact_logs_are_accepted() -> None:
     assert judge(whole_log()) == []
     assert judge(whole_log(), unanswered=(1, 4)) == []
 
@@ -66,13 +66,13 @@ def of_another_term(log: Log) -> None:
         (of_another_term, "node 2, index 7: line 5 was acknowledged in term 2, but is in term 3"),
     ],
 )
-def test_damage_is_named(damage: Callable[[Log], None], says: str) -> None:
+def test_damage_is_reported(damage: Callable[[Log], None], says: str) -> None:
     log = whole_log()
     damage(log)
     assert judge(log)[0] == says
 
 
-def test_logs_that_differ_in_what_nobody_was_told_are_told_apart() -> None:
+def test_difference_in_unacknowledged_entries_is_detected() -> None:
     """Line 5 got no response, so its result is unknown. The logs must still be the same on all nodes."""
     findings = judge(whole_log()[:-1], unanswered=(4,))
     assert findings == ["node 2, index 6: the log holds 4 entries, that of node 1 5"]

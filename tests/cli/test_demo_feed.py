@@ -30,7 +30,7 @@ class Cluster:
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 5, 1_000])
-def test_a_quarter_waits_for_the_kill_and_at_least_one_line(count: int) -> None:
+def test_last_quarter_waits_for_kill(count: int) -> None:
     lines = [str(n) for n in range(count)]
     feed, cluster = Feed(lines), Cluster()
     held = max(1, count // 4)
@@ -52,7 +52,7 @@ def test_a_quarter_waits_for_the_kill_and_at_least_one_line(count: int) -> None:
     assert {feed.acknowledged[n].term for n in range(count - held, count)} == {3}
 
 
-def test_a_line_that_is_not_acknowledged_ends_the_feed() -> None:
+def test_unacknowledged_line_stops_feed() -> None:
     feed = Feed([str(n) for n in range(2_000)])
     feed.release()
     with pytest.raises(Failed) as raised:

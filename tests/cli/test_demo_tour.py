@@ -36,7 +36,7 @@ def test_the_tour_loses_nothing() -> None:
     assert ended.objects[-2]["longest_pause_s"] > 0
 
 
-def test_the_tour_has_lines_of_its_own(tmp_path: Path) -> None:
+def test_tour_uses_its_own_lines(tmp_path: Path) -> None:
     for words in (["--entries", "100"], [str(tmp_path)]):
         ended = totora("demo", "--tour", *words)
         assert ended.code == 2

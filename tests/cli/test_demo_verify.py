@@ -80,11 +80,11 @@ def of_a_lower_term(log: Log) -> None:
         (of_a_lower_term, "index 9: is a duplicate, or was never sent: found 'x'"),
     ],
 )
-def test_damage_is_found_on_whichever_node_it_is(damage: Callable[[Log], None], says: str) -> None:
+def test_damage_is_detected_on_any_node(damage: Callable[[Log], None], says: str) -> None:
     assert at_each_node(damage) == [says] * 3
 
 
-def test_terms_do_not_fall() -> None:
+def test_decreasing_term_is_detected() -> None:
     """Line 6 was not acknowledged, and its entry has an earlier term than the entry before it."""
     log = [*whole()[:-1], Entry(8, 1, "e")]
     assert judge(log, unanswered=(5,)) == [
@@ -92,7 +92,7 @@ def test_terms_do_not_fall() -> None:
     ]
 
 
-def test_logs_that_are_equally_wrong_are_found() -> None:
+def test_identically_wrong_logs_are_detected() -> None:
     """The three logs lack the same line, so comparing them with each other is not enough."""
     logs = [whole(), whole(), whole()]
     for log in logs:
@@ -102,7 +102,7 @@ def test_logs_that_are_equally_wrong_are_found() -> None:
     ]
 
 
-def test_what_was_never_answered_may_stand_there_once_in_its_order() -> None:
+def test_unanswered_line_may_appear_once_in_order() -> None:
     assert judge(whole(), unanswered=(1, 2)) == []
     without = [entry for entry in whole() if entry.index not in (3, 4)]
     assert judge(without, unanswered=(1, 2)) == []
@@ -114,7 +114,7 @@ def test_what_was_never_answered_may_stand_there_once_in_its_order() -> None:
     ]
 
 
-def test_two_lines_in_one_place() -> None:
+def test_two_lines_at_one_index() -> None:
     log = whole()
     acknowledged = dict(enumerate(log))
     acknowledged[2] = log[1]
@@ -122,7 +122,7 @@ def test_two_lines_in_one_place() -> None:
     assert str(first) == "node 1, index 3: acknowledged for two lines, 2 and 3"
 
 
-def test_each_damaged_log_is_reported_and_none_without_end() -> None:
+def test_findings_are_limited_per_log() -> None:
     """Many findings for one log do not hide those for other logs."""
     swapped = whole()
     swapped_in_place(swapped)

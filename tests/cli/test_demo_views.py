@@ -43,7 +43,7 @@ def picture(scene: Scene, width: int = 80, height: int = 24, **options: Any) -> 
 @pytest.mark.parametrize(
     ("variables", "kind"), [({"TERM": "xterm"}, LiveView), ({"TERM": "dumb"}, PlainView)]
 )
-def test_a_picture_is_drawn_where_the_terminal_can_move_its_cursor(
+def test_live_view_requires_cursor_movement(
     variables: dict[str, str], kind: type[View], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
@@ -59,7 +59,7 @@ def bars(lines: list[str]) -> list[int]:
 # -- on a terminal
 
 
-def test_the_picture_holds_what_must_be_seen() -> None:
+def test_live_view_content() -> None:
     lines = picture(scene(), color_system=None)
     assert lines[0].rstrip() == "totora demo: 3 nodes replicate 300,000 lines of a text"
     rows = [line.split() for line in lines]
@@ -76,14 +76,14 @@ def test_the_picture_holds_what_must_be_seen() -> None:
     ]
 
 
-def test_bars_grow_with_what_is_committed() -> None:
+def test_bars_show_commit_progress() -> None:
     """Without colours, the length of a bar shows the progress."""
     one, two, three, all_of_it = bars(picture(scene(), color_system=None))
     assert 0 < three < one <= two
     assert all_of_it > 0
 
 
-def test_the_dead_and_the_leader_differ_at_a_glance() -> None:
+def test_dead_nodes_and_leader_are_highlighted() -> None:
     lines = picture(scene(), color_system="standard")
     (leader,) = [line for line in lines if "leader" in line and "kill" not in line]
     (killed,) = [line for line in lines if "killed" in line]
@@ -101,7 +101,7 @@ def test_a_mark_is_shown_instead_of_the_role(mark: Mark) -> None:
     assert "follower" not in row
 
 
-def test_before_anything_is_known() -> None:
+def test_initial_view() -> None:
     lines = picture(Scene("title", 10, {1: None, 2: None}), color_system=None)
     assert [line.split() for line in lines if "starting" in line] == [
         ["1", "…", "starting"],
@@ -110,7 +110,7 @@ def test_before_anything_is_known() -> None:
 
 
 @pytest.mark.parametrize("width", [40, 56, 64, 80, 200])
-def test_it_fits_and_cuts_nothing_off(width: int) -> None:
+def test_view_fits_terminal(width: int) -> None:
     lines = picture(scene(), width, color_system=None)
     assert max(map(len, lines)) <= width
     words = " ".join(" ".join(lines).split())
@@ -127,7 +127,7 @@ def test_it_fits_and_cuts_nothing_off(width: int) -> None:
     assert (len(bars(lines)) == 4) == (width >= 60)
 
 
-def test_in_a_low_window_the_newest_of_the_story_is_seen() -> None:
+def test_short_window_shows_latest_events() -> None:
     """A live display must fit in the window, because it is redrawn in place. The final one shows all events."""
     story = [Event(float(n), "e", f"event {n}") for n in range(20)]
     low = scene()
@@ -141,7 +141,7 @@ def test_in_a_low_window_the_newest_of_the_story_is_seen() -> None:
     assert all(f"event {n}" in out.getvalue() for n in range(20))
 
 
-def test_a_text_from_outside_is_not_obeyed() -> None:
+def test_control_characters_are_neutralized() -> None:
     evil = scene()
     evil.title = "of \x1b[2J.txt [bold]"
     evil.story = [Event(1.0, "finding", "found '\x07' [red]", "bad")]
@@ -154,7 +154,7 @@ def test_a_text_from_outside_is_not_obeyed() -> None:
     assert told == ["of \\x1b[2J.txt [bold]", "  1.00 s  ✗ found '\\x07' [red]"]
 
 
-def test_it_is_drawn_and_left_on_the_screen() -> None:
+def test_final_view_stays_on_screen() -> None:
     out = io.StringIO()
     drawn = scene()
     with LiveView(drawn, Console(file=out, force_terminal=True, width=80, height=24)) as view:
@@ -171,7 +171,7 @@ def test_it_is_drawn_and_left_on_the_screen() -> None:
 # -- plain lines
 
 
-def test_plain_lines_tell_the_story_and_every_tenth() -> None:
+def test_plain_output_shows_events_and_progress() -> None:
     told: list[str] = []
     moving = scene()
     moving.acknowledged = 0
@@ -194,7 +194,7 @@ def test_plain_lines_tell_the_story_and_every_tenth() -> None:
 # -- JSON
 
 
-def test_json_lines_hold_the_events_and_the_numbers() -> None:
+def test_json_output_has_events_and_counts() -> None:
     told: list[str] = []
     with JsonView(scene(), told.append) as view:
         view.happened(TOOK_OVER)

@@ -53,12 +53,12 @@ def lines(found: dict[int, NodeStatus | RaftError], width: int | None = None) ->
 # -- remarks
 
 
-def test_nothing_is_said_where_nothing_is_amiss() -> None:
+def test_healthy_cluster_has_no_diagnosis() -> None:
     assert diagnose(HEALTHY, NODES) == []
     assert why_unavailable(HEALTHY) is None
 
 
-def test_why_there_is_no_leader() -> None:
+def test_missing_leader_is_explained() -> None:
     assert diagnose(LEADERLESS, NODES) == [
         "there is no leader",
         "nodes 2, 3: connection refused",
@@ -69,7 +69,7 @@ def test_why_there_is_no_leader() -> None:
     )
 
 
-def test_no_leader_is_said_once() -> None:
+def test_missing_leader_is_reported_once() -> None:
     waiting: dict[int, NodeStatus | RaftError] = {
         1: status(1, why="no leader is known in term 7: an election is due")
     }
@@ -90,7 +90,7 @@ def test_no_node_answers() -> None:
     assert diagnose(found, NODES) == ["nodes 1, 3: connection refused", "node 2: did not answer in time"]
 
 
-def test_a_leader_that_cannot_commit_says_why() -> None:
+def test_stalled_commit_is_explained() -> None:
     stuck = status(2, "leader", peers=FOLLOWERS, why="commit waits at 7: node 1 has not answered for 1.5 s")
     assert why_unavailable({1: status(1, why="slow"), 2: stuck}) == stuck.why, "the leader knows best"
     assert "node 2: commit waits at 7: node 1 has not answered for 1.5 s" in diagnose(
@@ -98,7 +98,7 @@ def test_a_leader_that_cannot_commit_says_why() -> None:
     )
 
 
-def test_addresses_that_were_mixed_up() -> None:
+def test_swapped_addresses() -> None:
     assert diagnose({1: status(2, "leader"), 2: status(1)}, NODES) == [
         "node 2, not node 1, answers at 127.0.0.1:7001: --nodes is wrong",
         "node 1, not node 2, answers at 127.0.0.1:7002: --nodes is wrong",
@@ -109,7 +109,7 @@ def test_addresses_that_were_mixed_up() -> None:
     )
 
 
-def test_a_leader_that_does_not_answer_is_named() -> None:
+def test_unreachable_leader_is_reported() -> None:
     """The followers know it. It may be missing in --nodes, or only this host cannot reach it."""
     alone: dict[int, NodeStatus | RaftError] = {1: status(1, leader=2)}
     assert diagnose(alone, {1: NODES[1]}) == ["node 2 leads, and is not in --nodes"]
@@ -120,7 +120,7 @@ def test_a_leader_that_does_not_answer_is_named() -> None:
     ]
 
 
-def test_a_list_of_nodes_that_is_out_of_date() -> None:
+def test_outdated_node_list() -> None:
     """Node 1 was replaced by node 4, and was stopped."""
     peers = (FOLLOWERS[1], PeerStatus(id=4, address="10.0.0.4:7000", linked=True))
     assert diagnose({1: REFUSED, 2: status(2, "leader", peers=peers), 3: status(3)}, NODES) == [
@@ -142,7 +142,7 @@ def test_a_sentence_about_a_node_is_printed_once() -> None:
     ]
 
 
-def test_a_follower_that_is_far_behind() -> None:
+def test_lagging_follower() -> None:
     """The leader knows how far behind a follower is. A few entries are always in flight, and are not reported."""
     near = PeerStatus(id=1, address="a:1", linked=True, match_index=12_345_000)
     far = PeerStatus(id=3, address="a:3", linked=True, match_index=12_000_000)
@@ -176,7 +176,7 @@ def test_stopped_and_slow_nodes_are_named(nodes):
 # -- the table
 
 
-def test_in_a_pipe_everything_stands_in_one_table() -> None:
+def test_piped_output_is_one_table() -> None:
     assert lines(HEALTHY | {1: REFUSED}) == [
         "node  address                      role         term        last      commit     applied",
         "1     127.0.0.1:7001               unreachable",
@@ -189,9 +189,7 @@ def test_in_a_pipe_everything_stands_in_one_table() -> None:
 
 @pytest.mark.parametrize("width", [40, 60, 80, 100, 200])
 @pytest.mark.parametrize("found", [HEALTHY, LEADERLESS])
-def test_it_fits_the_terminal_and_cuts_no_number(
-    found: dict[int, NodeStatus | RaftError], width: int
-) -> None:
+def test_table_fits_terminal(found: dict[int, NodeStatus | RaftError], width: int) -> None:
     shown = lines(found, width)
     assert max(map(len, shown)) <= width
     header = shown[0].split()
@@ -209,13 +207,13 @@ def test_a_remark_is_wrapped_between_words() -> None:
     )
 
 
-def test_colours_are_for_those_who_want_them() -> None:
+def test_colour_is_optional() -> None:
     colourful = report(LEADERLESS, NODES, width=80, colorful=True)
     assert any("\x1b[31m" in line for line in colourful), "unreachable"
     assert not any("\x1b" in line for line in lines(LEADERLESS, 80))
 
 
-def test_what_a_node_says_is_not_obeyed() -> None:
+def test_control_characters_are_neutralized() -> None:
     evil: dict[int, NodeStatus | RaftError] = {1: status(1, why="\x1b[2J"), 2: Unavailable("a\nb")}
     shown = lines(evil)
     assert "node 1: \\x1b[2J" in shown

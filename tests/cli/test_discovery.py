@@ -49,7 +49,7 @@ def cluster(tmp_path: Path) -> Iterator[Discovering]:
         cluster.abandon()
 
 
-def test_three_begin_when_the_third_is_there_and_a_fourth_waits_to_be_added(cluster: Discovering) -> None:
+def test_three_nodes_bootstrap_and_fourth_waits(cluster: Discovering) -> None:
     """Node 2 is killed and restarted while the nodes wait for node 3."""
     cluster.start(1, 2)
     host, port = cluster.addresses[3]
@@ -79,7 +79,7 @@ def test_three_begin_when_the_third_is_there_and_a_fourth_waits_to_be_added(clus
     assert cluster.log() == ["begun"]
 
 
-def test_all_start_again_and_a_wiped_node_is_refused(cluster: Discovering) -> None:
+def test_restart_refuses_wiped_node(cluster: Discovering) -> None:
     cluster.start(1, 2, 3)
     cluster.leader()
     cluster.append("before")
@@ -104,7 +104,7 @@ def test_all_start_again_and_a_wiped_node_is_refused(cluster: Discovering) -> No
     assert cluster.log() == ["before", "after"]
 
 
-def test_who_looks_for_others_ends_when_it_is_told_to(cluster: Discovering) -> None:
+def test_signal_stops_discovery(cluster: Discovering) -> None:
     cluster.start(1)
     cluster.wait_until(1, "waiting")
     assert cluster.signal(1, signal.SIGTERM) == 0

@@ -22,7 +22,7 @@ def nobody() -> str:
     return ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
 
 
-def test_append_where_no_node_is(nobody: str) -> None:
+def test_append_without_nodes(nobody: str) -> None:
     ended = totora("append", "--nodes", nobody, "--timeout", "0.5", stdin="a\nb\nc")
     assert ended.out == ""
     assert ended.failed() == (
@@ -31,7 +31,7 @@ def test_append_where_no_node_is(nobody: str) -> None:
     )
 
 
-def test_log_where_no_node_is(nobody: str) -> None:
+def test_log_without_nodes(nobody: str) -> None:
     ended = totora("log", "--nodes", nobody, "--timeout", "0.5")
     assert ended.out == ""
     assert ended.failed() == (
@@ -39,7 +39,7 @@ def test_log_where_no_node_is(nobody: str) -> None:
     )
 
 
-def test_status_where_no_node_is(nobody: str) -> None:
+def test_status_without_nodes(nobody: str) -> None:
     ended = totora("status", "--nodes", nobody)
     assert ended.failed() == "totora status: no node answers"
     assert [row.split()[2] for row in ended.lines[1:3]] == ["unreachable", "unreachable"]
@@ -71,7 +71,7 @@ def leaderless(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 QUORUM = "no quorum: 1 of 3 voters reachable from node 1, nodes 2, 3 are not"
 
 
-def test_append_where_no_leader_is(leaderless: Cluster) -> None:
+def test_append_without_leader(leaderless: Cluster) -> None:
     ended = leaderless("append", "--timeout", "0.5", "--json", stdin="a\nb\n")
     (account,) = ended.objects
     assert account["appended"] == 0
@@ -81,13 +81,13 @@ def test_append_where_no_leader_is(leaderless: Cluster) -> None:
     )
 
 
-def test_log_where_no_leader_is(leaderless: Cluster) -> None:
+def test_log_without_leader(leaderless: Cluster) -> None:
     ended = leaderless("log", "--timeout", "0.5")
     assert ended.out == ""
     assert ended.failed() == f"totora log: no answer in time: there is no leader: {QUORUM}"
 
 
-def test_status_says_why_there_is_no_leader(leaderless: Cluster) -> None:
+def test_status_explains_missing_leader(leaderless: Cluster) -> None:
     """The command succeeds, because a node answers."""
     ended = leaderless("status")
     assert (ended.code, ended.err) == (0, "")
@@ -97,7 +97,7 @@ def test_status_says_why_there_is_no_leader(leaderless: Cluster) -> None:
     assert {node["error"] for node in others} == {"connection refused"}
 
 
-def test_append_goes_on_once_there_is_a_leader(tmp_path: Path) -> None:
+def test_append_resumes_after_election(tmp_path: Path) -> None:
     """The lines wait while only one of three nodes runs, until another one starts."""
     cluster = Cluster(tmp_path)
 
@@ -125,7 +125,7 @@ def test_append_goes_on_once_there_is_a_leader(tmp_path: Path) -> None:
 # -- another cluster
 
 
-def test_a_cluster_of_other_entries_is_refused() -> None:
+def test_cluster_with_other_entry_type_is_refused() -> None:
     """Appending text would create entries that the cluster's own programs cannot decode."""
     nodes = free_addresses(1)
     host, port = nodes[1]
@@ -149,7 +149,7 @@ def test_a_cluster_of_other_entries_is_refused() -> None:
     assert status.objects[0]["role"] == "leader", "its state is the same for all"
 
 
-def test_a_log_of_other_entries_is_not_served_as_text(tmp_path: Path) -> None:
+def test_log_with_other_entry_type_is_refused(tmp_path: Path) -> None:
     nodes = free_addresses(1)
     host, port = nodes[1]
 
@@ -162,7 +162,7 @@ def test_a_log_of_other_entries_is_not_served_as_text(tmp_path: Path) -> None:
     assert ended.failed().startswith(f"totora node: {tmp_path} was not written by totora node: ")
 
 
-def test_a_line_that_the_cluster_does_not_carry_ends_it_and_nothing_follows(tmp_path: Path) -> None:
+def test_append_stops_at_oversized_line(tmp_path: Path) -> None:
     """Under UDP, the limit is 44 KiB. The client learns this only from the response."""
     with running_cluster(tmp_path, 1, ["--transport", "udp"]) as cluster:
         ended = cluster("append", stdin=f"a\nb\n{'x' * 100_000}\nnever\n")
@@ -196,14 +196,14 @@ def test_an_address_or_a_directory_in_use(tmp_path: Path) -> None:
         assert str(cluster.data_dir(1)) in second.failed()
 
 
-def test_a_directory_that_cannot_be_one(tmp_path: Path) -> None:
+def test_invalid_data_directory(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.touch()
     ended = totora("node", "--id", "1", "--nodes", "1=127.0.0.1:1", "--data", file)
     assert str(file) in ended.failed()
 
 
-def test_a_list_of_other_members(tmp_path: Path) -> None:
+def test_mismatched_member_list(tmp_path: Path) -> None:
     """This also applies before the cluster exists, because different lists could create two clusters."""
     spelled = [f"{id}={host}:{port}" for id, (host, port) in free_addresses(3).items()]
     data = tmp_path / "data"
@@ -214,7 +214,7 @@ def test_a_list_of_other_members(tmp_path: Path) -> None:
     assert "was started with nodes 1, 2, now nodes are 1, 2, 3" in ended.failed()
 
 
-def test_a_node_whose_disk_fails_ends_and_says_so(tmp_path: Path) -> None:
+def test_disk_failure_stops_node(tmp_path: Path) -> None:
     """A node does not start with a damaged log."""
     with running_cluster(tmp_path, 1) as cluster:
         assert cluster("append", stdin="x\n" * 1_000).code == 0

@@ -32,7 +32,7 @@ def members(cluster: Cluster, *words: str) -> tuple[list[str], str]:
     return ended.lines, ended.err
 
 
-def test_members_are_listed_for_people_and_for_programs(cluster: Cluster) -> None:
+def test_list_as_text_and_json(cluster: Cluster) -> None:
     lines, said = members(cluster, "list")
     assert (lines[0].split(), said) == (["node", "address", "member"], "")
     host, port = cluster.addresses[1]
@@ -53,7 +53,7 @@ def test_addresses_that_differ_from_the_stored_ones_can_be_stored(cluster: Clust
     ]
 
 
-def test_how_it_works_is_told_in_a_sentence(cluster: Cluster) -> None:
+def test_status_explain(cluster: Cluster) -> None:
     """If there are problems, each has its own sentence."""
 
     def well() -> str | None:
@@ -94,7 +94,7 @@ def test_leases_are_switched_on_and_off(tmp_path: Path) -> None:
         (["lease", "60"], "the members were not changed: a lease is shorter than election_min_s, 1 s"),
     ],
 )
-def test_what_cannot_be_is_said(words: list[str], why: str, cluster: Cluster) -> None:
+def test_rejected_change_is_reported(words: list[str], why: str, cluster: Cluster) -> None:
     ended = totora("members", words[0], "--nodes", cluster.spelled, *words[1:])
     assert ended.failed() == f"totora members {words[0]}: {why}"
 
@@ -111,13 +111,13 @@ def test_what_cannot_be_is_said(words: list[str], why: str, cluster: Cluster) ->
         (["lease", "on"], "'on' is not a number of seconds"),
     ],
 )
-def test_bad_usage_ends_with_2(words: list[str], says: str, cluster: Cluster) -> None:
+def test_bad_usage_exits_with_2(words: list[str], says: str, cluster: Cluster) -> None:
     ended = totora("members", words[0], *words[1:], "--nodes", cluster.spelled)
     assert ended.code == 2
     assert says in " ".join(ended.err.split())
 
 
-def test_where_nobody_answers_it_says_so() -> None:
+def test_unreachable_cluster_is_reported() -> None:
     spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
     for words in (["list"], ["remove", "2"]):
         ended = totora("members", words[0], "--nodes", spelled, "--timeout", "1", *words[1:])
@@ -125,7 +125,7 @@ def test_where_nobody_answers_it_says_so() -> None:
         assert "connection refused" in ended.err
 
 
-def test_a_node_joins_and_takes_the_place_of_a_dead_one(tmp_path: Path) -> None:
+def test_replace_dead_member(tmp_path: Path) -> None:
     """Until the new node answers, the command reports what it is waiting for."""
     ((host, port),) = free_addresses(1).values()
     with running_cluster(tmp_path) as cluster:

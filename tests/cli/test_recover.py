@@ -8,7 +8,7 @@ from support.ports import free_addresses
 from tests.cli.shell import running_cluster, started, totora
 
 
-def test_a_cluster_goes_on_from_its_last_node(tmp_path: Path) -> None:
+def test_recover_from_single_survivor(tmp_path: Path) -> None:
     """Without --write, the command only prints what it would do.
 
     New nodes can join the cluster, and the old ones are rejected.
@@ -48,7 +48,7 @@ def test_a_cluster_goes_on_from_its_last_node(tmp_path: Path) -> None:
         assert status["cluster_id"] != dry["cluster_id"]
 
 
-def test_what_cannot_be_recovered_is_said(tmp_path: Path) -> None:
+def test_recovery_failure_is_reported(tmp_path: Path) -> None:
     ended = totora("recover", "--data", tmp_path / "nowhere")
     assert ended.failed() == f"totora recover: {tmp_path / 'nowhere'} is not a directory"
     ended = totora("recover", "--data", tmp_path)

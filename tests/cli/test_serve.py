@@ -74,12 +74,12 @@ def test_keys_and_values(cluster: Cluster) -> None:
     )
 
 
-def test_what_is_no_text_is_no_value(cluster: Cluster) -> None:
+def test_non_text_value_is_rejected(cluster: Cluster) -> None:
     refused = totora("kv", "put", "x", "-", stdin=b"ab\xff", TOTORA_NODES=cluster.spelled)
     assert refused.failed() == "totora kv put: the standard input is not UTF-8: byte 3"
 
 
-def test_watching_tells_every_change_and_the_end_of_a_key(cluster: Cluster) -> None:
+def test_watch_reports_changes_and_expiry(cluster: Cluster) -> None:
     (put,) = ask(cluster, "kv", "put", "watched/a", "1", "--json").objects
     since = str(put["revision"])
     words = ("kv", "watch", "watched/", "--json", "--since", since)
@@ -96,7 +96,7 @@ def test_watching_tells_every_change_and_the_end_of_a_key(cluster: Cluster) -> N
     ]
 
 
-def test_what_is_no_served_cluster_is_said(tmp_path: Path) -> None:
+def test_wrong_cluster_kind_is_reported(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as logs:
         for words in (("kv", "get", "x"), ("lock", "x", "--", "true"), ("elect", "x", "--", "true")):
             refused = ask(logs, *words).failed()
@@ -133,7 +133,7 @@ def test_a_command_runs_under_a_lock_and_gives_its_exit_code(cluster: Cluster, t
     )
 
 
-def test_whoever_is_elected_runs_and_another_one_after_it(cluster: Cluster, tmp_path: Path) -> None:
+def test_elected_commands_run_in_turn(cluster: Cluster, tmp_path: Path) -> None:
     """SIGTERM stops the command and ends its leadership at once, so that the next candidate is elected."""
 
     def stand(name: str) -> tuple[str, ...]:
@@ -160,7 +160,7 @@ def test_whoever_is_elected_runs_and_another_one_after_it(cluster: Cluster, tmp_
     assert int(second) > int(first)
 
 
-def test_an_office_is_no_semaphore(cluster: Cluster, tmp_path: Path) -> None:
+def test_elect_rejects_semaphore_name(cluster: Cluster, tmp_path: Path) -> None:
     out = tmp_path / "out"
     words = ("lock", "pool", "--places", "2", "--", "sh", "-c", f"echo in >{out}; read _")
     with started(*words, TOTORA_NODES=cluster.spelled) as holding:
@@ -172,7 +172,7 @@ def test_an_office_is_no_semaphore(cluster: Cluster, tmp_path: Path) -> None:
         assert holding.wait(HANG_S) == 1, "read has met the end of its input"
 
 
-def test_who_waits_in_vain_is_told_why() -> None:
+def test_wait_timeout_is_explained() -> None:
     """No node answers at these addresses."""
     spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
     with started("lock", "x", "--", "true", TOTORA_NODES=spelled) as waiting:
@@ -182,7 +182,7 @@ def test_who_waits_in_vain_is_told_why() -> None:
         assert waiting.wait(HANG_S) == 143
 
 
-def test_a_lock_that_is_lost_ends_its_command(tmp_path: Path) -> None:
+def test_lost_lock_terminates_command(tmp_path: Path) -> None:
     """The cluster has failed, so the lease will expire and others could get the lock."""
     out = tmp_path / "out"
     with running_cluster(tmp_path, 1, command="serve") as alone:

@@ -38,7 +38,9 @@ def log_ends_at(cluster: Cluster) -> int:
 
 
 @pytest.mark.parametrize(("number", "code", "word"), SIGNALS)
-def test_append_says_what_is_appended(cluster: Cluster, number: signal.Signals, code: int, word: str) -> None:
+def test_interrupted_append_prints_summary(
+    cluster: Cluster, number: signal.Signals, code: int, word: str
+) -> None:
     """The command is waiting for more input when it gets the signal. The lines that it has read are appended."""
     before = log_ends_at(cluster)
     with started("append", "--nodes", cluster.spelled) as process:
@@ -54,7 +56,7 @@ def test_append_says_what_is_appended(cluster: Cluster, number: signal.Signals, 
     ]
 
 
-def test_append_leaves_the_flags_of_its_source_alone(cluster: Cluster) -> None:
+def test_append_preserves_input_flags(cluster: Cluster) -> None:
     """Otherwise, other processes that share the descriptor, such as the shell, would find it in non-blocking mode."""
     reading, writing = os.pipe()
     before = fcntl.fcntl(reading, fcntl.F_GETFL)
@@ -79,7 +81,7 @@ def test_append_leaves_the_flags_of_its_source_alone(cluster: Cluster) -> None:
             os.close(writing)
 
 
-def test_append_accounts_for_programs_too(cluster: Cluster) -> None:
+def test_interrupted_append_prints_json_summary(cluster: Cluster) -> None:
     before = log_ends_at(cluster)
     with started("append", "--json", "--nodes", cluster.spelled) as process:
         assert process.stdin is not None
@@ -93,9 +95,7 @@ def test_append_accounts_for_programs_too(cluster: Cluster) -> None:
     assert b'"appended":1,"unknown":0,' in account
 
 
-def test_append_in_the_middle_of_a_torrent_knows_what_became_of_each_line(
-    cluster: Cluster, tmp_path: Path
-) -> None:
+def test_append_under_load_accounts_for_every_line(cluster: Cluster, tmp_path: Path) -> None:
     """The command waits for the outcome of requests in flight, so that no outcome is unknown."""
     before = log_ends_at(cluster)
     file = tmp_path / "text"
@@ -112,7 +112,7 @@ def test_append_in_the_middle_of_a_torrent_knows_what_became_of_each_line(
 
 @pytest.mark.parametrize(("number", "code", "word"), SIGNALS)
 @pytest.mark.parametrize("words", [["log"], ["log", "--json"]])
-def test_log_ends_even_where_nobody_reads_it(
+def test_log_exits_with_blocked_output(
     cluster: Cluster, words: list[str], number: signal.Signals, code: int, word: str
 ) -> None:
     """The command is blocked while it writes to a full pipe, so its event loop does not run."""
@@ -140,7 +140,7 @@ def test_status_does_not_wait_for_silent_nodes(number: signal.Signals, code: int
 
 @pytest.mark.parametrize("options", [[], ["--json"]])
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 0)])
-def test_a_node_closes_its_log_and_says_that_it_has_stopped(
+def test_node_shuts_down_cleanly(
     tmp_path: Path, options: list[str], number: signal.Signals, code: int
 ) -> None:
     """SIGTERM is the usual way to stop a node, so it is a success. The node prints no errors."""
@@ -160,7 +160,7 @@ def test_a_node_closes_its_log_and_says_that_it_has_stopped(
     assert not [line for line in lines if b"Traceback" in line]
 
 
-def test_a_node_does_not_mind_that_nobody_reads_what_it_tells(tmp_path: Path) -> None:
+def test_node_tolerates_unread_output(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 1)
     with started("node", "--id", "1", "--nodes", cluster.spelled, "--json") as process:
         assert process.stdout is not None

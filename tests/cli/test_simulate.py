@@ -47,7 +47,7 @@ def summary(ended: Ended) -> dict[str, Any]:
 # -- a campaign
 
 
-def test_a_campaign_tells_what_it_amounted_to() -> None:
+def test_campaign_summary() -> None:
     ended = totora("simulate", "--seeds", "0:4", *SHORT)
     assert (ended.code, ended.err) == (0, "")
     first, *rest = ended.lines
@@ -57,7 +57,7 @@ def test_a_campaign_tells_what_it_amounted_to() -> None:
     assert rest[-1] == "violations  none"
 
 
-def test_a_program_gets_the_same_as_an_object() -> None:
+def test_campaign_summary_as_json() -> None:
     ended = simulate("--seeds", "0:2", *SHORT, "--faults", "kill, cut", "--json")
     assert (ended.code, ended.err) == (0, "")
     (told,) = ended.objects
@@ -68,7 +68,7 @@ def test_a_program_gets_the_same_as_an_object() -> None:
     assert told["simulated_s"] > 10
 
 
-def test_no_faults_is_a_choice() -> None:
+def test_faults_can_be_disabled() -> None:
     ended = simulate("--seeds", "3", *SHORT, "--faults", "none", "--json")
     assert summary(ended)["faults"] == {}
     assert summary(ended)["played"] == 1
@@ -85,7 +85,7 @@ def test_a_ledger_is_resumed(tmp_path: Path) -> None:
     assert again.lines[0].startswith("3 runs played, 3 of them before: ")
 
 
-def test_what_is_no_ledger_is_refused(tmp_path: Path) -> None:
+def test_invalid_ledger_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "ledger").write_text("a diary\n")
     ended = simulate("--seeds", "0:2", *SHORT, "--ledger", tmp_path / "ledger")
     assert ended.failed().startswith(f"totora simulate: {tmp_path / 'ledger'}: line 1: ")
@@ -98,7 +98,7 @@ def test_hours_need_no_seeds() -> None:
 
 
 @pytest.mark.ci
-def test_minutes_are_of_real_time() -> None:
+def test_minutes_limit_real_time() -> None:
     """No run starts after this time, but started runs are completed."""
     ended = simulate("--seeds", "7:", "--minutes", "0.02", *SHORT, "--json")
     assert ended.code == 0
@@ -108,7 +108,7 @@ def test_minutes_are_of_real_time() -> None:
 # -- violations
 
 
-def test_what_breaks_is_told_shrunk_and_seen_again(tmp_path: Path) -> None:
+def test_violation_is_reported_shrunk_and_replayed(tmp_path: Path) -> None:
     """The printed commands reproduce the same violation."""
     variables = planted_everywhere(tmp_path)
     ended = totora("simulate", "--seeds", SEED, *AGAIN, "--cases", tmp_path, **variables)
@@ -132,7 +132,7 @@ def test_what_breaks_is_told_shrunk_and_seen_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_a_program_is_told_what_breaks(tmp_path: Path) -> None:
+def test_violation_as_json(tmp_path: Path) -> None:
     """The JSON output contains the violation, the shrunk run and the summary."""
     variables = planted_everywhere(tmp_path)
     ended = totora("simulate", "--seeds", SEED, *AGAIN, "--cases", tmp_path, "--json", **variables)
@@ -153,7 +153,7 @@ def test_a_program_is_told_what_breaks(tmp_path: Path) -> None:
 # -- one run
 
 
-def test_a_replay_writes_its_trace_and_the_trace_is_allowed(tmp_path: Path) -> None:
+def test_replay_writes_valid_trace(tmp_path: Path) -> None:
     """The trace is the same each time."""
     files = tmp_path / "one", tmp_path / "other"
     for file in files:
@@ -174,7 +174,7 @@ def test_a_replay_writes_its_trace_and_the_trace_is_allowed(tmp_path: Path) -> N
     assert totora("check-trace", files[0], "--json").objects[0]["ok"]
 
 
-def test_a_history_is_one_that_the_checker_knows(tmp_path: Path) -> None:
+def test_history_is_accepted_by_checker(tmp_path: Path) -> None:
     """The history contains every operation of the clients that the report counts."""
     file = tmp_path / "history"
     ended = totora(
@@ -186,7 +186,7 @@ def test_a_history_is_one_that_the_checker_knows(tmp_path: Path) -> None:
     assert check_history(history).ok
 
 
-def test_what_is_no_case_is_refused(tmp_path: Path) -> None:
+def test_invalid_case_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "case.json"
     assert (
         totora("simulate", "--replay", file).failed() == f"totora simulate: {file}: No such file or directory"
@@ -237,7 +237,7 @@ def test_the_kinds_of_faults_are_listed() -> None:
         ("--cases nowhere/at/all", "Invalid value for '--cases'"),
     ],
 )
-def test_bad_usage_ends_with_2_and_says_what_is_wrong(words: str, says: str) -> None:
+def test_bad_usage_exits_with_2(words: str, says: str) -> None:
     refused = invoke("simulate", *words.split())
     assert refused.exit_code == 2, refused.output
     assert says in refused.stderr.replace("\n", " ")
@@ -254,9 +254,7 @@ def test_bad_usage_ends_with_2_and_says_what_is_wrong(words: str, says: str) -> 
     ],
     ids=str,
 )
-def test_the_command_that_plays_a_run_again_says_all_of_it(
-    plan: Plan, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_replay_command_is_complete(plan: Plan, monkeypatch: pytest.MonkeyPatch) -> None:
     played: list[Plan] = []
     monkeypatch.setattr("totora.cli.simulate.command.replay", lambda plan, case, **_: played.append(plan))
     assert invoke(*shlex.split(replay_words(plan))[1:]).exit_code == 0
@@ -293,9 +291,7 @@ ENDS = [(signal.SIGTERM, "terminated"), (signal.SIGINT, "interrupted")]
 
 @pytest.mark.ci
 @pytest.mark.parametrize(("number", "words"), ENDS)
-def test_a_signal_ends_it_and_its_workers_with_an_account(
-    number: signal.Signals, words: str, tmp_path: Path
-) -> None:
+def test_signal_stops_workers_and_prints_summary(number: signal.Signals, words: str, tmp_path: Path) -> None:
     """The ledger remains, and the same command continues the campaign."""
     ledger = tmp_path / "ledger"
     with started("simulate", *LONG, "--ledger", ledger) as process:
@@ -317,7 +313,7 @@ def test_a_signal_ends_it_and_its_workers_with_an_account(
     assert (summary(again)["resumed"], summary(again)["played"]) == (played, played + 1)
 
 
-def test_kill_9_leaves_no_worker_and_a_ledger_that_goes_on(tmp_path: Path) -> None:
+def test_sigkill_leaves_no_workers_and_resumable_ledger(tmp_path: Path) -> None:
     """The workers end with the command, however long their runs are."""
     ledger = tmp_path / "ledger"
     with started("simulate", *LONG, "--ledger", ledger) as process:
@@ -334,7 +330,7 @@ def test_kill_9_leaves_no_worker_and_a_ledger_that_goes_on(tmp_path: Path) -> No
     assert (summary(again)["resumed"], summary(again)["played"]) == (played, played + 1)
 
 
-def test_a_worker_that_is_killed_is_told_and_fails_the_command() -> None:
+def test_killed_worker_fails_command() -> None:
     long = ("--seeds", "0:1", "--jobs", "1", "--seconds", "3000", "--workload", "log")
     with started("simulate", *long) as process:
         (pid,) = eventually_in_thread("it has a worker", lambda: workers_of(process.pid))
@@ -347,7 +343,7 @@ def test_a_worker_that_is_killed_is_told_and_fails_the_command() -> None:
 
 
 @pytest.mark.ci
-def test_ctrl_c_on_a_terminal_clears_the_line_that_moves() -> None:
+def test_ctrl_c_clears_progress_line() -> None:
     with terminal("simulate", *LONG, width=60) as shell:
         shell.wait_for(r"\r[1-9][\d,]* of 100,000 runs  [\d.]+ h simulated")
         lines = re.split(r"[\r\n]+", shell.shown)
@@ -359,7 +355,7 @@ def test_ctrl_c_on_a_terminal_clears_the_line_that_moves() -> None:
     assert "Traceback" not in shell.shown
 
 
-def test_a_reader_that_went_away_ends_it(tmp_path: Path) -> None:
+def test_broken_pipe_stops_command(tmp_path: Path) -> None:
     """The command ends when it prints the first violation. No worker remains, and nothing is printed on stderr."""
     variables = planted_everywhere(tmp_path)
     with started("simulate", "--seeds", f"{SEED}:100000", *AGAIN, "--json", **variables) as process:
@@ -395,7 +391,7 @@ def step(node: int, event: str, role: str, term: int, voted_for: int | None, **m
     return json.dumps(told | {"commit_index": 0, "last_index": 0, "last_term": 0} | more)
 
 
-def test_the_first_step_that_is_not_allowed_is_told(tmp_path: Path) -> None:
+def test_first_invalid_step_is_reported(tmp_path: Path) -> None:
     """The output contains the line, the state of the node, its step, and what would have been allowed."""
     wrote = {"token": 1, "hard_state": [1, 1]}
     stands = step(1, "tick", "candidate", 1, 1, wrote=wrote)
@@ -445,13 +441,13 @@ def test_the_first_step_that_is_not_allowed_is_told(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_is_no_trace_says_where_and_why(lines: list[str], why: str) -> None:
+def test_malformed_trace_is_reported(lines: list[str], why: str) -> None:
     ended = totora("check-trace", stdin="\n".join(lines))
     assert ended.failed().startswith(f"totora check-trace: the standard input: {why}"), ended.err
     assert ended.out == ""
 
 
-def test_a_trace_that_is_not_there_is_told(tmp_path: Path) -> None:
+def test_missing_trace_is_reported(tmp_path: Path) -> None:
     missing = tmp_path / "missing"
     assert (
         totora("check-trace", missing).failed() == f"totora check-trace: {missing}: No such file or directory"

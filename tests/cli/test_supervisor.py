@@ -75,20 +75,20 @@ def supervised(
                 process.wait(HANG_S)
 
 
-def test_it_ends_with_the_command_and_its_exit_code() -> None:
+def test_exit_code_is_forwarded() -> None:
     for command, code in (("exit 7", 7), ("kill -9 $$", 137)):
         with supervised("sh", "-c", command) as (process, _):
             assert process.wait(HANG_S) == code
 
 
-def test_what_cannot_be_run_is_said() -> None:
+def test_exec_failure_is_reported() -> None:
     with supervised("nobody-has-this") as (process, control):
         assert process.wait(HANG_S) == 126
         assert control.recv(100) == b"No such file or directory"
 
 
 @pytest.mark.parametrize("said", [b"5", b""], ids=["told to", "totora died"])
-def test_everything_that_the_command_started_ends(said: bytes, tmp_path: Path) -> None:
+def test_descendants_are_terminated(said: bytes, tmp_path: Path) -> None:
     out = tmp_path / "out"
     with supervised("sh", "-c", JOB.format(out=out)) as (process, control):
         running = pids(out)
@@ -99,7 +99,7 @@ def test_everything_that_the_command_started_ends(said: bytes, tmp_path: Path) -
         expect_gone(running)
 
 
-def test_what_does_not_end_is_killed(tmp_path: Path) -> None:
+def test_unresponsive_process_is_killed(tmp_path: Path) -> None:
     out = tmp_path / "out"
     with supervised("sh", "-c", f"trap '' TERM; echo $$ >{out}; while :; do sleep 600; done") as (
         process,
@@ -138,7 +138,7 @@ def test_a_killed_lock_leaves_nothing_running(tmp_path: Path) -> None:
                 out.with_name(f"out.{number_}").unlink()
 
 
-def test_without_adoption_it_returns_as_soon_as_the_process_group_has_ended() -> None:
+def test_returns_after_process_group_without_subreaper() -> None:
     """As on macOS. A process that does not notice the end would wait for the whole grace time, here days."""
     command = subprocess.Popen(
         [sys.executable, "-c", "import time; time.sleep(3600)"], stdin=subprocess.DEVNULL, process_group=0

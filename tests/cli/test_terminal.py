@@ -53,7 +53,7 @@ def test_ctrl_c_ends_typing(cluster: Cluster) -> None:
     assert shell.shown.endswith("^C\r\ntotora append: interrupted; 1 line appended\r\n")
 
 
-def test_typed_lines_wait_and_say_why(tmp_path: Path) -> None:
+def test_typed_lines_show_wait_reason(tmp_path: Path) -> None:
     nobody = Cluster(tmp_path, 1).spelled
     with terminal("append", "--nodes", nobody) as shell:
         shell.wait_for("Ctrl-D ends")
@@ -64,7 +64,7 @@ def test_typed_lines_wait_and_say_why(tmp_path: Path) -> None:
     assert "nothing was appended" in shell.shown
 
 
-def test_a_file_gets_a_bar_that_goes_away(cluster: Cluster, tmp_path: Path) -> None:
+def test_file_shows_transient_progress_bar(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "text"
     file.write_text("x\n" * 400_000)
     with terminal("append", "--nodes", cluster.spelled, file) as shell:
@@ -78,7 +78,7 @@ def test_a_file_gets_a_bar_that_goes_away(cluster: Cluster, tmp_path: Path) -> N
     assert shell.shown.count("\x1b[?25l") == shell.shown.count("\x1b[?25h"), "the cursor is there again"
 
 
-def test_ctrl_c_takes_the_bar_away(cluster: Cluster, tmp_path: Path) -> None:
+def test_ctrl_c_clears_progress_bar(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "text"
     file.write_text("x\n" * 5_000_000)
     with terminal("append", "--nodes", cluster.spelled, file) as shell:
@@ -102,25 +102,25 @@ def bar(width: int, size_bytes: int | None, why: str | None = None) -> list[str]
 
 
 @pytest.mark.parametrize("width", [40, 80, 200])
-def test_the_bar_fits_and_tells_share_lines_and_rate(width: int) -> None:
+def test_bar_shows_percentage_lines_and_rate(width: int) -> None:
     (line,) = bar(width, 6_000)
     assert len(line.rstrip()) <= width
     assert re.search(r"━╸? .* 75%  1,500 lines  0/s", line)
 
 
-def test_where_the_size_is_not_known_there_is_no_bar() -> None:
+def test_no_bar_for_unknown_size() -> None:
     (line,) = bar(80, None)
     assert line.rstrip() == "1,500 lines  0/s"
 
 
-def test_the_bar_says_what_it_waits_for() -> None:
+def test_bar_shows_wait_reason() -> None:
     lines = bar(40, 6_000, "there is no leader: no quorum: 1 of 3 voters \x1b[2J reachable")
     words = " ".join(line.strip() for line in lines[1:])
     assert words == "waiting for 3 s: there is no leader: no quorum: 1 of 3 voters \\x1b[2J reachable"
     assert max(map(len, lines)) <= 40
 
 
-def test_why_it_waits_is_said_once(capsys: pytest.CaptureFixture[str]) -> None:
+def test_wait_reason_is_printed_once(capsys: pytest.CaptureFixture[str]) -> None:
     with Typed() as typed:
         for why in (None, "a", "a", None, "b\x07", "b\x07"):
             typed.frame(why, 2.0)
@@ -150,9 +150,7 @@ def test_status_fits_the_terminal_and_has_colours(cluster: Cluster) -> None:
     ("command", "variables"),
     [("status", {"NO_COLOR": "1"}), ("status", {"TERM": "dumb"}), ("log", {"NO_COLOR": "1"})],
 )
-def test_no_colours_where_they_are_not_wanted(
-    cluster: Cluster, command: str, variables: dict[str, str]
-) -> None:
+def test_colour_can_be_disabled(cluster: Cluster, command: str, variables: dict[str, str]) -> None:
     index = cluster("append", "--json", stdin="a").objects[0]["first_index"]
     words = [command, "--nodes", cluster.spelled, *(["--from", str(index)] if command == "log" else [])]
     with terminal(*words, variables=variables) as shell:
@@ -185,7 +183,7 @@ def test_the_demo_is_drawn_in_place(tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_the_demo_on_a_dumb_terminal_is_a_list() -> None:
+def test_demo_prints_lines_on_dumb_terminal() -> None:
     with terminal("demo", "--entries", "3000", variables={"TERM": "dumb"}) as shell:
         assert shell.end() == 0
     assert "\x1b" not in shell.shown

@@ -68,7 +68,7 @@ def silent(ended: Ended) -> str:
     return ended.lines[-1]
 
 
-def test_plaintext_gets_no_answer_and_a_hint(cluster: Cluster) -> None:
+def test_plaintext_client_gets_hint(cluster: Cluster) -> None:
     why = silent(cluster("status"))
     assert why.startswith("nodes 1, 2: ")
     assert "tls" in why
@@ -77,17 +77,13 @@ def test_plaintext_gets_no_answer_and_a_hint(cluster: Cluster) -> None:
     assert failed.endswith("; nothing was appended")
 
 
-def test_an_authority_that_the_nodes_do_not_have(
-    cluster: Cluster, authority: Authority, stranger: Authority
-) -> None:
+def test_untrusted_client_certificate(cluster: Cluster, authority: Authority, stranger: Authority) -> None:
     """The nodes reject a client with a certificate of another CA, even if the client trusts their CA."""
     assert "tls" in silent(cluster("status", *shown(stranger, trusts=authority)))
     assert "tls" in cluster("log", "--timeout", "0.5", *shown(stranger, trusts=authority)).failed()
 
 
-def test_nodes_that_the_client_does_not_trust(
-    cluster: Cluster, authority: Authority, stranger: Authority
-) -> None:
+def test_untrusted_node_certificate(cluster: Cluster, authority: Authority, stranger: Authority) -> None:
     why = silent(cluster("status", *shown(authority, trusts=stranger)))
     assert "certificate" in why
 
@@ -101,7 +97,7 @@ def test_tls_to_nodes_in_plaintext(authority: Authority, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("missing", [0, 1, 2])
-def test_a_file_that_is_missing_is_named(authority: Authority, tmp_path: Path, missing: int) -> None:
+def test_missing_file_is_reported(authority: Authority, tmp_path: Path, missing: int) -> None:
     options = shown(authority)
     options[2 * missing + 1] = str(tmp_path / "missing.pem")
     words = ["node", "--id", "1"] if missing else ["status"]
@@ -110,7 +106,7 @@ def test_a_file_that_is_missing_is_named(authority: Authority, tmp_path: Path, m
 
 
 @pytest.mark.parametrize("wrong", [0, 1, 2])
-def test_a_file_that_is_something_else_is_named(authority: Authority, tmp_path: Path, wrong: int) -> None:
+def test_invalid_file_is_reported(authority: Authority, tmp_path: Path, wrong: int) -> None:
     text = tmp_path / "text"
     text.write_text("no certificate\n")
     options = shown(authority)
@@ -118,7 +114,7 @@ def test_a_file_that_is_something_else_is_named(authority: Authority, tmp_path: 
     assert str(text) in totora("status", "--nodes", NODES, *options).failed()
 
 
-def test_a_key_of_another_certificate(authority: Authority) -> None:
+def test_mismatched_key(authority: Authority) -> None:
     options = shown(authority)
     options[3] = str(authority.files("node-1")[1])
     failed = totora("status", "--nodes", NODES, *options).failed()

@@ -19,7 +19,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-def test_the_leadership_goes_where_it_is_wanted(cluster: Cluster) -> None:
+def test_transfer_to_target(cluster: Cluster) -> None:
     """This includes a transfer to the node that already leads."""
     for target in (1, 2, 3, 3):
         assert cluster("append", stdin=f"before {target}").code == 0
@@ -34,20 +34,20 @@ def test_the_leadership_goes_where_it_is_wanted(cluster: Cluster) -> None:
     assert ended.lines == [f"node {leader} leads"]
 
 
-def test_what_cannot_be_is_said(cluster: Cluster) -> None:
+def test_rejected_transfer_is_reported(cluster: Cluster) -> None:
     ended = cluster("transfer", "--to", "9")
     assert ended.failed() == "totora transfer: leadership was not transferred: node 9 is no voter"
     assert ended.out == ""
 
 
-def test_where_nobody_answers_it_says_so() -> None:
+def test_unreachable_cluster_is_reported() -> None:
     spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
     ended = totora("transfer", "--nodes", spelled, "--timeout", "1")
     assert ended.failed().startswith("totora transfer: ")
     assert "connection refused" in ended.err
 
 
-def test_a_leader_that_is_stopped_hands_over_first(tmp_path: Path) -> None:
+def test_stopping_leader_transfers_first(tmp_path: Path) -> None:
     """The old leader starts the election, so there is no pre-vote. It becomes a follower before it stops."""
     with running_cluster(tmp_path) as cluster:
         assert cluster("append", stdin="kept").code == 0

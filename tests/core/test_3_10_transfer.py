@@ -78,7 +78,7 @@ def test_transfer_waits_for_entries_in_flight():
     assert c.leaders() == [2]
 
 
-def test_the_target_stands_at_once_and_says_with_whose_consent() -> None:
+def test_target_campaigns_immediately_with_transfer_flag() -> None:
     """The target sends no pre-vote. Its term and vote are on disk before it requests votes."""
     c = led()
     c.held.add(2)
@@ -91,7 +91,7 @@ def test_the_target_stands_at_once_and_says_with_whose_consent() -> None:
     assert len(c.under_way(RequestVote)) == 2
 
 
-def test_a_voter_that_hears_the_leader_votes_with_its_consent_alone() -> None:
+def test_only_transfer_overrides_leader_stickiness() -> None:
     """The leader also votes for the target, and becomes a follower."""
     c = led()
     last = c.nodes[3].log.last_index
@@ -103,7 +103,7 @@ def test_a_voter_that_hears_the_leader_votes_with_its_consent_alone() -> None:
 
 
 @pytest.mark.parametrize("holds", [1, 0])
-def test_consent_replaces_neither_a_log_nor_a_vote(holds: int) -> None:
+def test_transfer_keeps_log_and_vote_checks(holds: int) -> None:
     """A candidate whose log lacks an entry gets no vote.
 
     A server that has voted for another candidate in this term does not vote again.
@@ -117,7 +117,7 @@ def test_consent_replaces_neither_a_log_nor_a_vote(holds: int) -> None:
     assert sent(c.receive(3, 2, RequestVote(2, 2, last, 1, True))) == [(2, VoteRejected(2, None))]
 
 
-def test_a_target_that_lacks_entries_gets_them_first() -> None:
+def test_lagging_target_catches_up_first() -> None:
     """The leader accepts proposals until the target has been sent all entries. Then it refuses them until the transfer ends."""
     c = led()
     c.cut = {(1, 2), (2, 1)}
@@ -139,7 +139,7 @@ def test_a_target_that_lacks_entries_gets_them_first() -> None:
     assert c.payloads(2) == [b"x", b"x"]
 
 
-def test_what_stands_in_the_log_is_answered_while_it_hands_over() -> None:
+def test_appended_entries_commit_during_transfer() -> None:
     """A retry adds no entry, so the leader can answer it."""
     c = led()
     body = b"\1\0\0\0x"
@@ -155,7 +155,7 @@ def test_what_stands_in_the_log_is_answered_while_it_hands_over() -> None:
     assert refused(fresh) == ["transfer"]
 
 
-def test_it_is_given_up_after_an_election_timeout_and_the_leader_goes_on() -> None:
+def test_transfer_aborts_after_election_timeout() -> None:
     """The target does not receive messages. The leader repeats the request with each heartbeat, then accepts proposals again."""
     c = led()
     c.cut = {(1, 2)}
@@ -175,7 +175,7 @@ def test_it_is_given_up_after_an_election_timeout_and_the_leader_goes_on() -> No
     assert refused(propose(c, 1)) == []
 
 
-def test_a_target_that_is_lost_is_given_up_at_once() -> None:
+def test_transfer_aborts_when_target_disconnects() -> None:
     c = led()
     ask(c, 2)
     c.step(1, ev.LinkLost(3))
@@ -185,7 +185,7 @@ def test_a_target_that_is_lost_is_given_up_at_once() -> None:
     assert refused(propose(c, 1)) == []
 
 
-def test_what_cannot_be_is_refused_with_the_reason() -> None:
+def test_invalid_transfer_is_refused() -> None:
     c = led()
     ask(c, 1)
     ask(c, 9)
@@ -207,7 +207,7 @@ def test_what_cannot_be_is_refused_with_the_reason() -> None:
     assert refusals(alone) == ["no other voter can be reached"]
 
 
-def test_without_a_name_it_goes_to_whoever_holds_most() -> None:
+def test_default_target_has_longest_log() -> None:
     c = led(5)
     c.cut = {(1, peer) for peer in (2, 3, 5)}
     propose(c, 1)
@@ -218,14 +218,14 @@ def test_without_a_name_it_goes_to_whoever_holds_most() -> None:
 
 
 @pytest.mark.parametrize(("term", "leader"), [(0, 1), (1, 3)])
-def test_an_order_of_nobody_who_leads_is_passed_over(term: int, leader: int) -> None:
+def test_timeout_now_from_non_leader_is_ignored(term: int, leader: int) -> None:
     """The request is from an earlier term, or from a node that this node does not follow."""
     c = led()
     assert sent(c.receive(2, leader, TimeoutNow(term, leader))) == []
     assert isinstance(c.nodes[2].role, Follower)
 
 
-def test_what_no_correct_node_says_is_an_error() -> None:
+def test_invalid_timeout_now_is_an_error() -> None:
     c = led()
     with pytest.raises(ProtocolError, match="hands over for node 3"):
         c.receive(2, 1, TimeoutNow(1, 3))
@@ -233,7 +233,7 @@ def test_what_no_correct_node_says_is_an_error() -> None:
         c.receive(1, 2, TimeoutNow(1, 2))
 
 
-def test_a_late_order_deposes_nobody() -> None:
+def test_stale_timeout_now_is_ignored() -> None:
     """The transfer was cancelled, and another server leads in a later term."""
     c = led()
     ask(c, 2)
@@ -250,7 +250,7 @@ def test_a_late_order_deposes_nobody() -> None:
     assert {node.current_term for node in c.nodes.values()} == {2}
 
 
-def test_a_candidate_with_consent_that_loses_asks_as_anyone_does() -> None:
+def test_losing_target_falls_back_to_pre_vote() -> None:
     """The candidate receives no response. After its timeout it starts again with pre-votes."""
     c = led()
     c.receive(2, 1, TimeoutNow(1, 1))
@@ -262,7 +262,7 @@ def test_a_candidate_with_consent_that_loses_asks_as_anyone_does() -> None:
 # -- storage
 
 
-def test_a_leader_whose_disk_stands_still_gives_way_within_an_election_timeout() -> None:
+def test_leader_with_stalled_disk_steps_down() -> None:
     """Otherwise it would send heartbeats forever and never commit its own entries (hashicorp#683)."""
     c = led()
     c.held.add(1)
@@ -280,7 +280,7 @@ def test_a_leader_whose_disk_stands_still_gives_way_within_an_election_timeout()
     assert b"x" in c.payloads(c.leaders()[0])
 
 
-def test_a_disk_that_is_slow_but_moves_keeps_its_leader() -> None:
+def test_slow_disk_keeps_leadership() -> None:
     """Each write takes most of an election timeout, and another write always follows."""
     c = led()
     c.held.add(1)
@@ -298,7 +298,7 @@ def test_a_disk_that_is_slow_but_moves_keeps_its_leader() -> None:
 
 
 @pytest.mark.parametrize(("size", "lost"), [(1, ()), (2, ()), (3, (3,))])
-def test_a_leader_that_the_others_cannot_do_without_stays(size: int, lost: tuple[int, ...]) -> None:
+def test_leader_needed_for_quorum_stays(size: int, lost: tuple[int, ...]) -> None:
     """The other servers could not elect a leader, so this one waits for its disk."""
     c = led(size)
     for peer in lost:
@@ -314,7 +314,7 @@ def test_a_leader_that_the_others_cannot_do_without_stays(size: int, lost: tuple
     assert c.nodes[1].commit_index == c.nodes[1].log.last_index
 
 
-def test_a_disk_that_was_idle_is_not_taken_for_a_stalled_one() -> None:
+def test_idle_disk_is_not_stalled() -> None:
     c = led()
     c.advance(20_000)
     c.held.add(1)
@@ -339,7 +339,7 @@ def preferring(priorities: dict[int, int], joiners: int = 0) -> Cluster:
     return c
 
 
-def test_a_preferred_server_takes_over_once_the_leader_has_led_for_a_while() -> None:
+def test_preferred_server_takes_over_after_delay() -> None:
     """The transfer needs no election timeout. The new leader stays, because no other server has a higher priority."""
     c = preferring({2: 5, 3: 9})
     c.advance(1_900)
@@ -353,13 +353,13 @@ def test_a_preferred_server_takes_over_once_the_leader_has_led_for_a_while() -> 
 
 
 @pytest.mark.parametrize("priorities", [{}, {1: 5}, {1: 5, 2: 5}, {1: 9, 2: 5, 3: 8}])
-def test_among_equals_and_above_others_a_leader_stays(priorities: dict[int, int]) -> None:
+def test_leader_with_top_priority_stays(priorities: dict[int, int]) -> None:
     c = preferring(priorities)
     c.advance(30_000)
     assert c.leaders() == [1]
 
 
-def test_a_preferred_server_that_is_behind_or_away_is_waited_for() -> None:
+def test_transfer_waits_for_preferred_server() -> None:
     """The server takes over when it has caught up, not as soon as its link comes up."""
     c = preferring({3: 9})
     c.crash(3)
@@ -376,7 +376,7 @@ def test_a_preferred_server_that_is_behind_or_away_is_waited_for() -> None:
     assert c.payloads(3) == [b"x"]
 
 
-def test_a_preferred_server_that_does_not_stand_is_asked_seldom() -> None:
+def test_failed_priority_transfer_backs_off() -> None:
     """The target may be unable to lead. The leader accepts entries between the attempts."""
     c = preferring({3: 9})
     asked = 0
@@ -389,7 +389,7 @@ def test_a_preferred_server_that_does_not_stand_is_asked_seldom() -> None:
     assert 10 < asked < 60, "for an election timeout with each heartbeat, then for nine not at all"
 
 
-def test_a_learner_is_preferred_to_nobody() -> None:
+def test_learner_priority_is_ignored() -> None:
     c = preferring({4: 9}, joiners=1)
     c.step(1, ev.ChangeRequested(("test", 1), Change((Wanted(4, "host", 4, voter=False),))))
     c.deliver()

@@ -39,7 +39,7 @@ def in_role(role: RoleName) -> Cluster:
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_5_1_a_server_that_hears_of_a_higher_term_in_a_call_follows(role: RoleName) -> None:
+def test_5_1_higher_term_in_request_converts_to_follower(role: RoleName) -> None:
     """A leader of term 9 sends a request.
 
     The server enters term 9 and follows, whatever its role was (all servers, second rule).
@@ -64,7 +64,7 @@ def test_5_1_a_server_that_hears_of_a_higher_term_in_a_call_follows(role: RoleNa
     ],
     ids=lambda response: type(response).__name__,
 )
-def test_5_1_a_server_that_hears_of_a_higher_term_in_a_response_follows(
+def test_5_1_higher_term_in_response_converts_to_follower(
     role: RoleName, response: VoteAccepted | VoteRejected | AppendAccepted | AppendRejected | PreVoteRejected
 ) -> None:
     """A response contains term 9. The server enters it, has not voted in it and knows no leader (all servers)."""
@@ -88,7 +88,7 @@ def test_5_1_a_higher_term_alone_does_not_restart_the_election_timer() -> None:
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_5_1_a_call_of_a_stale_term_is_rejected_with_the_current_one(role: RoleName) -> None:
+def test_5_1_stale_request_is_rejected_with_current_term(role: RoleName) -> None:
     """The leader and a candidate of term 2 send requests.
 
     The responses contain the current term, and this server does not change.
@@ -105,7 +105,7 @@ def test_5_1_a_call_of_a_stale_term_is_rejected_with_the_current_one(role: RoleN
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_5_1_an_answer_of_a_stale_term_changes_nothing(role: RoleName) -> None:
+def test_5_1_stale_response_is_ignored(role: RoleName) -> None:
     """Responses to requests of term 2 arrive in term 3 or 4. Role, log and commit index stay the same."""
     c = in_role(role)
     before = c.role(1), c.nodes[1].current_term, c.nodes[1].commit_index
@@ -122,7 +122,7 @@ def test_5_1_an_answer_of_a_stale_term_changes_nothing(role: RoleName) -> None:
     assert (c.role(1), c.nodes[1].current_term, c.nodes[1].commit_index) == before
 
 
-def test_5_1_the_term_rises_by_one_at_an_election_and_never_falls() -> None:
+def test_5_1_term_increases_monotonically() -> None:
     """Different servers win ten elections in a row. Each leader's term is one higher than the previous one."""
     c = Cluster()
     for term in range(1, 11):
@@ -130,7 +130,7 @@ def test_5_1_the_term_rises_by_one_at_an_election_and_never_falls() -> None:
         assert {node.current_term for node in c.nodes.values()} == {term}
 
 
-def test_5_1_a_server_starts_as_a_follower_with_what_was_persisted() -> None:
+def test_5_1_starts_as_follower_with_persisted_state() -> None:
     """Figure 2, persistent state: `current_term`, `voted_for` and `log[]` are read from disk. The leader is unknown."""
     c = Cluster(logs={1: [1, 1, 4]}, hard_states={1: HardState(6, 2)})
     node = c.nodes[1]
@@ -150,7 +150,7 @@ def test_5_1_volatile_state_starts_at_zero() -> None:
     assert c.found(1, fx.Apply) == []
 
 
-def test_5_1_a_term_that_grew_is_on_disk_before_it_is_answered() -> None:
+def test_5_1_new_term_is_durable_before_response() -> None:
     """Figure 2: 'updated on stable storage before responding to RPCs'. This also applies to a new term without a vote."""
     c = Cluster(logs={1: [1, 3], 2: [1, 3], 3: [1]})
     c.hold(1)
@@ -161,7 +161,7 @@ def test_5_1_a_term_that_grew_is_on_disk_before_it_is_answered() -> None:
     assert c.disks[1].hard_state == HardState(9, None)
 
 
-def test_5_1_a_leader_that_another_claims_in_its_own_term_is_an_error() -> None:
+def test_5_1_second_leader_in_term_is_an_error() -> None:
     """Election Safety is violated. The server refuses the message, because no correct peer sends it."""
     c = in_role("leader")
     with pytest.raises(ProtocolError, match="Election Safety"):
@@ -169,7 +169,7 @@ def test_5_1_a_leader_that_another_claims_in_its_own_term_is_an_error() -> None:
     assert c.role(1) == "leader"
 
 
-def test_5_1_a_call_in_another_servers_name_is_an_error() -> None:
+def test_5_1_request_with_wrong_sender_is_an_error() -> None:
     """Server 2 sends a message that contains server 3 as the leader or candidate."""
     c = in_role("follower")
     with pytest.raises(ProtocolError, match="node 3 leads"):

@@ -44,7 +44,7 @@ def candidate(size: int = 3, *, id: int = 1) -> Cluster:
 # -- followers
 
 
-def test_5_2_a_follower_does_nothing_before_its_patience_ends() -> None:
+def test_5_2_follower_is_idle_before_election_timeout() -> None:
     """Followers are passive: an early Tick has no effects and does not change the deadline."""
     c = Cluster()
     deadline = c.nodes[1].deadline()
@@ -53,14 +53,14 @@ def test_5_2_a_follower_does_nothing_before_its_patience_ends() -> None:
     assert c.nodes[1].deadline() == deadline
 
 
-def test_5_2_a_follower_stands_when_it_hears_no_leader_for_an_election_timeout() -> None:
+def test_5_2_follower_campaigns_after_election_timeout() -> None:
     """Figure 2, followers, second rule. An election begins with the pre-vote."""
     c = Cluster()
     assert {to for to, _ in sent(c.tick(1))} == {2, 3}
     assert c.role(1) == "pre-candidate"
 
 
-def test_5_2_hearing_the_leader_restarts_the_election_timer() -> None:
+def test_5_2_heartbeat_resets_election_timer() -> None:
     """The leader sends heartbeats every 100 ms for ten seconds, and no term rises. The timer restarts at each heartbeat."""
     c = Cluster()
     c.elect(1)
@@ -97,7 +97,7 @@ def test_5_2_election_timeouts_are_random_within_their_bounds() -> None:
     assert high - 20 * MS < deadlines[-1] < high
 
 
-def test_5_2_a_server_that_does_not_vote_never_stands() -> None:
+def test_5_2_non_voter_never_campaigns() -> None:
     """The election timeout of a learner ends, and the learner keeps waiting. A lost link does not start an election either."""
     c = Cluster(3)
     members = tuple(Member(id, "host", id) for id in (1, 2, 3))
@@ -118,7 +118,7 @@ def test_5_2_a_server_that_does_not_vote_never_stands() -> None:
 # -- candidates
 
 
-def test_5_2_a_candidate_enters_the_next_term_votes_for_itself_and_asks_everyone() -> None:
+def test_5_2_candidate_increments_term_and_requests_votes() -> None:
     """Figure 2, candidates, first rule: increment the term, vote for itself, reset the election timer, send
     RequestVote to all others.
     """
@@ -155,7 +155,7 @@ def test_5_2_an_even_cluster_needs_more_than_half() -> None:
     assert c.role(1) == "leader"
 
 
-def test_5_2_a_candidate_that_hears_the_new_leader_follows_it() -> None:
+def test_5_2_candidate_follows_new_leader() -> None:
     """Figure 2, candidates, third rule: the elected leader sends an AppendEntries of the same term."""
     c = candidate()
     c.receive(1, 2, AppendEntries(1, 2, 0, 0, 0, 1))
@@ -166,7 +166,7 @@ def test_5_2_a_candidate_that_hears_the_new_leader_follows_it() -> None:
     )
 
 
-def test_5_2_a_candidate_whose_election_ends_without_a_leader_stands_again() -> None:
+def test_5_2_candidate_retries_after_timeout() -> None:
     """Figure 2, candidates, fourth rule: there is no response.
 
     After an election timeout the candidate requests votes for the next term.
@@ -179,7 +179,7 @@ def test_5_2_a_candidate_whose_election_ends_without_a_leader_stands_again() -> 
     assert (c.role(1), c.nodes[1].hard_state) == ("candidate", HardState(2, 1))
 
 
-def test_5_2_a_split_vote_is_asked_again_soon() -> None:
+def test_5_2_split_vote_is_retried_early() -> None:
     """Both peers voted for another candidate, so this one cannot win. It starts another election after tens of milliseconds."""
     c = candidate()
     patience = c.nodes[1].deadline()
@@ -189,7 +189,7 @@ def test_5_2_a_split_vote_is_asked_again_soon() -> None:
     assert SETTINGS.failover_delay_ns <= c.nodes[1].deadline() - c.now <= 2 * SETTINGS.failover_delay_ns
 
 
-def test_5_2_a_refusal_by_all_that_can_be_reached_is_a_split_vote_too() -> None:
+def test_5_2_rejection_by_all_reachable_voters_is_split_vote() -> None:
     """The link to server 3 is down and server 2 refuses, so no other response can arrive."""
     c = candidate()
     c.step(1, ev.LinkLost(3))
@@ -198,7 +198,7 @@ def test_5_2_a_refusal_by_all_that_can_be_reached_is_a_split_vote_too() -> None:
 
 
 @pytest.mark.parametrize("refused_first", [True, False])
-def test_5_2_of_two_candidates_of_a_term_one_goes_first(refused_first: bool) -> None:
+def test_5_2_tie_between_candidates_is_broken(refused_first: bool) -> None:
     """Servers 2 and 3 split the votes.
 
     Server 2 retries soon, server 3 after an election timeout, so they do not split the votes again.
@@ -244,7 +244,7 @@ def test_5_2_split_votes_are_resolved() -> None:
         c.until_leader(within_ms=900)
 
 
-def test_5_2_a_vote_lost_with_its_link_is_asked_for_again() -> None:
+def test_5_2_vote_request_is_resent_after_reconnect() -> None:
     """The request was lost with its connection. The candidate sends it again on the new connection."""
     c = candidate()
     c.disconnect(1, 2)
@@ -262,7 +262,7 @@ def test_5_2_a_cluster_of_one_elects_itself() -> None:
     assert c.role(1) == "leader"
 
 
-def test_5_2_a_candidate_asks_only_once_its_own_vote_is_durable() -> None:
+def test_5_2_votes_are_requested_after_own_vote_is_durable() -> None:
     """The candidate's disk is slow.
 
     It sends no RequestVote, because a crash could make it request votes for the same term again.
@@ -299,7 +299,7 @@ def test_5_2_receiver_1_a_stale_term_gets_no_vote() -> None:
     assert c.nodes[1].hard_state == HardState(5, None)
 
 
-def test_5_2_receiver_2_a_vote_is_given_and_is_durable_before_it_leaves() -> None:
+def test_5_2_receiver_2_vote_is_durable_before_response() -> None:
     """If votedFor is null and the log is up to date, grant the vote. The response waits for the write of the vote."""
     c = Cluster()
     effects = c.receive(1, 2, RequestVote(1, 2, 0, 0))
@@ -323,13 +323,13 @@ def test_5_2_receiver_2_the_same_candidate_gets_the_same_vote_again() -> None:
     assert c.receive(1, 2, RequestVote(1, 2, 0, 0)) == [fx.Send(2, VoteAccepted(1, None), None)]
 
 
-def test_5_2_receiver_2_a_candidate_votes_for_nobody_else_in_its_term() -> None:
+def test_5_2_receiver_2_candidate_rejects_rivals_in_its_term() -> None:
     """The candidate has voted for itself."""
     c = candidate()
     assert sent(c.receive(1, 3, RequestVote(1, 3, 9, 1))) == [(3, VoteRejected(1, None))]
 
 
-def test_5_2_a_server_that_asks_and_gives_its_vote_stops_asking() -> None:
+def test_5_2_granting_vote_ends_campaign() -> None:
     """A pre-candidate of term 1 that has not voted grants its vote to server 2.
 
     Then it waits for server 2, like any other voter.
@@ -341,7 +341,7 @@ def test_5_2_a_server_that_asks_and_gives_its_vote_stops_asking() -> None:
     assert c.nodes[1].deadline() >= c.now + SETTINGS.election_min_ns
 
 
-def test_5_2_a_vote_asked_for_in_another_servers_name_is_an_error() -> None:
+def test_5_2_vote_request_with_wrong_sender_is_an_error() -> None:
     """Server 2 requests a vote for server 3. The vote would be recorded for one server and counted by the other."""
     c = Cluster()
     with pytest.raises(ProtocolError, match="node 3"):
@@ -383,7 +383,7 @@ def test_duplicate_vote_response() -> None:
     assert c.role(1) == "leader"
 
 
-def test_5_2_votes_of_servers_that_are_no_voters_do_not_count() -> None:
+def test_5_2_non_voter_votes_are_ignored() -> None:
     """The responses come from ids that are not in the configuration."""
     c = candidate(5)
     for stranger in (7, 8, 9):
@@ -408,7 +408,7 @@ def test_5_2_at_most_one_leader_per_term() -> None:
 # -- a new leader
 
 
-def test_5_2_a_new_leader_speaks_to_everyone_at_once() -> None:
+def test_5_2_new_leader_sends_initial_heartbeats() -> None:
     """Figure 2, leaders, first rule: upon election, send AppendEntries to each server.
 
     Here these messages contain the first entry.
@@ -437,7 +437,7 @@ def test_5_2_a_leader_repeats_heartbeats_during_idle_periods() -> None:
         c.deliver()
 
 
-def test_5_2_a_new_leaders_index_of_what_to_send_starts_after_its_own_last_entry() -> None:
+def test_5_2_next_index_starts_after_last_entry() -> None:
     """Figure 2, volatile state on leaders: at every election next_index is the last log index + 1, and match_index is 0."""
     c = Cluster(logs={1: [1, 1, 2], 2: [1, 1, 2], 3: [1]})
     c.partition([1, 2], [3])
@@ -476,7 +476,7 @@ def test_partial_partition() -> None:
         assert {id: node.current_term for id, node in c.nodes.items()} == settled
 
 
-def test_5_2_no_vote_is_given_while_a_leader_is_heard() -> None:
+def test_5_2_vote_is_refused_while_leader_is_active() -> None:
     """Thesis 4.2.3: a server that was disconnected requests a vote in a much higher term. Leader and followers ignore it."""
     c = Cluster()
     c.elect(1)

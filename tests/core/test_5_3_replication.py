@@ -38,7 +38,7 @@ def test_5_3_receiver_1_a_stale_term_is_refused() -> None:
     assert terms(c.log(1)) == [1, 1]
 
 
-def test_5_3_receiver_2_a_log_that_lacks_the_previous_entry_refuses() -> None:
+def test_5_3_receiver_2_missing_previous_entry_is_rejected() -> None:
     """Reply false if the log has no entry at prevLogIndex. The hint contains the last entry of the log."""
     c = follower(1, 1)
     effects = c.receive(1, 2, append((3, 1), entry(4, 5)))
@@ -46,7 +46,7 @@ def test_5_3_receiver_2_a_log_that_lacks_the_previous_entry_refuses() -> None:
     assert terms(c.log(1)) == [1, 1]
 
 
-def test_5_3_receiver_2_a_log_with_another_term_at_the_previous_entry_refuses() -> None:
+def test_5_3_receiver_2_previous_term_mismatch_is_rejected() -> None:
     """Reply false if the term of the entry at prevLogIndex is not prevLogTerm. The hint skips the whole conflicting term."""
     c = follower(1, 2, 2, 2)
     effects = c.receive(1, 2, append((4, 1), entry(5, 5)))
@@ -66,7 +66,7 @@ def test_5_3_receiver_3_a_conflict_removes_the_entry_and_all_that_follow() -> No
     assert terms(c.log(1)) == terms(c.disks[1].batches) == [1, 5]
 
 
-def test_5_3_receiver_3_what_agrees_before_a_conflict_stays() -> None:
+def test_5_3_receiver_3_entries_before_conflict_are_kept() -> None:
     """The log already contains the first of three entries. It is replaced only from the second one on."""
     c = follower(1, 1, 2, 2)
     effects = c.receive(1, 2, append((1, 1), entry(2, 1), entry(3, 5), entry(4, 5)))
@@ -74,7 +74,7 @@ def test_5_3_receiver_3_what_agrees_before_a_conflict_stays() -> None:
     assert terms(c.log(1)) == [1, 1, 5, 5]
 
 
-def test_5_3_receiver_4_entries_that_are_not_in_the_log_are_appended() -> None:
+def test_5_3_receiver_4_new_entries_are_appended() -> None:
     """Append any new entries. The acknowledgement contains the index of the last one and waits for the disk."""
     c = follower(1)
     effects = c.receive(1, 2, append((1, 1), entry(2, 1), entry(3, 4)))
@@ -93,7 +93,7 @@ def test_5_3_receiver_5_the_commit_index_follows_the_leaders() -> None:
     assert c.nodes[1].commit_index == 2
 
 
-def test_5_3_receiver_5_the_commit_index_never_falls() -> None:
+def test_5_3_receiver_5_commit_index_never_decreases() -> None:
     """A delayed message contains a smaller commit index."""
     c = follower(1)
     c.receive(1, 2, append((1, 1), entry(2, 5), commit=2))
@@ -138,13 +138,13 @@ def test_duplicate_append() -> None:
     assert terms(c.log(1)) == [1, 5]
 
 
-def test_5_3_an_empty_append_acknowledges_what_it_verified_not_what_the_log_holds() -> None:
+def test_5_3_empty_append_acknowledges_only_verified_prefix() -> None:
     """The follower's log is longer than the leader's. A heartbeat at entry 1 proves nothing about entries 2 and 3."""
     c = follower(1, 2, 2)
     assert sent(c.receive(1, 2, append((1, 1), read_round=9))) == [(2, AppendAccepted(5, 2, 1, 9))]
 
 
-def test_5_3_an_acknowledgement_waits_for_no_write_that_it_does_not_rest_on() -> None:
+def test_5_3_ack_does_not_wait_for_unrelated_writes() -> None:
     """A large write is in progress.
 
     The server answers a heartbeat about durable entries immediately, but acknowledges the new entries later.
@@ -208,7 +208,7 @@ def test_append_aba() -> None:
     assert c.nodes[1].log.durable_index == 3
 
 
-def test_5_3_a_message_below_the_start_of_the_log_is_no_conflict() -> None:
+def test_5_3_append_before_log_start_is_not_a_conflict() -> None:
     """Entries that a snapshot replaced are committed, so they match.
 
     Only the entries after them are compared (`purged_prev_log`).
@@ -238,7 +238,7 @@ def test_5_3_a_message_below_the_start_of_the_log_is_no_conflict() -> None:
     ],
     ids=["hole", "hole within", "older than the previous", "newer than the call", "falling terms"],
 )
-def test_5_3_entries_that_cannot_follow_each_other_are_an_error(call: AppendEntries) -> None:
+def test_5_3_inconsistent_entry_sequence_is_an_error(call: AppendEntries) -> None:
     """The server's state does not change, not even its term."""
     c = follower(1, term=4)
     with pytest.raises(ProtocolError, match="cannot follow"):
@@ -246,7 +246,7 @@ def test_5_3_entries_that_cannot_follow_each_other_are_an_error(call: AppendEntr
     assert (c.nodes[1].current_term, terms(c.log(1))) == (4, [1])
 
 
-def test_5_3_a_conflict_with_what_is_committed_is_an_error() -> None:
+def test_5_3_conflict_with_committed_entry_is_an_error() -> None:
     """No correct leader removes a committed entry. The server refuses the message and removes nothing."""
     c = follower(1, 1, 1)
     c.receive(1, 2, append((3, 1), commit=3))
@@ -263,7 +263,7 @@ def test_5_3_a_batch_of_an_unknown_kind_stops_the_node() -> None:
     assert terms(c.log(1)) == [1]
 
 
-def test_5_3_a_configuration_that_makes_no_sense_is_an_error() -> None:
+def test_5_3_invalid_configuration_is_an_error() -> None:
     """The payload is not a configuration."""
     c = follower(1)
     with pytest.raises(ProtocolError, match="configuration"):
@@ -297,7 +297,7 @@ def test_5_3_a_leader_appends_sends_and_writes_at_once() -> None:
     assert chosen(effects, fx.Append) == [fx.Append(("a", 1), 2, 2, 1)]
 
 
-def test_5_3_what_a_follower_lacks_is_sent_from_its_next_index_on() -> None:
+def test_5_3_entries_are_sent_from_next_index() -> None:
     """Figure 2, leaders, third rule: the last log index is at or above next_index, so the leader sends the
     entries in one message.
     """
@@ -313,7 +313,7 @@ def test_5_3_what_a_follower_lacks_is_sent_from_its_next_index_on() -> None:
     assert (envelope.message.prev_log_index, terms(envelope.message.batches)) == (1, [1, 1])
 
 
-def test_5_3_success_raises_both_indexes_of_the_follower() -> None:
+def test_5_3_success_advances_next_and_match_index() -> None:
     """Figure 2, leaders, third rule, if successful: update nextIndex and matchIndex."""
     c = Cluster(is_founded=True)
     c.elect(1)
@@ -341,7 +341,7 @@ def test_5_3_failure_lowers_the_next_index_and_tries_again() -> None:
     assert terms(c.log(3)) == [1, 1, 4, term]
 
 
-def test_5_3_the_indexes_of_a_follower_never_fall() -> None:
+def test_5_3_follower_progress_never_decreases() -> None:
     """Responses arrive in the wrong order. match_index keeps its highest value."""
     c = Cluster(is_founded=True)
     c.elect(1)
@@ -401,7 +401,7 @@ def test_single_node_ack() -> None:
     assert c.nodes[1].commit_index == 3
 
 
-def test_5_3_a_leader_counts_itself_only_up_to_what_is_durable() -> None:
+def test_5_3_leader_counts_only_its_durable_entries() -> None:
     """The leader and one follower hold the entry, but the leader's disk is slow.
 
     The entry is not durable on a majority of three.
@@ -417,7 +417,7 @@ def test_5_3_a_leader_counts_itself_only_up_to_what_is_durable() -> None:
     assert c.nodes[1].commit_index == 2
 
 
-def test_5_3_followers_can_commit_what_the_leader_has_not_on_disk() -> None:
+def test_5_3_commit_does_not_require_leader_disk() -> None:
     """Thesis 10.2.1: two followers are a majority of three, so the entry need not be on the leader's disk."""
     c = Cluster(is_founded=True)
     c.elect(1)
@@ -462,7 +462,7 @@ FIGURE_7 = {
 
 
 @pytest.mark.parametrize("name", FIGURE_7)
-def test_5_3_figure_7_a_new_leader_makes_every_log_like_its_own(name: str) -> None:
+def test_5_3_figure_7_logs_converge(name: str) -> None:
     """The leader's log is [1 1 1 4 4 5 5 6 6 6].
 
     Each follower ends with the same log, whether it had missing or extra entries.
@@ -503,7 +503,7 @@ def test_5_3_a_batch_is_never_split_merged_or_cut() -> None:
     assert [b.count for b in c.disks[1].batches] == [1, 1, 1, 5, 3]
 
 
-def test_5_3_a_truncation_takes_the_configuration_back() -> None:
+def test_5_3_truncation_reverts_configuration() -> None:
     """An uncommitted configuration is removed with its entry. Then the previous one is in force again."""
     other = founded(5)
     changed = Batch.build(Kind.CONFIGURATION, 5, 2, 1, join_payloads([other.encode()]))
@@ -516,7 +516,7 @@ def test_5_3_a_truncation_takes_the_configuration_back() -> None:
     assert isinstance(c.nodes[1].configuration, Configuration)
 
 
-def test_5_3_time_until_a_follower_catches_up_is_a_heartbeat_when_messages_are_lost() -> None:
+def test_5_3_lost_messages_are_resent_within_a_heartbeat() -> None:
     """A probe is lost, and the next heartbeat repeats it."""
     c = Cluster(is_founded=True)
     c.elect(1)

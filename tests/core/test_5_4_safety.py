@@ -119,7 +119,7 @@ def test_5_4_2_replica_count_never_commits_an_older_term() -> None:
     c.check_logs()
 
 
-def test_5_4_2_an_entry_of_the_leaders_own_term_commits_what_is_before() -> None:
+def test_5_4_2_current_term_entry_commits_earlier_entries() -> None:
     """Figure 8 (e): the entry of term 4 reaches a majority.
 
     This also commits the entry of term 2, and S5 cannot win an election.
@@ -218,7 +218,7 @@ def test_5_4_3_no_two_servers_apply_different_entries_at_an_index() -> None:
     c.check_logs()
 
 
-def test_5_5_followers_that_are_gone_are_asked_again_and_take_a_message_twice() -> None:
+def test_5_5_appends_are_retried_and_idempotent() -> None:
     """Section 5.5: RPCs are idempotent, and the leader retries them forever.
 
     A follower that stopped after a write answers again.

@@ -106,7 +106,7 @@ def test_6_4_1_a_leader_with_a_lease_reads_at_once() -> None:
     assert c.messages == []
 
 
-def test_6_4_1_who_does_not_ask_for_it_gets_no_lease() -> None:
+def test_6_4_1_lease_reads_are_opt_in() -> None:
     c = led()
     c.read(1)
     assert c.found(1, fx.ReadReady) == []
@@ -124,7 +124,7 @@ def test_6_4_1_without_leases_a_read_is_confirmed() -> None:
     assert len(c.found(1, fx.ReadReady)) == 1
 
 
-def test_6_4_1_a_lease_counts_from_when_the_round_left() -> None:
+def test_6_4_1_lease_starts_when_round_is_sent() -> None:
     """The responses take a long time, and this time is subtracted from the lease."""
     c = led()
     c.advance(2 * LEASE_MS, deliver=False)
@@ -142,7 +142,7 @@ def test_6_4_1_a_lease_counts_from_when_the_round_left() -> None:
     assert reads_alone(c), "the round of a read renews it"
 
 
-def test_6_4_1_a_part_of_the_lease_is_left_to_clocks_that_drift() -> None:
+def test_6_4_1_lease_allows_for_clock_drift() -> None:
     """One clock is a tenth too slow, the other a tenth too fast. The lease ends for the leader first."""
     used, whole = LEASE_USED
     assert used / whole / 0.9 < 1 / 1.1
@@ -155,7 +155,7 @@ def test_6_4_1_a_part_of_the_lease_is_left_to_clocks_that_drift() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
-def test_6_4_1_a_majority_grants_it(size: int) -> None:
+def test_6_4_1_lease_requires_majority(size: int) -> None:
     """The leader counts as one member of the majority. One grant less is not enough."""
     c = led(size)
     c.now += LEASE_MS * MS
@@ -209,7 +209,7 @@ def test_6_4_1_a_leader_that_was_replaced_has_no_lease() -> None:
     assert not reads_alone(c)
 
 
-def test_6_4_1_rounds_are_remembered_to_a_bound() -> None:
+def test_6_4_1_tracked_rounds_are_bounded() -> None:
     """There are no responses. The lease ends long before the leader has started that many rounds."""
     c = led()
     c.partition([1], [2, 3])
@@ -221,7 +221,7 @@ def test_6_4_1_rounds_are_remembered_to_a_bound() -> None:
     assert len(lease.rounds) == LEASE_ROUNDS_MAX
 
 
-def test_6_4_1_an_answer_of_an_earlier_leadership_grants_nothing() -> None:
+def test_6_4_1_stale_response_grants_no_lease() -> None:
     c = led()
     c.advance(1_000)
     late = AppendAccepted(1, 1, c.nodes[1].log.last_index, 1_000)
@@ -237,7 +237,7 @@ def test_6_4_1_an_answer_of_an_earlier_leadership_grants_nothing() -> None:
 # -- voting
 
 
-def test_6_4_1_who_granted_a_lease_votes_for_nobody_before_it_is_over() -> None:
+def test_6_4_1_voter_refuses_votes_during_lease() -> None:
     """The server grants no pre-vote either, whether its link to the leader is up or down."""
     c = led()
     c.disconnect(1, 2)
@@ -247,7 +247,7 @@ def test_6_4_1_who_granted_a_lease_votes_for_nobody_before_it_is_over() -> None:
     assert votes(c, 2, 3)
 
 
-def test_6_4_1_it_counts_from_when_the_leader_was_heard() -> None:
+def test_6_4_1_voter_lease_starts_at_last_leader_contact() -> None:
     c = led()
     c.tick(1)
     c.now += 300 * MS
@@ -259,7 +259,7 @@ def test_6_4_1_it_counts_from_when_the_leader_was_heard() -> None:
     assert votes(c, 2, 3)
 
 
-def test_6_4_1_nor_does_it_stand_itself() -> None:
+def test_6_4_1_voter_does_not_campaign_during_lease() -> None:
     """Its own vote counts too. With fast failover it starts an election soon after the end of the lease, not before."""
     c = led()
     granted = c.now
@@ -272,7 +272,7 @@ def test_6_4_1_nor_does_it_stand_itself() -> None:
     assert c.now >= granted + LEASE_MS * MS
 
 
-def test_6_4_1_a_higher_term_makes_it_forget_no_lease() -> None:
+def test_6_4_1_lease_survives_higher_term() -> None:
     """The server learns of the term from a response, and then receives a vote request for that term."""
     c = led()
     c.receive(2, 3, AppendRejected(7, None, 0, 0, 0, 0))
@@ -284,7 +284,7 @@ def test_6_4_1_a_higher_term_makes_it_forget_no_lease() -> None:
     assert answer_of(c, 2, 3, call) is VoteAccepted
 
 
-def test_6_4_1_a_server_that_starts_anew_waits_for_what_it_may_have_granted() -> None:
+def test_6_4_1_restarted_server_waits_out_lease() -> None:
     """After a restart the server does not know which leases it granted.
 
     Only its log shows that leases are on. The consent of a leader does not shorten the wait.
@@ -302,7 +302,7 @@ def test_6_4_1_a_server_that_starts_anew_waits_for_what_it_may_have_granted() ->
     assert votes(c, 2, 3)
 
 
-def test_6_4_1_it_does_not_wait_where_there_are_no_leases() -> None:
+def test_6_4_1_no_restart_delay_without_leases() -> None:
     """This applies before leases were first switched on, and after the log says that they are off."""
     c = Cluster(is_founded=True)
     c.elect(1)
@@ -320,7 +320,7 @@ def test_6_4_1_it_does_not_wait_where_there_are_no_leases() -> None:
     assert votes(c, 2, 3)
 
 
-def test_6_4_1_a_started_server_that_reaches_everyone_waits_before_it_asks() -> None:
+def test_6_4_1_connected_server_waits_out_lease_before_campaign() -> None:
     """All servers restart, so no server knows which leases were granted."""
     c = led()
     for id in (1, 2, 3):
@@ -333,7 +333,7 @@ def test_6_4_1_a_started_server_that_reaches_everyone_waits_before_it_asks() -> 
     c.until_leader(within_ms=200)
 
 
-def test_6_4_1_a_voter_that_lacks_the_entry_does_not_count() -> None:
+def test_6_4_1_voter_without_lease_entry_does_not_count() -> None:
     """After a restart this voter would not know that it must wait."""
     c = led()
     c.partition([1, 2], [3])
@@ -356,7 +356,7 @@ def test_6_4_1_a_voter_that_lacks_the_entry_does_not_count() -> None:
 # -- switched on, off, longer, shorter
 
 
-def test_6_4_1_a_lease_counts_once_its_entry_is_committed() -> None:
+def test_6_4_1_lease_applies_once_committed() -> None:
     """Rounds that began before the commit do not count."""
     c = Cluster(is_founded=True)
     c.elect(1)
@@ -378,7 +378,7 @@ def test_6_4_1_a_lease_counts_once_its_entry_is_committed() -> None:
     assert reads_alone(c)
 
 
-def test_6_4_1_a_shorter_lease_counts_from_its_entry_on() -> None:
+def test_6_4_1_shorter_lease_applies_once_appended() -> None:
     """A voter that holds the entry and restarts waits only for the duration in the entry."""
     c = led()
     set_lease(c, 100)
@@ -403,7 +403,7 @@ def test_6_4_1_a_voter_keeps_the_longer_lease_that_it_granted() -> None:
     assert votes(c, 2, 3)
 
 
-def test_6_4_1_a_longer_lease_counts_once_its_entry_is_committed() -> None:
+def test_6_4_1_longer_lease_applies_once_committed() -> None:
     c = led(lease_ms=100)
     set_lease(c, LEASE_MS)
     c.tick(1)
@@ -416,7 +416,7 @@ def test_6_4_1_a_longer_lease_counts_once_its_entry_is_committed() -> None:
     assert reads_alone(c)
 
 
-def test_6_4_1_switched_off_there_are_no_leases() -> None:
+def test_6_4_1_leases_can_be_disabled() -> None:
     """This applies from the entry on, committed or not."""
     c = led()
     set_lease(c, 0)
@@ -440,14 +440,14 @@ def test_6_4_1_switched_off_there_are_no_leases() -> None:
         (Change((), (2,), lease_ns=0), "the lease is changed by itself, without members"),
     ],
 )
-def test_6_4_1_what_makes_no_sense_is_refused(change: Change, why: str) -> None:
+def test_6_4_1_invalid_lease_is_refused(change: Change, why: str) -> None:
     c = led()
     basis = c.nodes[1].configuration.version
     c.step(1, ev.ChangeRequested(c.key(), Change(change.add, change.remove, basis, change.lease_ns)))
     assert refusals(c) == [why]
 
 
-def test_6_4_1_leases_that_are_off_are_not_switched_off() -> None:
+def test_6_4_1_disabling_disabled_leases() -> None:
     c = led()
     set_lease(c, 0)
     c.deliver()
@@ -455,7 +455,7 @@ def test_6_4_1_leases_that_are_off_are_not_switched_off() -> None:
     assert refusals(c) == ["there are no leases already"]
 
 
-def test_6_4_1_a_change_that_is_asked_for_twice_is_carried_out_once() -> None:
+def test_6_4_1_duplicate_lease_change_applies_once() -> None:
     c = led()
     version = c.nodes[1].configuration.version
     change = Change(basis=version, lease_ns=100 * MS)
@@ -470,7 +470,7 @@ def test_6_4_1_a_change_that_is_asked_for_twice_is_carried_out_once() -> None:
 # -- members
 
 
-def test_6_4_1_in_joint_consensus_both_majorities_grant_it() -> None:
+def test_6_4_1_joint_lease_requires_both_majorities() -> None:
     """A new configuration also makes the leader start with a new lease."""
     c = led(joiners=2)
     basis = c.nodes[1].configuration.version
@@ -512,7 +512,7 @@ def settle(c: Cluster, ids: Iterable[int]) -> None:
     c.advance(300)
 
 
-def test_6_4_1_a_learner_grants_what_counts_for_nothing() -> None:
+def test_6_4_1_learner_grant_does_not_count() -> None:
     c = led(joiners=1)
     basis = c.nodes[1].configuration.version
     c.step(1, ev.ChangeRequested(c.key(), Change((Wanted(4, "host", 4, voter=False),), (), basis)))
@@ -530,7 +530,7 @@ def test_6_4_1_a_learner_grants_what_counts_for_nothing() -> None:
 # -- transfer
 
 
-def test_6_4_1_a_leader_gives_its_lease_up_before_it_tells_another_to_stand() -> None:
+def test_6_4_1_leader_drops_lease_before_timeout_now() -> None:
     """After that the leader confirms reads with the other servers and requests no lease."""
     c = led()
     c.step(1, ev.TransferRequested(c.key(), 2))
@@ -542,7 +542,7 @@ def test_6_4_1_a_leader_gives_its_lease_up_before_it_tells_another_to_stand() ->
     assert not reads_alone(c)
 
 
-def test_6_4_1_with_the_leaders_consent_a_lease_is_no_obstacle() -> None:
+def test_6_4_1_transfer_overrides_lease() -> None:
     """The target becomes the leader immediately, and soon has its own lease."""
     c = led()
     before = c.now
@@ -553,7 +553,7 @@ def test_6_4_1_with_the_leaders_consent_a_lease_is_no_obstacle() -> None:
     assert reads_alone(c, 2)
 
 
-def test_6_4_1_after_a_transfer_that_failed_a_lease_is_granted_anew() -> None:
+def test_6_4_1_lease_resumes_after_failed_transfer() -> None:
     """The next round grants a new lease. The leases granted before the transfer stay invalid."""
     c = led()
     c.partition([1, 3], [2])
@@ -567,7 +567,7 @@ def test_6_4_1_after_a_transfer_that_failed_a_lease_is_granted_anew() -> None:
     assert reads_alone(c)
 
 
-def test_6_4_1_a_late_order_to_stand_does_no_harm() -> None:
+def test_6_4_1_stale_timeout_now_is_harmless() -> None:
     """The request belongs to an earlier round than the target's lease, so the target ignores it."""
     c = led()
     c.step(1, ev.TransferRequested(c.key(), 2))
@@ -585,7 +585,7 @@ def test_6_4_1_a_late_order_to_stand_does_no_harm() -> None:
     assert isinstance(c.nodes[2].role, Candidate)
 
 
-def test_6_4_1_a_late_consent_is_none_to_later_leases() -> None:
+def test_6_4_1_stale_transfer_does_not_override_newer_lease() -> None:
     """The target has granted no lease, so it starts an election. Voters that granted a lease since then refuse in every term."""
     c = led()
     consent = c.leader(1).round
@@ -595,7 +595,7 @@ def test_6_4_1_a_late_consent_is_none_to_later_leases() -> None:
     assert votes(c, 3, 2, consent_of=c.leader(1).round)
 
 
-def test_6_4_1_the_round_of_the_consent_is_told_to_each_voter() -> None:
+def test_6_4_1_vote_requests_carry_transfer_round() -> None:
     """The candidate sends the round again when a link comes up again."""
     c = led()
     c.step(1, ev.TransferRequested(c.key(), 2))

@@ -20,7 +20,7 @@ def led(size: int = 3) -> Cluster:
     return c
 
 
-def test_6_4_a_read_index_is_given_out_once_a_majority_confirmed_leadership() -> None:
+def test_6_4_read_index_requires_confirmed_leadership() -> None:
     """The leader sends a heartbeat and one follower responds. With the leader this is a majority of three."""
     c = led()
     c.propose(1, b"x")
@@ -44,7 +44,7 @@ def test_6_4_answers_to_earlier_heartbeats_do_not_confirm() -> None:
     assert len(c.found(1, fx.ReadReady)) == 1
 
 
-def test_6_4_a_majority_not_less_confirms() -> None:
+def test_6_4_confirmation_requires_majority() -> None:
     """The leader and one of four followers are not enough. Two responses from one follower count once."""
     c = led(5)
     c.read(1)
@@ -95,7 +95,7 @@ def test_6_4_read_contexts_are_not_reused_by_a_later_leadership() -> None:
     assert c.found(1, fx.ReadReady) == []
 
 
-def test_6_4_a_leader_that_was_cut_off_answers_no_read() -> None:
+def test_6_4_partitioned_leader_serves_no_reads() -> None:
     """The other servers have a new leader and have committed more entries. The old leader refuses the read when it steps down."""
     c = led()
     c.partition([1], [2, 3])
@@ -110,7 +110,7 @@ def test_6_4_a_leader_that_was_cut_off_answers_no_read() -> None:
     assert c.found(1, fx.ReadRefused) == [fx.ReadRefused(key) for key in keys]
 
 
-def test_6_4_only_a_leader_is_asked() -> None:
+def test_6_4_non_leader_refuses_reads() -> None:
     """All other servers refuse immediately."""
     c = led()
     key = c.read(2)
@@ -158,7 +158,7 @@ def test_6_4_reads_of_a_cluster_of_one_wait_for_its_no_op() -> None:
     assert c.found(1, fx.ReadReady) == [fx.ReadReady(key, 1)]
 
 
-def test_6_4_reads_that_wait_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_6_4_pending_reads_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reads wait while no round can begin. The leader refuses reads beyond the limit as too many."""
     monkeypatch.setattr(reads, "READS_WAITING_MAX", 3)
     c = Cluster(is_founded=True)
@@ -182,7 +182,7 @@ def test_6_4_a_read_costs_no_write() -> None:
     assert all(c.unwritten(id) == [] for id in c.nodes)
 
 
-def test_6_4_a_round_gives_out_the_index_as_of_its_beginning() -> None:
+def test_6_4_read_index_is_taken_at_round_start() -> None:
     """The read need not include entries that are committed during the round.
 
     Entries that are sent after the start of the round confirm it, as heartbeats do.
@@ -196,7 +196,7 @@ def test_6_4_a_round_gives_out_the_index_as_of_its_beginning() -> None:
     assert c.found(1, fx.ReadReady) == [fx.ReadReady(key, 1)]
 
 
-def test_6_4_a_heartbeat_carries_what_the_follower_is_known_to_hold() -> None:
+def test_6_4_heartbeat_carries_match_index() -> None:
     """Therefore the heartbeat never conflicts, and it may arrive before or after entries in transit."""
     c = led()
     c.propose(1, b"x")

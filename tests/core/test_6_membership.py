@@ -71,7 +71,7 @@ def meet_again(c: Cluster) -> None:
 # -- adding
 
 
-def test_6_a_new_voter_learns_the_log_then_both_majorities_agree() -> None:
+def test_6_new_voter_catches_up_before_joint_consensus() -> None:
     """The steps are: learner, record of its data directory, joint configuration, final configuration.
 
     The client gets the response when all are committed.
@@ -135,7 +135,7 @@ def test_6_joint_election_needs_both_majorities():
     assert has_quorum(joint, {2, 3, 4}.__contains__)
 
 
-def test_6_a_learner_never_stands() -> None:
+def test_6_learner_never_campaigns() -> None:
     """This applies however long the learner receives no message."""
     c = led(joiners=1)
     ask(c, [wanted(4, voter=False)])
@@ -147,7 +147,7 @@ def test_6_a_learner_never_stands() -> None:
     assert c.nodes[4].current_term == 1
 
 
-def test_6_a_server_that_waits_to_be_added_never_stands() -> None:
+def test_6_joining_server_never_campaigns() -> None:
     """The server knows no voters, and an empty configuration has no majority."""
     c = led(joiners=1)
     c.advance(10_000)
@@ -187,7 +187,7 @@ def test_promoted_learner_votes() -> None:
     settled(c, {1, 2, 3, 4}, (2, 3, 4))
 
 
-def test_6_several_join_at_once() -> None:
+def test_6_add_several_members() -> None:
     """The cluster grows from one to five members in one step, and the quorum from one to three."""
     c = Cluster(1, is_founded=True, joiners=4)
     c.elect(1)
@@ -214,7 +214,7 @@ def behind(c: Cluster, id: int, count: int = 10) -> None:
     c.deliver(lambda e: id not in (e.to, e.sender))
 
 
-def test_4_2_1_a_round_that_takes_longer_than_an_election_timeout_is_followed_by_another() -> None:
+def test_4_2_1_slow_catch_up_round_is_repeated() -> None:
     """The last round must be shorter than an election timeout."""
     c = led(joiners=1)
     behind(c, 4)
@@ -232,7 +232,7 @@ def test_4_2_1_a_round_that_takes_longer_than_an_election_timeout_is_followed_by
     assert done(c)
 
 
-def test_4_2_1_who_is_too_slow_stays_a_learner() -> None:
+def test_4_2_1_slow_server_stays_learner() -> None:
     """After ten rounds the leader cancels the change. The error contains the reason and the remedy."""
     c = led(joiners=1)
     behind(c, 4)
@@ -260,7 +260,7 @@ def test_4_2_1_who_is_too_slow_stays_a_learner() -> None:
 
 
 @pytest.mark.parametrize("answers", [True, False])
-def test_4_2_1_who_makes_no_progress_stays_a_learner(answers: bool) -> None:
+def test_4_2_1_stalled_server_stays_learner(answers: bool) -> None:
     """This applies whether or not the node responds. The error distinguishes the two cases."""
     c = led(joiners=1)
     if not answers:
@@ -280,7 +280,7 @@ def test_4_2_1_who_makes_no_progress_stays_a_learner(answers: bool) -> None:
     settled(c, {1, 2, 3}, (1, 2, 3))
 
 
-def test_4_2_1_a_slow_line_is_no_lack_of_progress() -> None:
+def test_4_2_1_slow_link_counts_as_progress() -> None:
     """A large message takes twenty seconds. Meanwhile the new voter can acknowledge only heartbeats."""
     c = led(joiners=1)
     c.propose(1, bytes(400 << 10))
@@ -299,7 +299,7 @@ def test_4_2_1_a_slow_line_is_no_lack_of_progress() -> None:
     settled(c, {1, 2, 3, 4}, (1, 2, 3, 4))
 
 
-def test_what_another_data_directory_acknowledged_counts_for_nobody() -> None:
+def test_acks_from_other_data_directory_are_discarded() -> None:
     """A member lost its disk, was removed and is added again under its id.
 
     Its acknowledgements count only when the log contains its new directory.
@@ -323,7 +323,7 @@ def test_what_another_data_directory_acknowledged_counts_for_nobody() -> None:
     assert not c.nodes[1].configuration.is_voter(3)
 
 
-def test_a_new_voter_is_met_before_it_counts() -> None:
+def test_new_voter_counts_only_after_handshake() -> None:
     """Acknowledgements in its name do not count before the connection."""
     c = led(joiners=1)
     c.disconnect(1, 4)
@@ -356,7 +356,7 @@ def test_6_a_voter_is_removed_and_knows_it() -> None:
     assert c.nodes[3].current_term == 1
 
 
-def test_6_a_removed_member_that_is_dead_is_not_waited_for() -> None:
+def test_6_removal_does_not_wait_for_dead_member() -> None:
     """The leader closes its link after an election timeout."""
     c = led()
     c.crash(3)
@@ -369,7 +369,7 @@ def test_6_a_removed_member_that_is_dead_is_not_waited_for() -> None:
     assert 3 not in c.leader(1).progress
 
 
-def test_6_a_leader_that_removes_itself_hands_over_after_the_commit() -> None:
+def test_6_removed_leader_transfers_after_commit() -> None:
     """The leader does not count itself. It transfers leadership to the server with the most entries, and becomes a follower."""
     c = led()
     ask(c, remove=[1])
@@ -385,7 +385,7 @@ def test_6_a_leader_that_removes_itself_hands_over_after_the_commit() -> None:
     assert c.nodes[2].current_term == term, "nobody disturbs them"
 
 
-def test_6_a_leader_that_removes_itself_does_not_count_itself() -> None:
+def test_6_removed_leader_does_not_count_itself() -> None:
     """Only the new voters commit the entry that removes the leader (thesis 4.2.2)."""
     c = led()
     ask(c, remove=[1])
@@ -402,7 +402,7 @@ def test_6_a_leader_that_removes_itself_does_not_count_itself() -> None:
     assert c.nodes[2].commit_index >= at
 
 
-def test_6_a_leader_that_removes_itself_goes_even_if_nobody_takes_over() -> None:
+def test_6_removed_leader_steps_down_without_successor() -> None:
     """The target of the transfer starts no election. The leader becomes a follower anyway."""
     c = led()
     ask(c, remove=[1])
@@ -422,7 +422,7 @@ def test_6_a_leader_that_removes_itself_goes_even_if_nobody_takes_over() -> None
     assert c.leaders() in ([2], [3])
 
 
-def test_6_a_leader_that_removes_itself_and_reaches_nobody_follows_at_once() -> None:
+def test_6_isolated_removed_leader_steps_down_immediately() -> None:
     """There is no server to which it could transfer leadership."""
     c = led(size=2)
     ask(c, remove=[1])
@@ -496,7 +496,7 @@ def test_6_all_members_are_replaced() -> None:
     assert all(c.payloads(id) == [b"x"] for id in (4, 5, 6))
 
 
-def test_6_a_member_moves() -> None:
+def test_6_member_address_changes() -> None:
     """One entry changes its address. Its id and its data directory stay the same."""
     c = led()
     ask(c, [Wanted(2, "elsewhere", 7)])
@@ -543,7 +543,7 @@ def test_6_a_candidate_needs_both_majorities() -> None:
     c.deliver()
 
 
-def test_6_a_new_leader_carries_the_change_on() -> None:
+def test_6_new_leader_completes_change() -> None:
     """The leader crashes in each step. The next leader completes the change, or the change never took effect."""
     for step in range(1, 30, by_level(quick=3, ci=1)):
         c = led(size=4, joiners=1)
@@ -592,7 +592,7 @@ def test_config_needs_current_term() -> None:
 # -- one at a time, each once
 
 
-def test_6_a_second_change_is_refused_while_one_is_under_way() -> None:
+def test_6_concurrent_change_is_refused() -> None:
     """This applies in each step of the change. The error describes the change in progress."""
     c = led(joiners=2)
     c.partition({1, 2, 3}, {4, 5})
@@ -611,7 +611,7 @@ def refused_now(c: Cluster, add: list[Wanted]) -> str:
     return refusal.why
 
 
-def test_6_a_change_that_is_asked_for_twice_is_one() -> None:
+def test_6_duplicate_change_applies_once() -> None:
     """Both clients get a response, and a client that asks twice gets one. The number of waiting clients is limited."""
     c = led(joiners=1)
     ask(c, [wanted(4)], number=1)
@@ -625,7 +625,7 @@ def test_6_a_change_that_is_asked_for_twice_is_one() -> None:
     assert len(refusals(c)) == 1
 
 
-def test_6_a_change_that_arrives_late_is_not_carried_out_again() -> None:
+def test_6_stale_change_is_not_reapplied() -> None:
     """The change was completed and then reverted, so the delayed request no longer applies."""
     c = led(joiners=1)
     ask(c, [wanted(4)])
@@ -637,7 +637,7 @@ def test_6_a_change_that_arrives_late_is_not_carried_out_again() -> None:
     settled(c, {1, 2, 3}, (1, 2, 3))
 
 
-def test_6_a_change_that_is_asked_of_the_next_leader_is_joined() -> None:
+def test_6_retry_at_new_leader_joins_pending_change() -> None:
     """The change is in progress or completed. In both cases the client gets a response, and the change happens once."""
     c = led(size=4, joiners=1)
     ask(c, [wanted(5)])
@@ -654,7 +654,7 @@ def test_6_a_change_that_is_asked_of_the_next_leader_is_joined() -> None:
     assert c.nodes[leader].configuration.version == 1
 
 
-def test_6_a_change_that_somebody_else_has_begun_is_joined() -> None:
+def test_6_identical_request_joins_pending_change() -> None:
     """A client that asks for the change of the current joint configuration waits for the same result."""
     c = led()
     ask(c, remove=[1])
@@ -670,7 +670,7 @@ def test_6_a_change_that_somebody_else_has_begun_is_joined() -> None:
 
 
 @pytest.mark.parametrize("replaced", [[], [3]])
-def test_to_remove_a_node_that_is_catching_up_cancels_its_change(replaced: list[int]) -> None:
+def test_removing_joining_node_cancels_change(replaced: list[int]) -> None:
     """The node would never catch up. The client that asked for the change gets an error, and other changes are possible again."""
     c = led(joiners=2)
     c.crash(4)
@@ -713,7 +713,7 @@ def test_a_cancellation_waits_for_the_step_before_it() -> None:
     assert refusal.again
 
 
-def test_another_node_may_not_be_removed_meanwhile() -> None:
+def test_other_removal_is_refused_during_change() -> None:
     """The removal of another node does not cancel the change."""
     c = led(joiners=1)
     c.crash(4)
@@ -723,7 +723,7 @@ def test_another_node_may_not_be_removed_meanwhile() -> None:
     assert refusals(c) == ["another change is under way: node 4 is catching up"]
 
 
-def test_a_cancellation_that_makes_no_sense_cancels_nothing() -> None:
+def test_invalid_cancellation_has_no_effect() -> None:
     c = led(joiners=1)
     c.crash(4)
     ask(c, [wanted(4)])
@@ -762,7 +762,7 @@ def test_a_cancellation_that_makes_no_sense_cancels_nothing() -> None:
         ([wanted(id) for id in range(4, 40)], [], f"a cluster has at most {MEMBERS_MAX} members"),
     ],
 )
-def test_a_change_that_makes_no_sense_is_refused(add: list[Wanted], remove: list[int], why: str) -> None:
+def test_invalid_change_is_refused(add: list[Wanted], remove: list[int], why: str) -> None:
     """The error contains the reason, and the log does not change."""
     c = led()
     before = c.nodes[1].log.last_index
@@ -771,7 +771,7 @@ def test_a_change_that_makes_no_sense_is_refused(add: list[Wanted], remove: list
     assert c.nodes[1].log.last_index == before
 
 
-def test_the_address_of_a_member_that_leaves_is_free() -> None:
+def test_address_of_removed_member_is_reusable() -> None:
     """A new node can use the address on the same machine."""
     assert founded(3).refusal(Change((Wanted(4, "host", 3),), (3,))) is None
 
@@ -782,7 +782,7 @@ def test_only_the_leader_changes_the_members() -> None:
     assert refusals(c, 2) == ["node 2 does not lead"]
 
 
-def test_a_leader_that_hands_over_changes_nothing() -> None:
+def test_change_is_refused_during_transfer() -> None:
     c = led()
     c.step(1, ev.TransferRequested(("test", 5), 2))
     ask(c, remove=[3])
@@ -794,7 +794,7 @@ TOO_FEW = "node 3 does not answer, and without it the voters 1, 3 could commit n
 
 @pytest.mark.parametrize("links_break", [True, False])
 @pytest.mark.parametrize("since_ms", [0, 300, 1_500])
-def test_a_change_after_which_nothing_could_be_committed_is_refused(since_ms: int, links_break: bool) -> None:
+def test_change_that_loses_quorum_is_refused(since_ms: int, links_break: bool) -> None:
     """One of three servers has crashed, possibly just now. If another one was removed, every majority would need it."""
     c = led()
     c.crash(3, links_break=links_break)
@@ -809,7 +809,7 @@ def test_a_change_after_which_nothing_could_be_committed_is_refused(since_ms: in
 
 
 @pytest.mark.parametrize("links_break", [True, False])
-def test_a_new_leader_refuses_such_a_change_too(links_break: bool) -> None:
+def test_new_leader_refuses_change_that_loses_quorum(links_break: bool) -> None:
     """The request arrives right after the election, when only the voters of the new leader have responded."""
     c = led()
     c.crash(1, links_break=links_break)
@@ -824,7 +824,7 @@ def test_a_new_leader_refuses_such_a_change_too(links_break: bool) -> None:
     assert c.leaders() == [leader]
 
 
-def test_who_answers_too_late_may_be_asked_for_again() -> None:
+def test_timed_out_change_can_be_retried() -> None:
     """The leader cancels the change after an election timeout, but accepts a new request for it."""
     c = led()
     c.partition({1, 2}, {3})
@@ -851,7 +851,7 @@ def test_an_acknowledgement_of_an_earlier_term_ends_no_round() -> None:
     assert c.leader(1).catching_up[4].done
 
 
-def test_a_change_that_waits_for_its_turn_says_so_to_the_next_one() -> None:
+def test_queued_change_blocks_next_change() -> None:
     """The leader has not committed an entry of its own term, so the log contains no part of the change yet."""
     c = Cluster(4, is_founded=True)
     c.elect(1, quietly=True)
@@ -861,7 +861,7 @@ def test_a_change_that_waits_for_its_turn_says_so_to_the_next_one() -> None:
     )
 
 
-def test_a_change_that_nobody_waits_for_any_more_is_given_up_all_the_same() -> None:
+def test_abandoned_change_still_times_out() -> None:
     """The leader and the client of the change are gone. The next leader continues the change, but the new node never responds."""
     c = led(size=4, joiners=1)
     c.crash(5)
@@ -876,7 +876,7 @@ def test_a_change_that_nobody_waits_for_any_more_is_given_up_all_the_same() -> N
     assert c.nodes[leader].configuration.member(5) is not None
 
 
-def test_6_a_leader_that_is_removed_while_it_hands_over_goes_when_that_is_given_up() -> None:
+def test_6_removed_leader_steps_down_after_aborted_transfer() -> None:
     """The target of the transfer lacks entries, and the removal is committed without it."""
     c = led(size=4)
     c.partition({1, 3, 4}, {2})
@@ -912,7 +912,7 @@ def test_4_2_2_a_leader_that_removed_itself_is_needed_until_that_is_committed() 
     assert c.nodes[1].is_removed
 
 
-def test_6_a_leader_that_is_to_get_its_vote_back_does_not_wait_for_itself() -> None:
+def test_6_readded_leader_does_not_wait_for_itself() -> None:
     """The server was removed and is being added again, but does not know that either is committed.
 
     Until then it may lead (4.2.2).

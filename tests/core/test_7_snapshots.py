@@ -31,7 +31,7 @@ KEY = ("test", 5)
 # -- taking them
 
 
-def test_7_a_snapshot_is_due_wherever_the_log_passes_a_mark() -> None:
+def test_7_snapshot_is_due_at_each_threshold() -> None:
     """The marks depend only on the log, so all servers take snapshots at the same positions and with the same summary."""
     c = cluster()
     fill(c, 8)
@@ -42,7 +42,7 @@ def test_7_a_snapshot_is_due_wherever_the_log_passes_a_mark() -> None:
     assert len(summaries) == 3
 
 
-def test_7_a_mark_that_is_not_committed_is_none_yet() -> None:
+def test_7_threshold_counts_only_when_committed() -> None:
     """A snapshot contains only committed entries. If several marks are committed at once, the last one counts."""
     c = cluster()
     c.partition([1], [2, 3])
@@ -58,7 +58,7 @@ def test_7_a_mark_that_is_not_committed_is_none_yet() -> None:
     assert c.found(1, fx.SnapshotDue)[0].index == c.nodes[1].log.last_index - 1
 
 
-def test_7_a_mark_may_be_one_of_age() -> None:
+def test_7_snapshot_is_due_by_log_age() -> None:
     """The timestamps in the log define its age. An append that crosses a multiple of the step is a mark."""
     c = cluster(snapshot_s=60.0)
     start = c.now
@@ -70,7 +70,7 @@ def test_7_a_mark_may_be_one_of_age() -> None:
     assert [at.index for at in c.found(1, fx.SnapshotDue)] == [first, first + 2, first + 4]
 
 
-def test_7_a_large_state_is_written_down_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_7_large_state_is_snapshotted_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
     """Snapshots must not be the largest part of all writes. The remaining marks are a subset of those for a small state."""
     monkeypatch.setattr("totora.core.state.SNAPSHOT_BYTES", 2 * STEP_BYTES)
     c = cluster()
@@ -82,7 +82,7 @@ def test_7_a_large_state_is_written_down_less_often(monkeypatch: pytest.MonkeyPa
     assert 2 * len(seldom) < len(often)
 
 
-def test_7_a_configuration_that_is_not_committed_is_in_no_snapshot() -> None:
+def test_7_snapshot_excludes_uncommitted_configuration() -> None:
     """The snapshot ends before the uncommitted configuration and contains the previous one (`config_rolled_back`)."""
     summary = LogSummary(founded(3))
     moved = msgspec.structs.replace(founded(3).members[0], port=99)
@@ -99,7 +99,7 @@ def test_7_a_configuration_that_is_not_committed_is_in_no_snapshot() -> None:
     assert upto.log_bytes == sum(len(batch.data) for batch in log)
 
 
-def test_7_a_snapshot_may_be_asked_for_between_marks() -> None:
+def test_7_snapshot_on_request() -> None:
     """The snapshot ends at the commit index and contains no uncommitted entries. Any server can take one of its own state."""
     c = cluster()
     c.propose(1, b"small")
@@ -119,7 +119,7 @@ def test_7_a_snapshot_may_be_asked_for_between_marks() -> None:
     assert c.take_snapshot(3).last_included_index == c.nodes[3].commit_index
 
 
-def test_7_a_snapshot_that_is_asked_for_moves_no_mark() -> None:
+def test_7_requested_snapshot_keeps_schedule() -> None:
     """The next snapshot is due at the same mark as without the request, so that the servers' snapshots stay the same."""
     c = cluster()
     fill(c, 1)
@@ -131,7 +131,7 @@ def test_7_a_snapshot_that_is_asked_for_moves_no_mark() -> None:
     ]
 
 
-def test_7_without_news_the_newest_snapshot_is_the_answer() -> None:
+def test_7_unchanged_log_reuses_latest_snapshot() -> None:
     """If no entry is committed, there is no snapshot to take."""
     c = cluster()
     fill(c)
@@ -146,7 +146,7 @@ def test_7_without_news_the_newest_snapshot_is_the_answer() -> None:
 # -- compaction
 
 
-def test_7_the_log_begins_behind_the_older_of_two_snapshots() -> None:
+def test_7_log_is_compacted_to_older_snapshot() -> None:
     """The newest snapshot may be damaged, so the entries after the previous one are kept."""
     c = cluster()
     fill(c)
@@ -161,7 +161,7 @@ def test_7_the_log_begins_behind_the_older_of_two_snapshots() -> None:
     c.check_logs()
 
 
-def test_7_a_log_may_begin_behind_its_last_entry() -> None:
+def test_7_log_can_be_fully_compacted() -> None:
     """The log keeps only the index and term at which it continues."""
     c = cluster()
     fill(c)
@@ -174,7 +174,7 @@ def test_7_a_log_may_begin_behind_its_last_entry() -> None:
     assert log.term_at(index + 1) == term
 
 
-def test_7_a_follower_that_nearly_needs_the_entries_is_waited_for() -> None:
+def test_7_compaction_waits_for_slightly_lagging_follower() -> None:
     """The follower is behind the two newest snapshots but not behind the third, and its link is up."""
     c = cluster()
     for _ in range(2):
@@ -196,7 +196,7 @@ def test_7_a_follower_that_nearly_needs_the_entries_is_waited_for() -> None:
     assert c.found(3, fx.Fetch), "it gets a snapshot then"
 
 
-def test_7_a_snapshot_that_is_no_newer_compacts_nothing() -> None:
+def test_7_stale_snapshot_compacts_nothing() -> None:
     """A snapshot that the server received was installed first."""
     c = cluster()
     fill(c)
@@ -207,7 +207,7 @@ def test_7_a_snapshot_that_is_no_newer_compacts_nothing() -> None:
 # -- installing them
 
 
-def test_7_who_lacks_what_is_compacted_gets_a_snapshot() -> None:
+def test_7_follower_behind_log_start_gets_snapshot() -> None:
     """Then the follower gets the entries after the snapshot. In the end the logs are equal."""
     c = left_behind()
     c.deliver()
@@ -248,7 +248,7 @@ def test_purged_prev_log() -> None:
     assert c.log(3) == before
 
 
-def test_7_an_offer_that_is_lost_is_made_again() -> None:
+def test_7_lost_offer_is_resent() -> None:
     """The next heartbeat repeats the offer of the same snapshot, even if a newer one was taken in the meantime."""
     c = left_behind()
     offered = [e.message for e in c.drop(lambda e: isinstance(e.message, InstallSnapshot))]
@@ -260,7 +260,7 @@ def test_7_an_offer_that_is_lost_is_made_again() -> None:
     assert c.nodes[1].offered == {offered[0].snapshot}  # type: ignore[union-attr]
 
 
-def test_7_a_follower_is_offered_a_snapshot_once_however_much_is_appended(
+def test_7_snapshot_is_offered_once_despite_appends(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The follower's log matches, but it receives entries so slowly that the next ones are compacted before they are sent."""
@@ -332,7 +332,7 @@ def test_7_a_probe_before_the_log_becomes_an_offer() -> None:
     assert c.under_way(InstallSnapshot, 3)
 
 
-def test_7_who_asks_for_nothing_is_offered_another_one_in_the_end() -> None:
+def test_7_idle_follower_is_offered_newer_snapshot() -> None:
     """The leader does not keep the log for such a follower."""
     c = left_behind()
     c.deliver()
@@ -347,7 +347,7 @@ def test_7_who_asks_for_nothing_is_offered_another_one_in_the_end() -> None:
     assert c.nodes[1].log.base_index > first.last_included_index
 
 
-def test_7_any_server_gives_pieces_of_its_files() -> None:
+def test_7_any_server_serves_chunks() -> None:
     """A transfer can continue with another server, whatever its role is."""
     c = cluster()
     call = RequestChunk(1, Snapshot(5, 1, 10, b"d"), 0, 10)
@@ -355,7 +355,7 @@ def test_7_any_server_gives_pieces_of_its_files() -> None:
         assert c.step(id, ev.ChunkAsked(3, call)) == [fx.SendChunk(3, call)]
 
 
-def test_7_a_snapshot_of_what_is_committed_here_is_acknowledged_at_once() -> None:
+def test_7_already_committed_snapshot_is_acknowledged() -> None:
     """Nothing is transferred and nothing is removed.
 
     The same applies if the log holds the last entry of the snapshot (Figure 13, 6).
@@ -380,7 +380,7 @@ def test_7_an_offer_of_an_earlier_term_is_refused() -> None:
     assert sent(c.receive(2, 3, call)) == [(3, AppendRejected(term, 1, 9, 0, 0, 0))]
 
 
-def test_7_an_offer_is_a_sign_of_the_leader() -> None:
+def test_7_offer_counts_as_leader_contact() -> None:
     """A server that receives the offer follows its sender in its term and restarts the election timeout."""
     c = cluster()
     c.now += 500 * MS
@@ -391,7 +391,7 @@ def test_7_an_offer_is_a_sign_of_the_leader() -> None:
     assert c.nodes[2].deadline() >= c.now + c.settings.election_min_ns
 
 
-def test_7_an_offer_of_who_cannot_lead_is_an_error() -> None:
+def test_7_offer_from_invalid_leader_is_an_error() -> None:
     """The offer contains another server as the leader, or has the term that this server leads."""
     c = cluster()
     term = c.nodes[1].current_term
@@ -411,7 +411,7 @@ def test_7_an_older_snapshot_removes_nothing() -> None:
     assert c.step(3, ev.SnapshotFetched(wanted, c.files[wanted])) == []
 
 
-def test_7_what_follows_a_snapshot_in_the_log_is_kept() -> None:
+def test_7_entries_after_snapshot_are_kept() -> None:
     """The log holds the last entry of the snapshot, so only the entries before it are in the snapshot (Figure
     13, receiver, 6).
     """
@@ -434,7 +434,7 @@ def test_7_what_follows_a_snapshot_in_the_log_is_kept() -> None:
     assert (c.nodes[2].log.last_index, c.nodes[2].commit_index) == (last_index, snapshot.last_included_index)
 
 
-def test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows() -> None:
+def test_7_conflicting_log_is_discarded() -> None:
     """The entries are from a leader without followers. A write of them that completes later proves nothing (`append_aba`)."""
     c = cluster()
     fill(c, 1)
@@ -482,7 +482,7 @@ def test_snapshot_install_crash() -> None:
     assert c.nodes[3].commit_index == c.nodes[1].commit_index
 
 
-def test_7_a_snapshot_may_be_on_disk_before_the_term_in_which_it_was_learned() -> None:
+def test_7_snapshot_may_be_durable_before_term() -> None:
     """Two workers write the snapshots and the log.
 
     After a power failure the server starts in the later term and refuses the leader of the earlier one, whose entries would
@@ -512,7 +512,7 @@ def test_7_a_snapshot_may_be_on_disk_before_the_term_in_which_it_was_learned() -
     assert c.disks[3].hard_state == HardState(snapshot.last_included_term)
 
 
-def test_7_a_retry_across_a_snapshot_is_answered_at_its_place() -> None:
+def test_7_retry_across_snapshot_returns_original_index() -> None:
     """The snapshot contains the session table, so a server that started from it knows which entries were
     appended (`retry_across_leaders`).
     """
@@ -535,7 +535,7 @@ def test_7_a_retry_across_a_snapshot_is_answered_at_its_place() -> None:
     assert not chosen(effects, fx.Persist)
 
 
-def test_7_a_rejection_names_what_the_follower_holds_though_the_leader_does_not() -> None:
+def test_7_rejection_hint_below_log_start() -> None:
     """The hint is before the start of the leader's log.
 
     The follower gets a snapshot, and is not probed forever at the start of the log.
@@ -562,7 +562,7 @@ def test_7_entries_that_were_compacted_while_they_were_read_are_not_sent() -> No
     assert [type(message) for _, message in sent(effects)] == [InstallSnapshot]
 
 
-def test_7_members_that_a_snapshot_removes_are_parted_with() -> None:
+def test_7_installed_snapshot_updates_membership() -> None:
     """The log that the snapshot replaced contained these members, and the server was connected to them."""
     c = left_behind()
     c.deliver()

@@ -9,7 +9,7 @@ from totora.core.messages import AppendEntries, PreVoteAccepted, PreVoteRejected
 from .cluster import Cluster, chosen, sent
 
 
-def test_9_6_standing_asks_about_the_next_term_and_enters_none() -> None:
+def test_9_6_pre_vote_does_not_increment_term() -> None:
     """The election timeout of a follower in term 3 ends. It requests pre-votes for term 4 and writes nothing to disk."""
     c = Cluster(logs={1: [1, 3], 2: [1, 3], 3: [1, 3]})
     effects = c.tick(1)
@@ -38,7 +38,7 @@ def test_9_6_pre_votes_about_another_term_do_not_count() -> None:
     assert c.role(1) == "pre-candidate"
 
 
-def test_9_6_pre_votes_that_come_after_the_election_began_do_not_count() -> None:
+def test_9_6_late_pre_votes_are_ignored() -> None:
     """A candidate needs votes, not pre-votes."""
     c = Cluster(5)
     c.tick(1)
@@ -47,7 +47,7 @@ def test_9_6_pre_votes_that_come_after_the_election_began_do_not_count() -> None
     assert c.role(1) == "candidate"
 
 
-def test_9_6_a_pre_vote_is_given_to_any_number_and_changes_nothing() -> None:
+def test_9_6_granting_pre_votes_changes_no_state() -> None:
     """Two servers request pre-votes for the same term, and both get them. Term, vote and timers do not change."""
     c = Cluster()
     deadline = c.nodes[1].deadline()
@@ -57,13 +57,13 @@ def test_9_6_a_pre_vote_is_given_to_any_number_and_changes_nothing() -> None:
     assert (c.nodes[1].hard_state, c.nodes[1].deadline()) == (HardState(), deadline)
 
 
-def test_9_6_a_pre_vote_is_refused_to_a_log_that_lacks_something() -> None:
+def test_9_6_pre_vote_is_refused_for_outdated_log() -> None:
     """The vote would be refused too (5.4.1)."""
     c = Cluster(logs={1: [1, 2]})
     assert sent(c.receive(1, 2, RequestPreVote(9, 2, 1, 1))) == [(2, PreVoteRejected(2, None, 9))]
 
 
-def test_9_6_a_pre_vote_is_refused_about_a_term_that_is_over() -> None:
+def test_9_6_pre_vote_is_refused_for_stale_term() -> None:
     """The response contains the current term, which the sender does not know."""
     c = Cluster(hard_states={1: HardState(7)})
     assert sent(c.receive(1, 2, RequestPreVote(7, 2, 0, 0))) == [(2, PreVoteRejected(7, None, 7))]
@@ -84,7 +84,7 @@ def test_9_6_a_pre_vote_is_refused_while_a_leader_is_heard() -> None:
     assert sent(c.receive(2, 3, RequestPreVote(2, 3, 9, 9))) == [(3, PreVoteAccepted(2, 1))]
 
 
-def test_9_6_being_asked_is_no_sign_of_a_leader() -> None:
+def test_9_6_pre_vote_request_is_not_leader_contact() -> None:
     """Repeated requests of a pre-candidate do not prevent another server from starting an election."""
     c = Cluster(absent=(1, 3))
     deadline = c.nodes[2].deadline()
@@ -96,7 +96,7 @@ def test_9_6_being_asked_is_no_sign_of_a_leader() -> None:
     assert c.role(2) == "pre-candidate"
 
 
-def test_9_6_a_server_that_was_cut_off_does_not_disturb_on_its_return() -> None:
+def test_9_6_rejoining_server_does_not_disrupt() -> None:
     """The server is alone for a minute and keeps its term. After it returns, the leader and the term are the same."""
     c = Cluster()
     c.elect(1)
@@ -119,7 +119,7 @@ def test_9_6_a_pre_candidate_that_hears_a_leader_follows_it() -> None:
     assert (c.role(2), c.nodes[2].leader_id) == ("follower", 1)
 
 
-def test_9_6_a_question_lost_with_its_link_is_asked_again() -> None:
+def test_9_6_pre_vote_is_resent_after_reconnect() -> None:
     """A pre-candidate repeats the request as soon as a new link is up."""
     c = Cluster()
     c.tick(1)

@@ -28,7 +28,7 @@ def age_ns(c: Cluster, id: int) -> int:
     return c.nodes[id].log.summary.age_ns
 
 
-def test_within_a_term_the_whole_distance_counts_and_between_terms_nothing() -> None:
+def test_age_advances_only_within_a_term() -> None:
     """This applies to any length of time.
 
     An entry without a time changes nothing, and a time that goes back does not change the age, now or later.
@@ -50,7 +50,7 @@ def test_within_a_term_the_whole_distance_counts_and_between_terms_nothing() -> 
     assert ages == [0, 50, 50, 50, 50, 60, 60, 60, 60, 60 + 10**15 - 7]
 
 
-def test_a_leader_gives_times_that_never_jump() -> None:
+def test_leader_timestamps_never_jump() -> None:
     """Each of its entries has a time. The difference between two is the elapsed time, even if the wall clock was set back."""
     c = led()
     first = c.log(1)[-1]
@@ -69,7 +69,7 @@ def test_a_leader_gives_times_that_never_jump() -> None:
     ]
 
 
-def test_a_new_leader_whose_clock_is_ahead_ages_nothing() -> None:
+def test_new_leader_clock_skew_adds_no_age() -> None:
     """The clock is ahead by thirty seconds, and a lock may be held for ten.
 
     All servers agree, also one that reads its log again.
@@ -91,7 +91,7 @@ def test_a_new_leader_whose_clock_is_ahead_ages_nothing() -> None:
     assert age_ns(c, 1) == age_ns(c, 2) == age_ns(c, 3)
 
 
-def test_a_log_grows_older_though_nobody_appends() -> None:
+def test_idle_log_ages() -> None:
     """The leader appends one empty entry at a time: a second one before the commit would add no information.
 
     Other servers append none.
@@ -109,14 +109,14 @@ def test_a_log_grows_older_though_nobody_appends() -> None:
     assert len(c.log(1)) == 3
 
 
-def test_a_new_leaders_first_entry_is_its_empty_one() -> None:
+def test_first_entry_of_new_leader_is_noop() -> None:
     """Until its no-op is committed, the leader appends no other empty entry."""
     c = Cluster(is_founded=True)
     c.elect(1, quietly=True)
     assert c.step(1, ev.AgeRequested()) == []
 
 
-def test_nothing_grows_older_while_a_leader_hands_over() -> None:
+def test_age_is_frozen_during_transfer() -> None:
     """The target of the transfer holds the whole log, and a new entry would change that."""
     c = led()
     c.drop()
@@ -126,7 +126,7 @@ def test_nothing_grows_older_while_a_leader_hands_over() -> None:
     assert len(c.log(1)) == 1
 
 
-def test_a_leader_knows_how_old_its_log_would_be() -> None:
+def test_leader_computes_current_age() -> None:
     """It is the age that the log would have after an append now. Then the leader appends, and the log has this age."""
     c = led()
     c.now += 3 * S

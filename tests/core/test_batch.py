@@ -54,7 +54,7 @@ def test_the_layout_is_fixed() -> None:
     assert golden().data.hex() == GOLDEN.hex()
 
 
-def test_a_batch_is_parsed_into_the_fields_it_was_built_from() -> None:
+def test_batch_round_trip() -> None:
     """The parsed batch is also equal to the original."""
     batch = Batch.parse(GOLDEN)
     assert (batch.kind, batch.term, batch.first_index, batch.last_index, batch.count) == (2, 7, 42, 43, 2)
@@ -80,7 +80,7 @@ def test_payloads_are_not_copied() -> None:
     session=u64,
     sequence=u64,
 )
-def test_any_batch_is_parsed_as_it_was_built(
+def test_random_batch_round_trip(
     payloads: list[bytes], kind: int, term: int, first_index: int, session: int, sequence: int
 ) -> None:
     """This includes unknown kinds, because later versions may add kinds."""
@@ -94,7 +94,7 @@ def test_any_batch_is_parsed_as_it_was_built(
     assert list(parsed.each_payload()) == parsed.payloads()
 
 
-def test_every_flipped_bit_is_noticed() -> None:
+def test_bit_flips_are_detected() -> None:
     """The test flips each bit of header and body, one at a time."""
     for bit in range(8 * len(GOLDEN)):
         damaged = bytearray(GOLDEN)
@@ -103,7 +103,7 @@ def test_every_flipped_bit_is_noticed() -> None:
             Batch.parse(bytes(damaged))
 
 
-def test_every_cut_and_every_addition_is_noticed() -> None:
+def test_truncation_and_padding_are_detected() -> None:
     """The test removes any number of bytes from either end, or adds bytes."""
     for size in range(len(GOLDEN)):
         with pytest.raises(ProtocolError):
@@ -115,7 +115,7 @@ def test_every_cut_and_every_addition_is_noticed() -> None:
 
 
 @given(st.binary(max_size=200))
-def test_noise_is_noticed(noise: bytes) -> None:
+def test_random_bytes_are_rejected(noise: bytes) -> None:
     """The test parses random bytes, alone and in place of any part of a valid batch."""
     with pytest.raises(ProtocolError):
         Batch.parse(noise)
@@ -126,16 +126,14 @@ def test_noise_is_noticed(noise: bytes) -> None:
             Batch.parse(damaged)
 
 
-def test_another_version_is_named() -> None:
+def test_unknown_version_is_reported() -> None:
     """Another version may have another checksum, so the checksum is not verified."""
     with pytest.raises(ProtocolError, match="version 2"):
         Batch.parse(GOLDEN[:4] + b"\2" + GOLDEN[5:])
 
 
 @pytest.mark.parametrize(("term", "first_index", "count"), [(0, 1, 1), (1, 0, 1), (1, 1, 0)])
-def test_what_cannot_be_is_refused_though_its_checksum_is_right(
-    term: int, first_index: int, count: int
-) -> None:
+def test_invalid_fields_with_valid_checksum_are_rejected(term: int, first_index: int, count: int) -> None:
     """Terms, indexes and counts begin at 1."""
     batch = Batch.build(Kind.ENTRIES, term, first_index, count, join_payloads([b"x"]))
     with pytest.raises(ProtocolError, match="must be positive"):
@@ -163,7 +161,7 @@ def test_lengths_that_do_not_add_up_are_refused(body: bytes, count: int) -> None
 
 
 @given(st.lists(st.binary(max_size=20), min_size=1))
-def test_payloads_are_split_as_they_were_joined(payloads: list[bytes]) -> None:
+def test_payload_round_trip(payloads: list[bytes]) -> None:
     """This includes empty payloads."""
     assert [bytes(p) for p in split_payloads(memoryview(join_payloads(payloads)), len(payloads))] == payloads
 
@@ -171,7 +169,7 @@ def test_payloads_are_split_as_they_were_joined(payloads: list[bytes]) -> None:
 @example([b"a", b"bc", b""], 11, 11)
 @example([b"a"], 11, 40)
 @given(st.lists(st.binary(max_size=20), min_size=1), st.integers(0, 40), st.integers(0, 40))
-def test_some_payloads_are_found_without_the_others(payloads: list[bytes], start: int, end: int) -> None:
+def test_payload_subrange_is_extracted(payloads: list[bytes], start: int, end: int) -> None:
     """The range may also begin before the batch, end after it, or not overlap it."""
     first = 10
     made = Batch.build(Kind.ENTRIES, 1, first, len(payloads), join_payloads(payloads))

@@ -46,7 +46,7 @@ def reports(c: Cluster, to: int) -> list[int]:
 # -- from responses to requests
 
 
-def test_an_answer_of_the_leader_commits_what_it_names_with_its_whole_batch() -> None:
+def test_leader_response_commits_whole_batch() -> None:
     c = follower()
     c.step(1, ev.CommitLearned(2, 5, 1))
     assert commit_index(c) == 1
@@ -62,14 +62,14 @@ def test_an_answer_about_a_committed_entry_changes_nothing() -> None:
 
 
 @pytest.mark.parametrize(("leader", "term"), [(3, 5), (2, 4), (2, 6)])
-def test_an_answer_of_another_leadership_proves_nothing(leader: int, term: int) -> None:
+def test_response_from_other_term_is_ignored(leader: int, term: int) -> None:
     """The response may refer to another entry than the one in this log."""
     c = follower()
     c.step(1, ev.CommitLearned(leader, term, 1))
     assert commit_index(c) == 0
 
 
-def test_an_answer_commits_nothing_that_the_leader_has_not_verified() -> None:
+def test_response_commits_only_verified_entries() -> None:
     """This log has entries of an earlier term at the same indexes. The leader's entries are still in transit."""
     c = Cluster(logs={1: [1, 2, 2]}, hard_states={1: HardState(5)})
     c.receive(1, 2, AppendEntries(5, 2, 1, 1, 1, 1))
@@ -79,7 +79,7 @@ def test_an_answer_commits_nothing_that_the_leader_has_not_verified() -> None:
     assert sent(effects) == [(2, AppendAccepted(5, 2, 2, 1, awaits_commit=True))], "it asks to be told"
 
 
-def test_what_arrives_after_the_news_of_its_commit_is_committed_at_once() -> None:
+def test_entry_arriving_after_commit_notice_is_committed() -> None:
     """A heartbeat arrives before the entries, which use another connection."""
     c = follower()
     c.receive(1, 2, AppendEntries(5, 2, 4, 5, 5, 1))
@@ -91,7 +91,7 @@ def test_what_arrives_after_the_news_of_its_commit_is_committed_at_once() -> Non
 # -- because a client waits
 
 
-def test_a_leader_reports_commits_at_once_where_someone_waits_and_nowhere_else(led: Cluster) -> None:
+def test_commits_are_pushed_only_to_waiting_followers(led: Cluster) -> None:
     c = led
     c.step(2, ev.CommitAwaited())
     c.advance(200)
@@ -101,7 +101,7 @@ def test_a_leader_reports_commits_at_once_where_someone_waits_and_nowhere_else(l
     assert reports(c, 3) == []
 
 
-def test_who_begins_to_wait_learns_of_a_commit_that_is_under_way(led: Cluster) -> None:
+def test_new_waiter_learns_of_in_flight_commit(led: Cluster) -> None:
     """The follower has already sent its acknowledgement.
 
     It requests the commit index now and does not wait for the next message.
@@ -115,7 +115,7 @@ def test_who_begins_to_wait_learns_of_a_commit_that_is_under_way(led: Cluster) -
     assert commit_index(c, 2) == 2
 
 
-def test_who_has_ceased_to_wait_is_told_nothing_more(led: Cluster) -> None:
+def test_commit_notices_stop_after_waiting_ends(led: Cluster) -> None:
     c = led
     c.step(2, ev.CommitAwaited())
     c.advance(200)

@@ -52,12 +52,12 @@ def test_log_matching() -> None:
             invariants.log_matching(other, one)
 
 
-def test_log_matching_of_logs_of_which_one_begins_later() -> None:
+def test_log_matching_with_compacted_log() -> None:
     """A snapshot replaced the beginning of one log."""
     invariants.log_matching(entries(1, 1, 2)[1:], entries(1, 1, 2))
 
 
-def test_log_matching_sees_batches_that_are_cut_elsewhere() -> None:
+def test_log_matching_detects_different_batch_boundaries() -> None:
     """One log has the entries as one batch, the other as two. Batches are atomic, so this is a difference."""
     whole, cut = [entry(1, 1, b"a", b"b"), entry(3, 2)], [entry(1, 1, b"a"), entry(2, 1, b"b"), entry(3, 2)]
     for one, other in ((whole, cut), (cut, whole)):

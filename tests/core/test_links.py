@@ -44,7 +44,7 @@ def test_a_dead_leader_is_replaced_in_milliseconds(seed: int) -> None:
     assert {c.nodes[id].current_term for id in c.nodes if id not in c.down} == {2}
 
 
-def test_a_follower_that_lost_its_link_to_the_leader_asks_within_the_delay() -> None:
+def test_lost_leader_link_starts_early_pre_vote() -> None:
     """The delay is random, from 0 to 30 ms."""
     waits = []
     for seed in range(200):
@@ -58,7 +58,7 @@ def test_a_follower_that_lost_its_link_to_the_leader_asks_within_the_delay() -> 
     assert max(waits) - min(waits) > DELAY_NS * 0.9
 
 
-def test_a_link_lost_to_anyone_but_the_leader_changes_nothing() -> None:
+def test_lost_follower_link_changes_nothing() -> None:
     """The cases are a link between followers and a link of the leader."""
     c = led()
     deadline = c.nodes[2].deadline()
@@ -68,7 +68,7 @@ def test_a_link_lost_to_anyone_but_the_leader_changes_nothing() -> None:
     assert c.leaders() == [1]
 
 
-def test_a_voter_that_hears_the_leader_refuses_and_no_term_rises() -> None:
+def test_connected_voter_refuses_early_pre_vote() -> None:
     """One link is reset while leader and voters are alive. The follower keeps requesting pre-votes, and all servers refuse."""
     c = led()
     c.cut = {(1, 2), (2, 1)}
@@ -78,7 +78,7 @@ def test_a_voter_that_hears_the_leader_refuses_and_no_term_rises() -> None:
     assert {node.current_term for node in c.nodes.values()} == {1}
 
 
-def test_while_the_link_is_down_a_refused_follower_asks_again_soon() -> None:
+def test_pre_vote_is_retried_while_link_is_down() -> None:
     """The interval is 30 to 60 ms, which leaves time for a response."""
     c = led()
     c.cut = {(1, 2), (2, 1)}
@@ -92,7 +92,7 @@ def test_while_the_link_is_down_a_refused_follower_asks_again_soon() -> None:
         assert c.role(2) == "pre-candidate"
 
 
-def test_the_leaders_next_message_ends_the_search() -> None:
+def test_leader_message_cancels_early_election() -> None:
     """The message may arrive over any link. The follower then waits for an election timeout again."""
     c = led()
     c.step(2, ev.LinkLost(1))
@@ -103,7 +103,7 @@ def test_the_leaders_next_message_ends_the_search() -> None:
     assert c.nodes[2].deadline() - c.now >= c.settings.election_min_ns
 
 
-def test_a_link_that_comes_back_ends_the_hurry() -> None:
+def test_leader_reconnect_cancels_early_election() -> None:
     """Before the pre-vote request, the election timeout restarts.
 
     After it, the server retries at the interval of any pre-candidate.
@@ -123,7 +123,7 @@ def test_a_link_that_comes_back_ends_the_hurry() -> None:
     assert c.nodes[2].deadline() - c.now >= c.settings.election_min_ns
 
 
-def test_a_link_that_comes_back_to_another_peer_does_not_end_the_hurry() -> None:
+def test_other_reconnect_keeps_early_election() -> None:
     """Only the leader's link counts."""
     c = led()
     c.step(2, ev.LinkLost(1))
@@ -137,7 +137,7 @@ def test_a_link_that_comes_back_to_another_peer_does_not_end_the_hurry() -> None
     assert role.leader_lost
 
 
-def test_a_refusal_of_a_higher_term_is_asked_again_soon() -> None:
+def test_higher_term_rejection_is_retried_early() -> None:
     """The follower lost its link to the leader, and a voter is in a later term.
 
     The follower adopts that term and retries without a timeout.
@@ -165,7 +165,7 @@ def test_a_split_vote_is_retried_soon() -> None:
     assert c.role(2) == "pre-candidate"
 
 
-def test_late_refusals_move_nobody() -> None:
+def test_late_rejections_are_ignored() -> None:
     """The refusals reach a follower and a candidate of a later term."""
     c = led()
     deadline = c.nodes[2].deadline()
@@ -173,7 +173,7 @@ def test_late_refusals_move_nobody() -> None:
     assert c.nodes[2].deadline() == deadline
 
 
-def test_a_leader_sends_no_entries_over_a_dead_link_and_all_of_them_over_the_next() -> None:
+def test_replication_pauses_until_reconnect() -> None:
     """After LinkUp the leader finds out which entries the follower has, because messages in transit may be lost."""
     c = led()
     c.propose(1, b"x")
@@ -187,7 +187,7 @@ def test_a_leader_sends_no_entries_over_a_dead_link_and_all_of_them_over_the_nex
     assert c.leader(1).progress[2].phase == "stream"
 
 
-def test_a_link_that_is_renewed_while_probing_goes_on_where_it_was() -> None:
+def test_probing_resumes_after_reconnect() -> None:
     """The leader does not know whether the follower's log matches. It repeats the probe at the same index."""
     c = Cluster(logs={1: [1, 1, 2], 2: [1, 1, 2], 3: [1]})
     c.partition([1, 2], [3])
@@ -204,7 +204,7 @@ def test_a_link_that_is_renewed_while_probing_goes_on_where_it_was() -> None:
     assert c.log(3) == c.log(1)
 
 
-def test_became_tells_that_the_leader_is_unknown() -> None:
+def test_pre_candidate_reports_no_leader() -> None:
     """While it requests pre-votes, a server reports no leader."""
     c = led()
     c.step(2, ev.LinkLost(1))
@@ -216,7 +216,7 @@ def test_became_tells_that_the_leader_is_unknown() -> None:
 # -- a start
 
 
-def test_a_server_that_starts_asks_as_soon_as_it_reaches_a_majority() -> None:
+def test_starting_server_campaigns_on_reaching_majority() -> None:
     """In a cluster of five, two more servers must be connected.
 
     Then the server waits as long as after a lost link, not for an election timeout.
@@ -238,7 +238,7 @@ def test_a_cluster_that_starts_has_a_leader_in_milliseconds() -> None:
             assert len(c.leaders()) == 1, (size, seed)
 
 
-def test_a_server_that_starts_beside_a_leader_disturbs_nobody() -> None:
+def test_starting_server_does_not_disrupt_leader() -> None:
     """The other servers refuse the pre-vote. The server receives a heartbeat and follows, and no term rises."""
     c = Cluster()
     c.elect(1)
@@ -250,7 +250,7 @@ def test_a_server_that_starts_beside_a_leader_disturbs_nobody() -> None:
     assert {node.current_term for node in c.nodes.values()} == {term}
 
 
-def test_a_server_that_gave_its_vote_or_heard_a_leader_is_new_no_more() -> None:
+def test_vote_or_heartbeat_disables_startup_election() -> None:
     """A link that comes up later does not start an early election."""
     for message in (RequestVote(1, 2, 0, 0), AppendEntries(1, 2, 0, 0, 0, 0)):
         c = Cluster(absent=(2, 3))

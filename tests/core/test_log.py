@@ -43,7 +43,7 @@ def log_of(batches: list[Batch], *, base: tuple[int, int] = (0, 0), tail: int | 
 ascending = st.lists(st.integers(1, 6), max_size=12).map(sorted)
 
 
-def test_an_empty_log_ends_before_its_first_entry() -> None:
+def test_empty_log_bounds() -> None:
     """Index and term are 0, like last_log_index and last_log_term in Figure 2."""
     log = log_of([])
     assert (log.last_index, log.last_term, log.first_index, log.durable_index) == (0, 0, 1, 0)
@@ -51,7 +51,7 @@ def test_an_empty_log_ends_before_its_first_entry() -> None:
     assert log.batches_from(1, 100) is None
 
 
-def test_a_log_after_a_snapshot_begins_where_that_ends() -> None:
+def test_log_starts_after_snapshot() -> None:
     """The log has no entries. Its last index and term are those of the snapshot."""
     log = log_of([], base=(7, 3))
     assert (log.last_index, log.last_term, log.first_index) == (7, 3, 8)
@@ -79,7 +79,7 @@ def test_the_last_entry_at_or_before_an_index_and_a_term(terms: list[int], index
     assert log_of(entries(*terms)).last_at_or_before(index, term) == expected
 
 
-def test_a_log_only_grows_at_its_end_and_in_terms() -> None:
+def test_append_requires_next_index_and_monotonic_term() -> None:
     """A gap or a falling term is a fault in totora. The assertion contains the name of the violated property."""
     log = log_of(entries(1, 3))
     with pytest.raises(AssertionError, match="no holes"):
@@ -88,7 +88,7 @@ def test_a_log_only_grows_at_its_end_and_in_terms() -> None:
         log.append(entry(3, 2))
 
 
-def test_a_truncation_is_of_something_and_at_the_end_of_a_batch() -> None:
+def test_truncation_requires_inner_batch_boundary() -> None:
     """Any other truncation is a fault in totora and fails an assertion."""
     log = log_of([entry(1, 1), entry(2, 1, b"a", b"b")])
     for index in (3, -1):
@@ -98,7 +98,7 @@ def test_a_truncation_is_of_something_and_at_the_end_of_a_batch() -> None:
         log.truncate_after(2)
 
 
-def test_a_log_under_random_appends_truncations_and_trims_is_like_a_list(
+def test_log_matches_list_model(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The reference is a plain list of batches. For batches that are no longer in memory the log returns None."""
@@ -131,7 +131,7 @@ def test_a_log_under_random_appends_truncations_and_trims_is_like_a_list(
                     assert sum(len(b.data) for b in found) <= 200 or len(found) == 1
 
 
-def test_what_is_not_durable_stays_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsynced_batches_stay_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     """The memory limit does not apply to these batches, because storage does not have them yet."""
     monkeypatch.setattr(log_module, "TAIL_BYTES_MAX", 100)
     log = log_of([])
@@ -155,7 +155,7 @@ def test_the_tail_that_was_recovered_may_be_short() -> None:
     assert (log.last_index, log.last_term, log.durable_index, log.tail_bytes) == (2, 1, 2, 0)
 
 
-def test_what_lies_behind_the_last_index_is_not_looked_at() -> None:
+def test_read_stops_at_requested_index() -> None:
     """A read of one entry returns the batch that contains it, whatever follows."""
     batches = [entry(1, 1, b"a"), entry(2, 1, b"b", b"c"), entry(4, 1, b"d")]
     log = log_of(batches)

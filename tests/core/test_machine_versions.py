@@ -24,7 +24,7 @@ def led(*versions: int, joiners: int = 0) -> Cluster:
     return c
 
 
-def test_a_new_cluster_begins_with_what_those_who_are_there_know() -> None:
+def test_initial_version_follows_connected_members() -> None:
     c = Cluster(3, machine_versions={1: 3, 2: 2, 3: 3}, absent=[3])
     c.elect(1)
     c.advance(150)
@@ -33,7 +33,7 @@ def test_a_new_cluster_begins_with_what_those_who_are_there_know() -> None:
     assert {batch.machine_version for batch in c.log(1)} == {2}
 
 
-def test_a_later_version_is_in_force_once_the_last_member_knows_it() -> None:
+def test_version_activates_when_all_members_support_it() -> None:
     """The change takes one entry, and each batch from there on contains the new version."""
     c = led(1, 1, 1)
     upgraded(c, 2, 3)
@@ -49,7 +49,7 @@ def test_a_later_version_is_in_force_once_the_last_member_knows_it() -> None:
     assert raising == [Kind.NOOP]
 
 
-def test_who_cannot_be_reached_may_come_back_as_it_was() -> None:
+def test_unreachable_member_blocks_activation() -> None:
     """The version that a server reported before its link broke no longer counts."""
     c = led(1, 1, 1)
     upgraded(c, 1, 2)
@@ -65,7 +65,7 @@ def test_who_cannot_be_reached_may_come_back_as_it_was() -> None:
     assert in_force(c) == {2}
 
 
-def test_a_learner_counts() -> None:
+def test_learner_blocks_activation() -> None:
     """A learner applies the same log."""
     c = led(1, 1, 1, 1, joiners=1)
     ask(c, [wanted(4, voter=False)])
@@ -76,7 +76,7 @@ def test_a_learner_counts() -> None:
     assert in_force(c) == {2}
 
 
-def test_the_last_old_member_may_be_removed_instead() -> None:
+def test_removing_last_old_member_activates_version() -> None:
     c = led(1, 1, 1, 1)
     upgraded(c, 2, 3, 4)
     if c.leaders() == [1]:
@@ -88,7 +88,7 @@ def test_the_last_old_member_may_be_removed_instead() -> None:
     assert c.nodes[leader].log.summary.settled_version == 2
 
 
-def test_a_version_never_falls() -> None:
+def test_version_never_decreases() -> None:
     """It stays the same when a new leader reaches no server that supports it, and after a restart."""
     c = led(2, 2, 2)
     c.crash(1)
@@ -100,7 +100,7 @@ def test_a_version_never_falls() -> None:
     assert {batch.machine_version for batch in c.log(leader)} == {2}
 
 
-def test_what_is_not_committed_is_taken_back() -> None:
+def test_uncommitted_activation_is_reverted() -> None:
     """Only the log of a deposed leader contained the entry that raised the version."""
     c = led(1, 1, 1)
     for id in (2, 3, 1):
@@ -125,7 +125,7 @@ def test_what_is_not_committed_is_taken_back() -> None:
     assert in_force(c) == {2}
 
 
-def test_who_knows_an_older_machine_takes_nothing_of_a_later_one() -> None:
+def test_old_member_rejects_newer_entries() -> None:
     """The server stops, its error contains the remedy, and its state does not change."""
     c = led(2, 2, 2)
     c.crash(3)
@@ -141,7 +141,7 @@ def test_who_knows_an_older_machine_takes_nothing_of_a_later_one() -> None:
     assert c.log(3) == before
 
 
-def test_nor_a_snapshot_of_one() -> None:
+def test_old_member_rejects_newer_snapshot() -> None:
     c = left_behind()
     c.advance(300)
     for snapshot, summary in c.files.items():

@@ -39,7 +39,7 @@ def data(c: Cluster, to: int) -> list[AppendEntries]:
 # -- Progress
 
 
-def test_a_follower_that_is_probed_gets_one_message_at_a_time() -> None:
+def test_probing_sends_one_message_at_a_time() -> None:
     """This applies until the leader knows that the follower's log matches."""
     progress = Progress(next_index=5)
     assert progress.may_send(WINDOW)
@@ -48,7 +48,7 @@ def test_a_follower_that_is_probed_gets_one_message_at_a_time() -> None:
     assert (progress.next_index, progress.under_way) == (5, True)
 
 
-def test_a_follower_that_matches_gets_messages_up_to_a_window_of_messages() -> None:
+def test_window_limits_messages() -> None:
     """The limit is 256 messages without a response."""
     progress = Progress(next_index=1, phase="stream")
     for index in range(1, IN_FLIGHT_MESSAGES_MAX + 1):
@@ -59,7 +59,7 @@ def test_a_follower_that_matches_gets_messages_up_to_a_window_of_messages() -> N
     assert (progress.may_send(WINDOW), progress.progress_ns, progress.match_index) == (True, 7, 1)
 
 
-def test_a_follower_that_matches_gets_messages_up_to_a_window_of_bytes() -> None:
+def test_window_limits_bytes() -> None:
     """The limit is 16 MiB without a response."""
     progress = Progress(next_index=1, phase="stream")
     progress.sent(1, WINDOW, now=3)
@@ -78,7 +78,7 @@ def test_match_index_never_falls_and_next_index_stays_above_it() -> None:
     assert (progress.match_index, progress.next_index, progress.phase) == (5, 6, "probe")
 
 
-def test_probing_begins_the_window_anew() -> None:
+def test_probing_resets_window() -> None:
     """Messages in transit may be lost."""
     progress = Progress(next_index=1, phase="stream")
     progress.sent(1, 10, now=0)
@@ -91,7 +91,7 @@ def test_probing_begins_the_window_anew() -> None:
 # -- the window in a cluster
 
 
-def test_entries_follow_each_other_without_waiting_for_answers() -> None:
+def test_appends_are_pipelined() -> None:
     """Ten requests cause ten messages to each follower, and none is delivered yet."""
     c = led()
     for n in range(10):
@@ -119,7 +119,7 @@ def test_the_window_closes_and_opens(monkeypatch: pytest.MonkeyPatch) -> None:
     assert c.payloads(2) == [b"%d" % n for n in range(10)]
 
 
-def test_over_datagrams_less_is_under_way_at_once() -> None:
+def test_datagram_window_is_smaller() -> None:
     """The buffer of a socket is limited.
 
     With batches of 40 KiB, the bytes without a response exceed the setting by one batch at most.
@@ -134,7 +134,7 @@ def test_over_datagrams_less_is_under_way_at_once() -> None:
     assert len(c.payloads(2)) == 8
 
 
-def test_a_message_holds_no_more_than_its_bound_or_one_batch() -> None:
+def test_message_size_is_limited_except_for_single_batch() -> None:
     """Of batches of 0.4 MiB, two fit into a message. A batch of 2 MiB is sent alone."""
     c = led()
     c.disconnect(1, 2)
@@ -155,7 +155,7 @@ def test_a_message_holds_no_more_than_its_bound_or_one_batch() -> None:
     assert counts == [2, 1, 1, 2]
 
 
-def test_lost_messages_are_sent_again_over_a_transport_that_loses() -> None:
+def test_lossy_transport_retransmits() -> None:
     """With UDP, the leader sends entries again that have no response for two heartbeats."""
     c = led(transport="udp")
     c.propose(1, b"x")
@@ -165,7 +165,7 @@ def test_lost_messages_are_sent_again_over_a_transport_that_loses() -> None:
     assert c.payloads(2) == [b"x", b"y"]
 
 
-def test_over_a_transport_that_does_not_lose_nothing_is_sent_twice() -> None:
+def test_reliable_transport_does_not_retransmit() -> None:
     """With TCP, the leader waits for a slow response as long as the link is up."""
     c = led()
     c.propose(1, b"x")
@@ -204,7 +204,7 @@ def rounds_to_agree(leader_log: list[int], follower_log: list[int], term: int) -
     return refused
 
 
-def test_5_3_hints_skip_what_the_follower_lacks_in_one_step() -> None:
+def test_5_3_hints_skip_missing_entries() -> None:
     """A follower that lacks a thousand entries refuses once."""
     assert rounds_to_agree([1] * 1_000, [1], term=1) == 1
 
@@ -221,7 +221,7 @@ def test_5_3_hints_skip_whole_terms() -> None:
     assert interleaved <= 4
 
 
-def test_a_refusal_of_what_has_matched_since_is_ignored() -> None:
+def test_rejection_below_match_index_is_ignored() -> None:
     """The acknowledgement of the same entries arrived before the refusal."""
     c = led()
     c.propose(1, b"x")
@@ -230,7 +230,7 @@ def test_a_refusal_of_what_has_matched_since_is_ignored() -> None:
     assert c.leader(1).progress[2].phase == "stream"
 
 
-def test_a_refusal_of_an_earlier_question_is_ignored() -> None:
+def test_rejection_of_earlier_probe_is_ignored() -> None:
     """During a probe, only the response to the current probe counts."""
     c = Cluster(logs={1: [1, 1, 1, 2], 2: [1, 1, 1, 2], 3: [1]})
     c.partition([1, 2], [3])
@@ -241,7 +241,7 @@ def test_a_refusal_of_an_earlier_question_is_ignored() -> None:
     assert leader.progress[3].next_index == before
 
 
-def test_answers_from_servers_that_are_no_members_are_ignored() -> None:
+def test_non_member_responses_are_ignored() -> None:
     """The messages are acknowledgements, refusals, entries from storage and link events."""
     c = led()
     assert c.receive(1, 9, AppendAccepted(1, 1, 1, 1)) == []
@@ -272,7 +272,7 @@ def far_behind(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     return c
 
 
-def test_what_memory_holds_no_longer_is_read_from_storage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_evicted_entries_are_read_from_storage(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader reads one range at a time, each from the end of the previous one, until the follower has all entries."""
     c = far_behind(monkeypatch)
     ((id, wanted),) = c.reading
@@ -287,7 +287,7 @@ def test_what_memory_holds_no_longer_is_read_from_storage(monkeypatch: pytest.Mo
     assert 3 <= reads < 20
 
 
-def test_while_a_read_is_under_way_nothing_else_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replication_waits_for_storage_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader sends a new entry only to the other follower. Heartbeats continue."""
     c = far_behind(monkeypatch)
     c.propose(1, b"new")
@@ -297,7 +297,7 @@ def test_while_a_read_is_under_way_nothing_else_is_sent(monkeypatch: pytest.Monk
     assert len(c.under_way(AppendEntries, to=3)) == 1
 
 
-def test_what_was_read_for_a_link_that_broke_does_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_storage_read_after_link_loss_is_harmless(monkeypatch: pytest.MonkeyPatch) -> None:
     """The new link causes the same read again. The leader sends the result that arrives first and ignores the other."""
     c = far_behind(monkeypatch)
     c.disconnect(1, 3)
@@ -312,7 +312,7 @@ def test_what_was_read_for_a_link_that_broke_does_no_harm(monkeypatch: pytest.Mo
     assert c.payloads(3) == c.payloads(1)
 
 
-def test_what_was_read_is_sent_only_if_it_is_what_is_lacking(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_outdated_storage_read_is_not_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     """The entries have another index or term, or there are none. The leader sends nothing and reads again."""
     c = far_behind(monkeypatch)
     wanted = c.reading[0][1]
@@ -325,14 +325,14 @@ def test_what_was_read_is_sent_only_if_it_is_what_is_lacking(monkeypatch: pytest
     assert c.payloads(3) == c.payloads(1)
 
 
-def test_a_read_that_a_former_leader_asked_for_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_storage_read_of_former_leader_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     """The server follows another leader now."""
     c = far_behind(monkeypatch)
     c.elect(2)
     assert c.step(1, ev.EntriesRead(3, tuple(c.disks[1].batches[1:3]))) == []
 
 
-def test_a_heartbeat_to_a_follower_below_the_start_of_the_log_names_nothing() -> None:
+def test_heartbeat_below_log_start_has_no_previous_entry() -> None:
     """The last entry that the follower is known to hold is compacted on the leader, so the heartbeat contains index 0, which
     matches any log.
 

@@ -38,7 +38,7 @@ def test_a_quorum_is_more_than_half(voters: frozenset[int], agreeing: set[int]) 
 
 
 @given(sets, sets, st.sets(st.sampled_from(IDS)))
-def test_a_quorum_of_two_sets_is_one_of_each(
+def test_joint_quorum_needs_both_majorities(
     voters: frozenset[int], voters_old: frozenset[int], agreeing: set[int]
 ) -> None:
     """Joint consensus (section 6) needs separate majorities of the old and the new voters."""
@@ -65,7 +65,7 @@ def test_learners_do_not_commit() -> None:
 
 
 @given(sets, st.one_of(st.just(frozenset[int]()), sets))
-def test_any_two_quorums_meet(voters: frozenset[int], voters_old: frozenset[int]) -> None:
+def test_quorums_intersect(voters: frozenset[int], voters_old: frozenset[int]) -> None:
     """Safety depends on this: two disjoint sets of servers are never both a quorum."""
     among = configuration(voters, voters_old)
     everyone = voters | voters_old
@@ -93,7 +93,7 @@ def test_a_configuration_holds_its_voters(
         Configuration(tuple(Member(id, "h", id) for id in members), voters, voters_old)
 
 
-def test_what_a_configuration_says_of_a_member() -> None:
+def test_member_lookup() -> None:
     """The methods return its entry, whether it votes (in either set), and a configuration with new data about it."""
     among = configuration(frozenset({1, 2}), frozenset({2, 3}))
     assert among.member(2) == Member(2, "h", 2)
@@ -106,9 +106,7 @@ def test_what_a_configuration_says_of_a_member() -> None:
 
 
 @given(sets, st.one_of(st.just(frozenset[int]()), sets))
-def test_a_configuration_is_decoded_as_it_was_encoded(
-    voters: frozenset[int], voters_old: frozenset[int]
-) -> None:
+def test_configuration_round_trip(voters: frozenset[int], voters_old: frozenset[int]) -> None:
     """Equal configurations also have equal bytes, whatever the order in which their sets were built."""
     one = configuration(voters, voters_old)
     other = configuration(frozenset(sorted(voters, reverse=True)), frozenset(sorted(voters_old)))
@@ -127,7 +125,7 @@ def test_sets_that_collide_are_encoded_in_the_same_order() -> None:
     assert len(set(orders.values())) == 1
 
 
-def test_a_configuration_encodes_alike_under_another_hash_seed() -> None:
+def test_encoding_is_independent_of_hash_seed() -> None:
     """The test uses other processes with other values of PYTHONHASHSEED."""
     code = (
         "from totora.core.configuration import *;"
@@ -148,7 +146,7 @@ def test_a_configuration_encodes_alike_under_another_hash_seed() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"\xc0", b"\x90", b"\x92\x90\x90", b"\xff" * 20])
-def test_what_is_no_configuration_is_an_error(data: bytes) -> None:
+def test_invalid_configuration_is_an_error(data: bytes) -> None:
     """This includes a configuration without voters, which is well-formed but invalid."""
     with pytest.raises(ProtocolError, match="configuration"):
         Configuration.decode(data)

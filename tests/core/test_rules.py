@@ -38,7 +38,7 @@ def test_a_new_cluster_begins_with_the_rules_that_its_members_know() -> None:
     assert {batch.rules for batch in led({1: 1, 2: 1, 3: 0}).log(1)} == {0}
 
 
-def test_later_rules_hold_from_one_entry_on_once_the_last_member_knows_them() -> None:
+def test_rules_activate_when_all_members_support_them() -> None:
     c = led({})
     for id in (3, 2):
         restarted(c, id, rules=1)
@@ -66,7 +66,7 @@ def test_a_member_that_is_down_is_not_expected_to_know_later_rules() -> None:
     assert rules_of_the_next_entry(c) == 0
 
 
-def test_rules_fall_when_a_member_goes_back_to_an_older_release() -> None:
+def test_member_downgrade_lowers_rules() -> None:
     c = led({1: 1, 2: 1, 3: 1})
     restarted(c, 2, rules=0)
     assert rules_of_the_next_entry(c) == 0
@@ -82,7 +82,7 @@ def test_a_learner_must_know_the_rules() -> None:
     assert rules_of_the_next_entry(c) == 0
 
 
-def test_the_fold_over_a_log_knows_the_rules_of_its_last_batch() -> None:
+def test_summary_has_rules_of_last_batch() -> None:
     """This also applies after a truncation, and to a summary decoded from a footer or a snapshot."""
     summary = LogSummary(led({}).nodes[1].configuration)
     for index, rules in ((1, 0), (2, 1), (3, 0)):

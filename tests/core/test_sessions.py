@@ -24,7 +24,7 @@ def answers(effects: list[fx.Effect]) -> list[fx.Effect]:
     return [effect for effect in effects if isinstance(effect, fx.Append | Refused)]
 
 
-def test_a_proposal_is_answered_by_its_place() -> None:
+def test_proposal_returns_index() -> None:
     """A request with two entries becomes one batch with two indexes and one term. The response means appended, not committed."""
     c = led()
     assert answers(c.propose(1, b"x", b"y", key=("k", 1))) == [fx.Append(("k", 1), 2, 3, 1)]
@@ -40,7 +40,7 @@ def test_only_a_leader_takes_proposals() -> None:
     assert c.propose(2, b"x", key=("k", 2)) == [Refused(("k", 2), "not_leader")]
 
 
-def test_without_a_session_nothing_is_recognised() -> None:
+def test_no_deduplication_without_session() -> None:
     """Session 0 means no session: the same bytes twice are two entries."""
     c = led()
     c.propose(1, b"x")
@@ -48,7 +48,7 @@ def test_without_a_session_nothing_is_recognised() -> None:
     assert c.payloads(1) == [b"x", b"x"]
 
 
-def test_a_duplicate_is_answered_at_its_place_and_not_appended_again() -> None:
+def test_duplicate_returns_original_index() -> None:
     """This applies to uncommitted and committed entries.
 
     The response contains the position of the entries and the key of the retry.
@@ -64,14 +64,14 @@ def test_a_duplicate_is_answered_at_its_place_and_not_appended_again() -> None:
     assert c.payloads(1) == [b"x", b"y", b"z"]
 
 
-def test_a_part_of_a_batch_is_answered_at_its_own_place() -> None:
+def test_partial_duplicate_returns_its_own_index() -> None:
     """The retry contains only the second entry of a batch."""
     c = led()
     c.propose(1, b"x", b"y", session=7, sequence=1)
     assert c.propose(1, b"y", session=7, sequence=2, key=("k", 1)) == [fx.Append(("k", 1), 3, 3, 1)]
 
 
-def test_what_reaches_over_the_end_of_a_batch_is_nothing_that_was_sent() -> None:
+def test_duplicate_spanning_batches_is_refused() -> None:
     """Sequence numbers 2 and 3 are in two batches, so no client sent them as one request."""
     c = led()
     c.propose(1, b"x", b"y", session=7, sequence=1)
@@ -79,7 +79,7 @@ def test_what_reaches_over_the_end_of_a_batch_is_nothing_that_was_sent() -> None
     assert c.propose(1, b"y", b"z", session=7, sequence=2, key=("k", 1)) == [Refused(("k", 1), "expired")]
 
 
-def test_a_gap_is_refused_with_the_number_that_is_expected() -> None:
+def test_gap_is_refused_with_expected_sequence() -> None:
     """An earlier request has not arrived. If the leader appended this one now, the order would be wrong."""
     c = led()
     assert c.propose(1, b"b", session=7, sequence=2, key=("k", 1)) == [Refused(("k", 1), "gap", 1)]
@@ -89,7 +89,7 @@ def test_a_gap_is_refused_with_the_number_that_is_expected() -> None:
     assert c.payloads(1) == [b"a", b"b"]
 
 
-def test_the_table_follows_the_log_to_the_next_leader() -> None:
+def test_session_table_survives_leader_change() -> None:
     """The leader crashes before it responds.
 
     The retry to the next leader gets the position, whichever leader appended the entry.
@@ -120,7 +120,7 @@ def test_the_table_is_rolled_back_with_the_log() -> None:
     assert c.payloads(1) == [b"x", b"y"]
 
 
-def test_a_session_whose_every_append_was_truncated_is_new_again() -> None:
+def test_fully_truncated_session_is_new_again() -> None:
     """The first request of the session never took effect, so the client may send it again."""
     c = led()
     c.partition([1], [2, 3])
@@ -133,7 +133,7 @@ def test_a_session_whose_every_append_was_truncated_is_new_again() -> None:
     assert c.payloads(1) == [b"x"]
 
 
-def test_a_truncation_of_all_that_is_remembered_does_not_make_a_session_new(
+def test_truncating_retained_history_keeps_session(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The table remembers five appends of a session. An older one is committed, and the latest five are truncated.
@@ -157,7 +157,7 @@ def test_a_truncation_of_all_that_is_remembered_does_not_make_a_session_new(
     assert c.payloads(1) == [b"1", b"2"]
 
 
-def test_what_is_remembered_no_longer_is_expired_not_appended() -> None:
+def test_retry_beyond_retained_history_is_expired() -> None:
     """The table remembers 64 appends of each session. An older append is indistinguishable from a lost one."""
     c = led()
     for sequence in range(1, summary.RUNS_MAX + 2):
@@ -167,7 +167,7 @@ def test_what_is_remembered_no_longer_is_expired_not_appended() -> None:
     assert isinstance(known, fx.Append)
 
 
-def test_a_later_session_of_its_holder_ends_a_session() -> None:
+def test_newer_session_replaces_older() -> None:
     """Later requests of the old session are refused, even with the next sequence number. Sessions of other clients continue."""
     c = led()
     first, second = session_number(7, 0), session_number(7, 1)
@@ -205,7 +205,7 @@ def test_a_forgotten_session_cannot_be_opened_again(monkeypatch: pytest.MonkeyPa
     assert c.payloads(1)[-1] == b"5"
 
 
-def test_overload_is_refused_and_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_overload_is_temporary(monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader accepts a limited number of uncommitted entries. It accepts more as soon as entries are committed."""
     monkeypatch.setattr(proposals, "UNCOMMITTED_BYTES_MAX", 500)
     c = led()
@@ -220,7 +220,7 @@ def test_overload_is_refused_and_passes(monkeypatch: pytest.MonkeyPatch) -> None
 # -- conditional appends
 
 
-def test_a_condition_names_the_last_users_entry() -> None:
+def test_condition_refers_to_last_user_entry() -> None:
     """A no-op or a configuration after it does not count. Without a user entry the condition is (0, 0)."""
     c = led()
     assert len(chosen(c.propose(1, b"x", condition=(0, 0)), fx.Append)) == 1
@@ -233,7 +233,7 @@ def test_a_condition_names_the_last_users_entry() -> None:
     assert len(chosen(c.propose(1, b"z", condition=(5, 3)), fx.Append)) == 1
 
 
-def test_a_mismatch_is_told_only_once_it_is_certain() -> None:
+def test_mismatch_is_reported_only_when_confirmed() -> None:
     """The entry that violates the condition is uncommitted.
 
     The response waits until the entry is committed and leadership is confirmed.
@@ -264,7 +264,7 @@ def test_a_mismatch_with_a_committed_entry_still_waits_for_leadership() -> None:
     assert c.found(1, Refused) == [Refused(("k", 1), "not_leader")]
 
 
-def test_a_mismatch_that_cannot_be_confirmed_is_no_mismatch() -> None:
+def test_unconfirmed_mismatch_returns_not_leader() -> None:
     """The conflicting entry was never committed and the leader stepped down.
 
     The response contains only the loss of leadership.
@@ -277,7 +277,7 @@ def test_a_mismatch_that_cannot_be_confirmed_is_no_mismatch() -> None:
     assert c.found(1, Refused) == [Refused(("k", 1), "not_leader")]
 
 
-def test_a_mismatch_whose_leadership_is_confirmed_first_is_abandoned_with_it() -> None:
+def test_uncommitted_mismatch_returns_not_leader() -> None:
     """Leadership is confirmed but the entry is not committed when the leader steps down. The client gets not_leader once."""
     c = led()
     c.propose(1, b"x")
@@ -301,7 +301,7 @@ def test_a_failed_condition_leaves_the_sequence_number_free() -> None:
     assert c.payloads(1) == [b"x", b"z"]
 
 
-def test_a_conditional_append_that_was_carried_out_is_recognised() -> None:
+def test_conditional_append_is_deduplicated() -> None:
     """A retry would violate its own condition. The response contains the position of its entry instead."""
     c = led()
     c.propose(1, b"x", session=7, sequence=1, condition=(0, 0))
@@ -309,7 +309,7 @@ def test_a_conditional_append_that_was_carried_out_is_recognised() -> None:
     assert effects == [fx.Append(("k", 1), 2, 2, 1)]
 
 
-def test_conditions_that_wait_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pending_conditions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Entries do not commit while followers respond to heartbeats.
 
     The limit for reads also applies to failed conditions that wait.

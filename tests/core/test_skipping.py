@@ -28,7 +28,7 @@ def test_batches_fill_the_gap(missing: int) -> None:
     assert all(batch.count > 1 and skips_to(batch) == 10 + missing for batch in batches)
 
 
-def test_a_skipped_position_is_of_another_history() -> None:
+def test_skipped_index_belongs_to_other_history() -> None:
     batches = skip(3, 10, 1_000, 0, 0)
     with pytest.raises(Compacted, match="from 1,000") as raised:
         require_reached(batches, 500)

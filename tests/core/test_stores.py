@@ -17,7 +17,7 @@ def configurations(log: list[Batch]) -> list[Configuration]:
     return [Configuration.decode(b.payloads()[0]) for b in log if b.kind == Kind.CONFIGURATION]
 
 
-def test_the_first_leaders_first_entry_founds_the_cluster() -> None:
+def test_first_entry_bootstraps_cluster() -> None:
     """The entry contains a new cluster id and the ids of all data directories that the leader has connected to.
 
     It is also the no-op of its term.
@@ -33,7 +33,7 @@ def test_the_first_leaders_first_entry_founds_the_cluster() -> None:
     assert c.nodes[2].configuration == configuration
 
 
-def test_clusters_are_told_apart() -> None:
+def test_cluster_ids_differ() -> None:
     """The id is random."""
     ids = set()
     for seed in range(20):
@@ -43,7 +43,7 @@ def test_clusters_are_told_apart() -> None:
     assert len(ids) == 20
 
 
-def test_a_cluster_is_founded_once() -> None:
+def test_cluster_is_bootstrapped_once() -> None:
     """Later leaders append a no-op."""
     c = Cluster()
     c.elect(1)
@@ -52,7 +52,7 @@ def test_a_cluster_is_founded_once() -> None:
     assert [batch.kind for batch in c.log(1)] == [Kind.CONFIGURATION, Kind.NOOP, Kind.NOOP]
 
 
-def test_a_founding_that_is_lost_is_done_again() -> None:
+def test_lost_bootstrap_entry_is_recreated() -> None:
     """The first leader crashes before another server holds its entry. The next leader creates the cluster with another id."""
     c = Cluster()
     c.elect(1, quietly=True)
@@ -74,7 +74,7 @@ def test_a_founding_that_is_lost_is_done_again() -> None:
     assert c.nodes[1].cluster_id == c.nodes[leader].cluster_id == configuration.cluster_id
 
 
-def test_a_directory_met_later_is_recorded_once_an_entry_of_the_term_is_committed() -> None:
+def test_late_store_id_is_recorded_after_first_commit() -> None:
     """Server 3 was not connected when the cluster was created. When its link comes up, exactly one configuration follows."""
     c = Cluster(absent={3})
     c.elect(1)
@@ -132,7 +132,7 @@ def test_nothing_is_recorded_when_nothing_is_new() -> None:
     assert c.nodes[1].configuration.cluster_id == CLUSTER_ID
 
 
-def test_another_directory_under_a_known_id_is_not_written_over_the_recorded_one() -> None:
+def test_recorded_store_id_is_not_overwritten() -> None:
     """The leader connects to a server whose disk was erased.
 
     The log keeps the old id, so other servers refuse the new directory.

@@ -60,7 +60,7 @@ def random_log(chance: random.Random, length: int) -> list[Batch]:
     return log
 
 
-def test_what_is_taken_back_was_never_there() -> None:
+def test_truncation_equals_recomputation() -> None:
     """Random logs are truncated at any index after the settled part.
 
     The summary is the same as without the removed entries, also for sessions with more than 64 appends.
@@ -109,7 +109,7 @@ def aged_log(chance: random.Random, length: int) -> list[Batch]:
 
 
 @pytest.mark.usefixtures("forgetful")
-def test_sessions_that_are_forgotten_are_remembered_again_if_that_is_taken_back() -> None:
+def test_truncation_restores_evicted_sessions() -> None:
     """Therefore equal logs have equal bytes after any truncation, also after further appends."""
     for seed in range(200):
         chance = random.Random(seed)
@@ -125,7 +125,7 @@ def test_sessions_that_are_forgotten_are_remembered_again_if_that_is_taken_back(
 
 
 @pytest.mark.parametrize("of_the_copy", [True, False])
-def test_a_copy_is_independent_and_can_be_taken_back_too(of_the_copy: bool) -> None:
+def test_copy_can_be_truncated_independently(of_the_copy: bool) -> None:
     """Appends and truncations of one copy do not change the other."""
     log = random_log(random.Random(3), 30)
     summary = fold(log)
@@ -142,7 +142,7 @@ def test_a_copy_is_independent_and_can_be_taken_back_too(of_the_copy: bool) -> N
     assert seen(other) == seen(fold(log[:20]))
 
 
-def test_a_summary_is_decoded_as_it_was_encoded() -> None:
+def test_summary_round_trip() -> None:
     """This includes the horizon. Equal summaries have equal bytes."""
     summary = fold(random_log(random.Random(4), 60))
     summary.sessions.horizon = 17
@@ -167,7 +167,7 @@ def test_settling_forgets_configurations_that_were_replaced() -> None:
     assert summary.configurations == [(3, other)]
 
 
-def test_sessions_are_bounded_and_the_oldest_is_forgotten() -> None:
+def test_oldest_session_is_evicted_at_limit() -> None:
     """The session with the oldest last append is forgotten, and the horizon is the index of that append."""
     summary = LogSummary(founded(3))
     for number in range(1, summary_module.SESSIONS_MAX + 1):
@@ -192,7 +192,7 @@ def timed(index: int, minutes: float, *, term: int = 1, session: int = 0, sequen
     )
 
 
-def test_sessions_that_are_idle_for_an_hour_of_the_log_are_forgotten() -> None:
+def test_idle_sessions_expire_after_an_hour() -> None:
     """The timestamps of the leaders in the log define the time. A retry of a forgotten append is refused permanently."""
     summary = LogSummary(founded(3))
     appends = {0: (1, 1), 10: (2, 1), 20: (3, 1), 30: (1, 2), 71: (4, 1)}
@@ -212,7 +212,7 @@ def test_sessions_that_are_idle_for_an_hour_of_the_log_are_forgotten() -> None:
         assert len(each.sessions) == 0
 
 
-def test_leaders_whose_clocks_differ_make_a_log_no_older() -> None:
+def test_clock_skew_adds_no_age() -> None:
     """One leader's clock may be a day ahead and the next leader's behind. No session expires because of this."""
     summary = LogSummary(founded(3))
     summary.append(timed(1, 0, session=1, sequence=1))
@@ -228,7 +228,7 @@ def test_leaders_whose_clocks_differ_make_a_log_no_older() -> None:
         assert each.age_ns == 5 * MINUTE, "it goes on from the time that was last given in this term"
 
 
-def test_what_is_taken_back_leaves_no_trace_in_the_bytes() -> None:
+def test_truncation_restores_encoding() -> None:
     """Equal logs have equal bytes, so nodes can share their snapshots, whatever each of them appended and truncated."""
     plain = fold([timed(1, 0, session=1, sequence=1), timed(2, 1, session=2, sequence=1)])
     other = fold([timed(1, 0, session=1, sequence=1), timed(2, 1, session=2, sequence=1)])
@@ -238,7 +238,7 @@ def test_what_is_taken_back_leaves_no_trace_in_the_bytes() -> None:
     assert plain.encode() == other.encode()
 
 
-def test_a_table_that_was_written_without_ages_is_as_old_as_its_log() -> None:
+def test_legacy_table_without_ages() -> None:
     """An earlier version wrote the table. No session in it expires too early."""
     summary = fold([timed(1, 0, session=1, sequence=1)])
     fields = msgspec.msgpack.decode(summary.encode())
@@ -248,7 +248,7 @@ def test_a_table_that_was_written_without_ages_is_as_old_as_its_log() -> None:
     assert [session.number for session in decoded.sessions] == [1]
 
 
-def test_a_table_that_was_written_without_the_term_of_its_time_grows_no_older_at_once() -> None:
+def test_legacy_table_without_timestamp_term() -> None:
     """An earlier version wrote the table. It is unknown whether its last entry and the next one have times of the same clock."""
     summary = fold([timed(1, 0), timed(2, 3)])
     fields = msgspec.msgpack.decode(summary.encode())
@@ -259,7 +259,7 @@ def test_a_table_that_was_written_without_the_term_of_its_time_grows_no_older_at
     assert decoded.age_ns == 4 * MINUTE
 
 
-def test_taking_back_all_batches_leaves_an_empty_table() -> None:
+def test_full_truncation_empties_table() -> None:
     """This also applies if the table was full and forgot sessions, including the first one.
 
     The log no longer contains any of their entries.
@@ -274,7 +274,7 @@ def test_taking_back_all_batches_leaves_an_empty_table() -> None:
     assert (len(table), table.horizon) == (0, 0)
 
 
-def test_of_a_holder_the_latest_session_is_remembered_and_taken_back() -> None:
+def test_truncation_restores_replaced_session() -> None:
     """This also applies to a copy, which shares no data with the original."""
     first, second = session_number(7, 0), session_number(7, 1)
     summary = fold([entry(1, 1, session=first, sequence=1), entry(2, 1, session=first, sequence=2)])
@@ -302,7 +302,7 @@ def test_of_a_holder_the_latest_session_is_remembered_and_taken_back() -> None:
         one.append(entry(3, 2, session=first, sequence=3))
 
 
-def test_a_session_finds_what_it_still_remembers() -> None:
+def test_session_finds_retained_appends() -> None:
     """The cases are a batch, a part of a batch, and appends that are older or newer than all remembered ones."""
     summary = fold([entry(1, 1, b"a", b"b", session=1, sequence=1), entry(3, 1, b"c", session=1, sequence=3)])
     session = summary.sessions.get(1)
@@ -315,7 +315,7 @@ def test_a_session_finds_what_it_still_remembers() -> None:
     assert session.find(4, 1) is None
 
 
-def test_a_summary_is_described_by_its_size() -> None:
+def test_repr_shows_size() -> None:
     """The description is the same in each process, so that effects can be compared."""
     summary = fold([entry(1, 1, b"a")])
     assert repr(summary) == f"<LogSummary of {summary.log_bytes} bytes>"

@@ -22,7 +22,7 @@ def test_time_never_runs_backwards() -> None:
         c.nodes[1].step(ev.Tick(), 4)
 
 
-def test_the_deadline_is_the_next_heartbeat_of_a_leader_and_the_patience_of_others() -> None:
+def test_deadline_is_heartbeat_or_election_timeout() -> None:
     """The test checks `deadline` in each of the roles."""
     alone = Cluster(absent=(2, 3)).nodes[1]
     assert SETTINGS.election_min_ns <= alone.deadline() <= SETTINGS.election_max_ns
@@ -54,7 +54,7 @@ def test_a_tick_always_moves_the_deadline() -> None:
             assert c.nodes[id].deadline() > due
 
 
-def test_a_followers_late_tick_restarts_its_patience() -> None:
+def test_late_tick_resets_election_timer() -> None:
     """The process was blocked for more than half a timeout, so messages of an active leader may be unread.
 
     The follower starts no election.
@@ -66,7 +66,7 @@ def test_a_followers_late_tick_restarts_its_patience() -> None:
     assert c.nodes[1].deadline() - c.now >= SETTINGS.election_min_ns
 
 
-def test_a_tick_that_is_a_little_late_counts() -> None:
+def test_slightly_late_tick_counts() -> None:
     """The limit is half a timeout."""
     c = Cluster()
     c.now = c.nodes[1].deadline() + LATE_NS
@@ -74,7 +74,7 @@ def test_a_tick_that_is_a_little_late_counts() -> None:
     assert c.role(1) == "pre-candidate"
 
 
-def test_a_leader_that_no_majority_answers_gives_way() -> None:
+def test_leader_without_quorum_steps_down() -> None:
     """The leader steps down within two election timeouts (check-quorum). It keeps its term and reports no leader."""
     c = Cluster()
     c.elect(1)
@@ -87,7 +87,7 @@ def test_a_leader_that_no_majority_answers_gives_way() -> None:
     assert c.nodes[1].deadline() - c.now >= SETTINGS.election_min_ns
 
 
-def test_a_leader_that_a_majority_answers_stays() -> None:
+def test_leader_with_quorum_stays() -> None:
     """Two of five servers are down."""
     c = Cluster(5)
     c.elect(1)
@@ -97,7 +97,7 @@ def test_a_leader_that_a_majority_answers_stays() -> None:
     assert c.nodes[1].current_term == 1
 
 
-def test_answers_that_refuse_count_as_answers() -> None:
+def test_rejections_count_for_check_quorum() -> None:
     """A follower that lacks entries is alive."""
     c = Cluster(logs={1: [1, 1, 2], 2: [1, 1, 2], 3: [1]})
     c.partition([1, 2], [3])
@@ -108,7 +108,7 @@ def test_answers_that_refuse_count_as_answers() -> None:
     assert c.leader(1).progress[3].contact_ns > before
 
 
-def test_a_late_leader_asks_before_it_believes_that_nobody_is_there() -> None:
+def test_paused_leader_probes_before_stepping_down() -> None:
     """The leader was blocked for ten seconds and received no messages.
 
     It sends a heartbeat and waits another timeout for responses.
@@ -123,7 +123,7 @@ def test_a_late_leader_asks_before_it_believes_that_nobody_is_there() -> None:
     assert c.leaders() == [], "this time nobody answered"
 
 
-def test_a_late_leader_that_is_answered_stays() -> None:
+def test_paused_leader_with_quorum_stays() -> None:
     """The followers were blocked as well and respond now."""
     c = Cluster()
     c.elect(1)

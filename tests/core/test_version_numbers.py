@@ -17,7 +17,7 @@ from .cluster import Cluster
 NEEDS_2 = library_version(2)
 
 
-def test_both_numbers_are_compared_on_their_own() -> None:
+def test_program_and_rules_are_compared_separately() -> None:
     program, library = 3, NEEDS_2 | 2
     assert not includes(library, program)
     assert not includes(program, library)
@@ -33,7 +33,7 @@ def led(*rules: int) -> Cluster:
     return c
 
 
-def test_rules_are_needed_for_good_once_a_state_needs_them_and_all_members_know_them() -> None:
+def test_rules_become_mandatory_once_used_and_supported() -> None:
     """It is not enough that all members support the rules: until a state needs them, a member may return to an older release."""
     c = led(2, 2, 1)
     c.step(1, ev.AgeRequested(b"", NEEDS_2))
@@ -48,7 +48,7 @@ def test_rules_are_needed_for_good_once_a_state_needs_them_and_all_members_know_
     assert in_force(c) == {NEEDS_2 | 3}
 
 
-def test_a_member_of_an_older_release_stops_where_its_rules_do_not_suffice() -> None:
+def test_old_member_stops_on_unsupported_rules() -> None:
     c = led(2, 2, 2)
     c.step(1, ev.AgeRequested(b"", NEEDS_2))
     c.advance(300)
@@ -60,7 +60,7 @@ def test_a_member_of_an_older_release_stops_where_its_rules_do_not_suffice() -> 
         c.advance(300)
 
 
-def test_what_is_missing_is_named() -> None:
+def test_missing_version_is_reported() -> None:
     known = versions.known_here(2)
     versions.require_known(library_version(versions.RULES), known)
     with pytest.raises(ConfigurationError, match="upgrade totora"):

@@ -46,7 +46,7 @@ def of_watching(calls: Counter[str]) -> int:
     return sum(times for name, times in calls.items() if name.startswith(("aio/watching", "aio/commits")))
 
 
-def test_who_does_not_pull_costs_nothing() -> None:
+def test_unconsumed_watch_costs_nothing() -> None:
     """Between two steps there is nobody to wake, and nothing is read ahead."""
 
     async def scenario(world: World) -> None:
@@ -62,7 +62,7 @@ def test_who_does_not_pull_costs_nothing() -> None:
     play(scenario)
 
 
-def test_who_waits_is_woken_once_for_each_commit() -> None:
+def test_watcher_wakes_once_per_commit() -> None:
     """And reads one page then. Nobody looks whether there is more: no timer runs for it."""
 
     async def scenario(world: World) -> None:
@@ -87,7 +87,7 @@ def test_who_waits_is_woken_once_for_each_commit() -> None:
     play(scenario)
 
 
-def test_a_client_that_waits_has_one_question_under_way() -> None:
+def test_watching_client_has_one_request_in_flight() -> None:
     """However many watch in it; and its node is not asked for signs of life beside it."""
     sent = Counter[str]()
     encode = codec.encode

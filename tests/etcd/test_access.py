@@ -342,7 +342,7 @@ def test_every_method_has_a_case():
 
 
 @pytest.mark.parametrize("phase", PHASES)
-def test_rights(phase, tmp_path):
+def test_permissions(phase, tmp_path):
     async def check(client, rows, tokens):
         calls = [Call(client, protocol, case, tokens[caller]) for case, caller, protocol in rows]
         outcomes = [
@@ -387,7 +387,7 @@ async def assert_ended(calls, reason):
     ("path", "body"),
     [("revoke", {"role": "root"}), ("changepw", {"password": "new"}), ("delete", {})],
 )
-def test_watch_ends_with_its_right(path, body, tmp_path):
+def test_watch_ends_when_permission_is_revoked(path, body, tmp_path):
     async def scenario():
         async with (
             cluster_with_users(tmp_path) as cluster,

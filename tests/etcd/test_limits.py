@@ -204,7 +204,7 @@ def test_refused_write_raises_the_alarm_on_all_members():
     run(scenario())
 
 
-def test_json_in_portions_is_the_same(monkeypatch):
+def test_incremental_json_is_identical(monkeypatch):
     monkeypatch.setattr(transcoding, "WHOLE_BYTES_MAX", 0)
     store = Store()
     store.put.direct(encode(kv.PutRequest(key=b"b", value=bytes(300))))

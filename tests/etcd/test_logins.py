@@ -33,7 +33,7 @@ def quick_hashes(monkeypatch):
     monkeypatch.setattr(passwords, "HASH_N", 2)
 
 
-def test_users_may_do_what_their_roles_permit() -> None:
+def test_roles_grant_permissions() -> None:
     async def scenario() -> None:
         async with serving(3) as members:
             first, second, _ = members
@@ -74,7 +74,7 @@ async def watch(member: Member, token: str, key: bytes) -> dict[str, Any]:
         return result
 
 
-def test_a_token_ends_with_its_password() -> None:
+def test_password_change_invalidates_token() -> None:
     async def scenario() -> None:
         async with serving() as [member]:
             await enable(member)

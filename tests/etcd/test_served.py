@@ -64,7 +64,7 @@ async def replay(address: Address, requests: Iterable[Recorded]) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_the_gateway_answers_as_etcd(count: int) -> None:
+def test_gateway_responses_match_etcd(count: int) -> None:
     """With three members, a follower answers."""
 
     async def scenario() -> None:
@@ -184,7 +184,7 @@ def test_the_gateway_refuses_bad_requests(path: str, body: object, status: int) 
     run(scenario())
 
 
-def test_a_full_store_takes_no_more() -> None:
+def test_full_store_rejects_writes() -> None:
     async def scenario() -> None:
         async with serving(quota_bytes=1_000) as [member]:
             put = kv.PutRequest(key=b"a", value=bytes(600))
@@ -212,7 +212,7 @@ def test_a_warning_comes_before_the_store_is_full(caplog: pytest.LogCaptureFixtu
     assert 800 < warning.__dict__["fields"]["used_bytes"] < 1_000
 
 
-def test_leases_end_with_their_keys() -> None:
+def test_lease_expiry_deletes_keys() -> None:
     async def scenario() -> None:
         async with serving() as [member]:
             granted = await call(
@@ -269,7 +269,7 @@ def test_time_to_live_uses_the_current_time():
     run(scenario())
 
 
-def test_members_tell_where_clients_reach_them() -> None:
+def test_member_list_has_client_urls() -> None:
     async def scenario() -> None:
         async with serving(3) as members:
             urls = {f"http://127.0.0.1:{member.address[1]}" for member in members}

@@ -97,7 +97,7 @@ def test_invalid_requests_change_nothing(
 
 @pytest.mark.parametrize("method", ["put", "delete_range", "txn", "range", "grant"])
 @pytest.mark.parametrize("data", [b"\xff", b"\x0a\x05a", b"\x0b", b"\x08" + b"\xff" * 11])
-def test_bytes_that_are_no_message(store: Store, method: str, data: bytes) -> None:
+def test_undecodable_request(store: Store, method: str, data: bytes) -> None:
     before = state(store)
     answer = ask(store, method, data)
     assert answer.code == Code.INTERNAL
@@ -105,7 +105,7 @@ def test_bytes_that_are_no_message(store: Store, method: str, data: bytes) -> No
     assert state(store) == before
 
 
-def test_transactions_within_each_other_are_limited(store: Store) -> None:
+def test_transaction_nesting_is_limited(store: Store) -> None:
     request = txn(sets(b"c"))
     for _ in range(100):
         request = txn(kv.RequestOp(request_txn=request))
@@ -135,7 +135,7 @@ def test_a_query_cannot_change_keys(store: Store) -> None:
     assert state(store) == before
 
 
-def test_a_deletion_without_end_can_precede_a_put(store: Store) -> None:
+def test_open_ended_delete_can_precede_put(store: Store) -> None:
     """etcd does not compare the keys of such a deletion with others. The key begins again, with another version."""
     answer = ask(store, "txn", txn(deletes(b"a", b"\0"), sets(b"b", ignore_value=True, ignore_lease=True)))
     assert not answer.code
@@ -157,7 +157,7 @@ def test_unfinished_requests_are_limited(store: Store, monkeypatch: pytest.Monke
     assert ranged(store).count == 3
 
 
-def test_members_tell_where_they_serve_clients(store: Store) -> None:
+def test_members_publish_client_urls(store: Store) -> None:
     store.announce.direct(2, "two", ["http://localhost:2379"])
     store.announce.direct(2, "two", ["http://localhost:2380"])
     assert {id: (each.name, each.client_urls) for id, each in store.members.items()} == {

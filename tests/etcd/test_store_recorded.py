@@ -13,7 +13,7 @@ SHOWN = FILES[: by_level(quick=1, ci=len(FILES))]
 
 
 @pytest.mark.parametrize("file", SHOWN)
-def test_answers_are_those_of_etcd(file: int) -> None:
+def test_responses_match_etcd(file: int) -> None:
     store = Store()
     for request in recorded(file):
         assert answered(request, run(store, request)) == (request.status, request.answer), request

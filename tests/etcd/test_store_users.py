@@ -95,7 +95,7 @@ def store() -> Store:
         ),
     ],
 )
-def test_a_user_may_what_its_roles_permit(store: Store, request_: Message, may: bool) -> None:
+def test_roles_grant_permissions(store: Store, request_: Message, may: bool) -> None:
     assert store.access.may("ann", request_) is may
     assert store.access.may("root", request_)
     assert not store.access.may("bob", request_)
@@ -170,7 +170,7 @@ def test_a_password_never_reaches_the_state(store: Store) -> None:
     assert state(store) == before
 
 
-def test_users_can_be_required_only_with_a_root() -> None:
+def test_enabling_auth_requires_root() -> None:
     store = Store()
     missing = "etcdserver: root user does not exist", "etcdserver: root user does not have root role"
     assert change(store, "auth_enable") == (Code.FAILED_PRECONDITION, missing[0])
@@ -210,7 +210,7 @@ def test_lists_of_users_and_roles(store: Store) -> None:
         assert read(store, method, request, "ann").code == Code.PERMISSION_DENIED
 
 
-def test_a_role_can_be_taken_away(store: Store) -> None:
+def test_revoke_role(store: Store) -> None:
     assert store.access.may("ann", kv.RangeRequest(b"a"))
     assert change(
         store, "role_revoke_permission", auth.RoleRevokePermissionRequest("reader", b"a", b"b")
@@ -222,7 +222,7 @@ def test_a_role_can_be_taken_away(store: Store) -> None:
     assert found(auth.UserGetResponse, read(store, "user_get", auth.UserRequest("ann"))).roles == []
 
 
-def test_a_login_ends_with_its_password(store: Store) -> None:
+def test_password_change_invalidates_login(store: Store) -> None:
     def code(login: int) -> int:
         return store.read_as_user.direct("ann", login, "range", encode(kv.RangeRequest(b"a"))).code
 
@@ -328,7 +328,7 @@ def test_a_large_request_of_a_user(store: Store) -> None:
         ("RIGHTS_BYTES_MAX", "role_grant_permission", permission(PermissionType.READ, b"z")),
     ],
 )
-def test_rights_cannot_grow_beyond_their_limits(store, limit, method, asked, monkeypatch):
+def test_permissions_are_limited(store, limit, method, asked, monkeypatch):
     monkeypatch.setattr(users, limit, 2)
     before = store.rights
     assert change(store, method, asked)[0] == Code.RESOURCE_EXHAUSTED

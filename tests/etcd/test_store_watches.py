@@ -20,7 +20,7 @@ def events(store: Store, after: int, *, prev_kv: bool = True) -> list[kv.Event]:
     return [decode(kv.Event, store.event(change, prev_kv=prev_kv)) for change in store.events(after)]
 
 
-def test_events_are_in_order_with_the_versions_before() -> None:
+def test_events_are_ordered_and_have_previous_values() -> None:
     store = Store()
     put(store, b"a", b"1")
     put(store, b"b", b"2")

@@ -206,7 +206,7 @@ def test_a_revision_larger_than_the_buffer_cancels_the_watch(fragment, monkeypat
     run(scenario())
 
 
-def test_a_client_that_does_not_read_loses_nothing_and_holds_up_nobody() -> None:
+def test_stalled_client_loses_no_events_and_blocks_no_others() -> None:
     """Its changes wait in the history of the store, not in memory for the connection."""
 
     async def scenario() -> None:

@@ -38,7 +38,7 @@ def golden() -> Iterator[tuple[type[Message], bytes, dict[str, Any]]]:
             yield TYPES[known["type"]], bytes.fromhex(known["data"]), known["json"]
 
 
-def test_both_encodings_are_the_same_as_those_of_other_programs() -> None:
+def test_encodings_match_other_implementations() -> None:
     found: set[type[Message]] = set()
     for kind, data, value in golden():
         message = decode(kind, data)
@@ -143,13 +143,13 @@ def test_unknown_fields_are_ignored() -> None:
     )
 
 
-def test_numbers_can_have_a_tag_each() -> None:
+def test_unpacked_repeated_numbers() -> None:
     filters = [kv.FilterType.NODELETE, kv.FilterType.NOPUT]
     for data in (b"\x28\1\x28\0", b"\x2a\2\1\0", b"\x2a\1\1\x28\0"):
         assert decode(kv.WatchCreateRequest, data).filters == filters
 
 
-def test_json_can_have_other_forms() -> None:
+def test_alternative_json_forms() -> None:
     forms = {
         b'{"key": "_-8", "lease": 7}',
         b'{"key": "/+8=", "lease": "7"}',
@@ -255,7 +255,7 @@ def test_invalid_json_within_other_messages_is_refused(text: bytes, reason: str)
 
 @settings(SLOW, max_examples=by_level(quick=200, ci=5_000))
 @given(kind=ANY_TYPE, data=st.binary(max_size=40))
-def test_any_data_is_a_message_or_refused(kind: type[Message], data: bytes) -> None:
+def test_fuzz_protobuf(kind: type[Message], data: bytes) -> None:
     try:
         message = decode(kind, data)
     except InvalidMessage:
@@ -275,7 +275,7 @@ JSON: Final = st.recursive(
 
 @SLOW
 @given(kind=ANY_TYPE, data=st.data())
-def test_any_json_is_a_message_or_refused(kind: type[Message], data: st.DataObject) -> None:
+def test_fuzz_json(kind: type[Message], data: st.DataObject) -> None:
     labels = [field.label for field in fields_of(kind)] or ["none"]
     value = data.draw(st.dictionaries(st.sampled_from(labels), JSON, max_size=4))
     try:

@@ -101,7 +101,7 @@ def test_two_services_share_a_rate_limit(tmp_path: Path) -> None:
         assert limiter.program.wait(HANG_S) == 0, limiter.lines
 
 
-def test_a_worker_that_is_killed_is_followed_by_another_one(served: str, tmp_path: Path) -> None:
+def test_killed_worker_is_replaced(served: str, tmp_path: Path) -> None:
     with running(tmp_path / "one", "examples.elected_worker", served) as one:
         one.says("step 3,")
         with running(tmp_path / "two", "examples.elected_worker", served) as two:

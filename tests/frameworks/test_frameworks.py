@@ -100,7 +100,7 @@ def test_each_process_of_celerys_pool_has_a_client(tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_fixtures_of_pytest_asyncio_work_or_say_what_to_do(tmp_path: Path) -> None:
+def test_pytest_asyncio_fixtures_work_or_give_hint(tmp_path: Path) -> None:
     """They work on the loop of their tests; elsewhere the first request is an error."""
     (tmp_path / "pytest.ini").write_text("[pytest]\nasyncio_default_fixture_loop_scope = function\n")
     tests = Path(__file__).parent / "programs" / "fixtures.py"

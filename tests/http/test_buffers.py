@@ -82,7 +82,7 @@ def test_large_responses_wait_for_readers(kind, continues):
 
 
 @pytest.mark.parametrize("use", [Client.send, lambda client: client.exchange.write(bytes(160_000))])
-def test_largest_account_ends_at_the_limit(kind, use):
+def test_largest_consumer_is_closed_at_limit(kind, use):
     buffers = Buffers(1 << 20)
     large, small = Client(kind, buffers), Client(kind, buffers)
     large.exchange.begin(200)

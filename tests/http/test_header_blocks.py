@@ -90,7 +90,7 @@ def test_invalid_blocks_are_refused(block: bytes) -> None:
 
 @AT_ANY_SPEED
 @given(blocks=st.lists(st.binary(max_size=60), max_size=5))
-def test_any_data_is_a_request_or_refused(blocks: list[bytes]) -> None:
+def test_fuzz_header_blocks(blocks: list[bytes]) -> None:
     reader = HeaderReader()
     try:
         for block in blocks:

@@ -26,7 +26,7 @@ def opened(data: bytes = b"") -> tuple[Http1Connection, Log]:
     return connection, Log(connection).read()
 
 
-def test_requests_of_a_connection_follow_each_other() -> None:
+def test_keep_alive() -> None:
     connection, log = opened(GET)
     for count in range(3):
         log.exchanges[count].reply(200, (("X", "1"),), b"data")
@@ -78,7 +78,7 @@ def test_responses_without_body() -> None:
     assert not connection.is_closed
 
 
-def test_a_client_that_waits_is_told_to_continue() -> None:
+def test_expect_100_continue() -> None:
     connection, log = opened(POST.replace(HOST, HOST + b"Expect: 100-continue\r\n"))
     connection.invite(log.exchanges[0])
     assert connection.output() == b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -165,7 +165,7 @@ def test_invalid_length_ends_the_connection(fields, status):
     assert (connection.output().split()[1], connection.is_closed, log.names) == (status, True, [])
 
 
-def test_a_handler_learns_when_the_client_has_read_enough() -> None:
+def test_handler_is_notified_on_drain() -> None:
     connection, log = opened(GET)
     (exchange,) = log.exchanges
     exchange.begin(200)
@@ -212,7 +212,7 @@ PARTS: Final = st.one_of(
 @AT_ANY_SPEED
 @given(parts=st.lists(PARTS, max_size=8), cuts=st.lists(st.integers(0, 200), max_size=8))
 @example(parts=[POST, b"abcd", GET], cuts=[3, 60, 70])
-def test_any_data_in_any_parts_gives_the_same_events(parts: list[bytes], cuts: list[int]) -> None:
+def test_events_are_independent_of_chunking(parts: list[bytes], cuts: list[int]) -> None:
     data = b"".join(parts)
     outcomes: list[tuple[object, ...]] = []
     for places in ([], cuts):

@@ -123,7 +123,7 @@ def test_5_1_nothing_follows_the_end_of_a_request(code: ErrorCode, frames: bytes
     assert Log(connection).read().names[-1] == "cancelled"
 
 
-def test_a_client_that_waits_is_told_to_continue() -> None:
+def test_expect_100_continue() -> None:
     connection = opened()
     connection.receive(headers(1, *REQUEST, ("expect", "100-continue")), 0.0)
     (exchange,) = Log(connection).read().exchanges
@@ -140,7 +140,7 @@ def test_a_client_that_waits_is_told_to_continue() -> None:
     ]
 
 
-def test_a_response_before_the_end_of_the_request_stops_that() -> None:
+def test_early_response_resets_stream() -> None:
     connection = opened()
     connection.receive(headers(1) + raw(0, 0, 1, b"a"), 0.0)
     log = Log(connection).read()
@@ -292,7 +292,7 @@ def test_a_small_response_does_not_wait_for_a_large_one() -> None:
     assert (0, 1, 3) in [frame[:3] for frame in frames_in(output)]
 
 
-def test_a_handler_learns_when_the_client_has_read_enough() -> None:
+def test_handler_is_notified_on_drain() -> None:
     connection = opened()
     connection.receive(headers(1, ends=True), 0.0)
     log = Log(connection).read()
@@ -338,7 +338,7 @@ def test_responses_wait_while_the_connection_is_blocked() -> None:
     assert not connection.has_more
 
 
-def test_the_client_can_always_send_more() -> None:
+def test_receive_window_is_replenished() -> None:
     connection = opened()
     client = h2.connection.H2Connection()
     client.initiate_connection()
@@ -428,7 +428,7 @@ def test_further_streams_are_refused_but_known_ones_continue() -> None:
     assert len(log.read().exchanges) == STREAMS_MAX + 1
 
 
-def test_limits_count_again_after_a_period_and_after_useful_work() -> None:
+def test_limits_reset_after_period_or_useful_work() -> None:
     connection = opened()
     pings = abuse(http2.IDLE_FRAMES_MAX - 1, lambda _: raw(6, 0, 0, bytes(8)))
     for count in range(3):
@@ -539,7 +539,7 @@ VALID: Final = st.sampled_from(
 
 @AT_ANY_SPEED
 @given(parts=st.lists(st.one_of(FRAMES, VALID, st.binary(max_size=20)), max_size=12))
-def test_no_data_raises_an_error(parts: list[bytes]) -> None:
+def test_fuzz_connection(parts: list[bytes]) -> None:
     connection = opened()
     log = Log(connection)
     for part in parts:
@@ -558,7 +558,7 @@ def test_no_data_raises_an_error(parts: list[bytes]) -> None:
     parts=st.lists(st.one_of(VALID, FRAMES), max_size=8),
     cuts=st.lists(st.integers(0, 400), max_size=8),
 )
-def test_it_does_not_matter_where_data_is_cut(parts: list[bytes], cuts: list[int]) -> None:
+def test_events_are_independent_of_chunking(parts: list[bytes], cuts: list[int]) -> None:
     data = PREFACE + raw(4, 0, 0) + b"".join(parts)
     whole, cut = Http2Connection(lambda: None), Http2Connection(lambda: None)
     whole.receive(data, 0.0)

@@ -292,9 +292,7 @@ def test_close_ends_requests_after_the_grace_period(uvloop: bool) -> None:
     [b"", b"GET / HT", PREFACE[:20], b"POST / HTTP/1.1\r\nHost: test\r\nContent-Length: 9\r\n\r\nabc"],
     ids=["nothing", "headers", "preface", "body"],
 )
-def test_a_client_that_stops_is_disconnected(
-    uvloop: bool, data: bytes, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stalled_client_is_disconnected(uvloop: bool, data: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connection, "IDLE_S", 0.1)
     monkeypatch.setattr(server, "CHECK_EVERY_S", 0.05)
     monkeypatch.setattr(server, "STALL_CHECK_S", 0.05)

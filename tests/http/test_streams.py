@@ -108,7 +108,7 @@ def test_an_invalid_record_after_a_request_closes_the_connection(
     assert pair.wire.is_closed
 
 
-def test_both_sides_know_that_nothing_is_missing(authority: Authority, sock: socket.socket) -> None:
+def test_close_notify_in_both_directions(authority: Authority, sock: socket.socket) -> None:
     pair = Pair(authority, sock)
     pair.stream.close()
     pair.send(b"")
@@ -122,9 +122,7 @@ def test_both_sides_know_that_nothing_is_missing(authority: Authority, sock: soc
 
 @AT_ANY_SPEED
 @given(data=st.binary(min_size=1, max_size=100), greets=st.booleans())
-def test_any_data_is_ignored_or_closes_the_connection(
-    authority: Authority, sock: socket.socket, data: bytes, greets: bool
-) -> None:
+def test_fuzz_tls_stream(authority: Authority, sock: socket.socket, data: bytes, greets: bool) -> None:
     pair = Pair(authority, sock, greets=greets)
     pair.send(data)
     pair.send(bytes(20_000))

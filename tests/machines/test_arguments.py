@@ -58,7 +58,7 @@ def push(replica: Stack[Any], *arguments: object) -> object:
     return carry(kinds.get(key, kinds.get(key[1]))(*arguments))  # type: ignore[misc]
 
 
-def test_type_variables_are_those_of_the_class() -> None:
+def test_type_variables_are_resolved_from_class() -> None:
     animals = Animals("same name")
     assert push(animals, Animal("rex")) == Animal("rex")
     assert animals.items == [Animal("rex")]
@@ -93,6 +93,6 @@ def test_a_subclass_of_an_argument_is_refused() -> None:
         push(Animals("zoo"), Dog("rex"))
 
 
-def test_an_argument_of_another_type_is_named() -> None:
+def test_wrong_argument_type_is_reported() -> None:
     with pytest.raises(InvalidRequest, match=r"^zoo.push: `item.name`: Expected `str`, got `int`$"):
         push(Animals("zoo"), Animal(5))  # type: ignore[arg-type]

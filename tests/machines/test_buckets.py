@@ -10,7 +10,7 @@ import pytest
 from totora.machines.containers.buckets import BUCKETS, Buckets
 
 
-def test_it_is_a_mapping_like_any_other() -> None:
+def test_mapping_interface() -> None:
     """The test compares it with a dictionary over a thousand random changes."""
     chance = random.Random(1)
     plain: dict[str, int] = {}
@@ -36,7 +36,7 @@ def test_it_is_a_mapping_like_any_other() -> None:
     assert len(buckets) == len(plain)
 
 
-def test_it_is_cleared_and_what_is_frozen_is_not() -> None:
+def test_clear_keeps_frozen_view() -> None:
     pairs: list[tuple[str, int]] = [("a", 1), ("b", 2)]
     buckets = Buckets(pairs)
     frozen = buckets.frozen()
@@ -48,7 +48,7 @@ def test_it_is_cleared_and_what_is_frozen_is_not() -> None:
     assert sorted(item for bucket in frozen for item in bucket.items()) == [("a", 1), ("b", 2)]
 
 
-def test_what_is_frozen_stays_as_it_was() -> None:
+def test_frozen_view_is_unchanged_by_writes() -> None:
     """Changes between the parts of a snapshot do not affect it. The next snapshot contains all of them."""
     chance = random.Random(2)
     buckets: Buckets[int] = Buckets((f"key {n}", n) for n in range(500))
@@ -63,7 +63,7 @@ def test_what_is_frozen_stays_as_it_was() -> None:
         assert dict(buckets) != before
 
 
-def test_two_that_are_frozen_at_once_do_not_disturb_each_other() -> None:
+def test_frozen_views_are_independent() -> None:
     """One of the two snapshots may be abandoned before its end."""
     pairs: list[tuple[str, int]] = [("a", 1), ("b", 2)]
     buckets = Buckets(pairs)
@@ -75,7 +75,7 @@ def test_two_that_are_frozen_at_once_do_not_disturb_each_other() -> None:
     assert {k: v for bucket in second for k, v in bucket.items()} == {"a": 3, "b": 2}
 
 
-def test_the_order_follows_from_what_was_done() -> None:
+def test_order_is_deterministic() -> None:
     """Equal histories give equal bytes on every machine, although the hash of a string differs between processes."""
     one: Buckets[int] = Buckets((f"key {n}", n) for n in range(100))
     other: Buckets[int] = Buckets(one.items())

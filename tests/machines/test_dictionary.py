@@ -100,7 +100,7 @@ def changes(one: Dictionary, since: int, prefix: str = "") -> Any:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_it_is_what_a_plain_dictionary_would_be(seed: int) -> None:
+def test_matches_dict_model(seed: int) -> None:
     """The commands are put, swap and delete.
 
     Keys expire, and pages and changes are read. The same is tested after a restore from a snapshot.
@@ -133,7 +133,7 @@ def test_changes_begin_after_the_revision() -> None:
     assert [item.key for item in one.changes_since.direct(1)[1]] == ["b", "c"]
 
 
-def test_an_answer_holds_so_many_items_and_so_many_bytes() -> None:
+def test_response_is_limited_in_items_and_bytes() -> None:
     one = Dictionary()
     for number in range(PAGE_MAX + 1):
         one.put.direct(f"{number:05}", b"")
@@ -156,7 +156,7 @@ def few_changes(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("few_changes")
-def test_changes_are_remembered_up_to_a_bound_and_one_knows_which() -> None:
+def test_change_history_is_bounded() -> None:
     one = Dictionary()
     for number in range(3 * CHANGES_MAX):
         one.put.direct(f"{number % 7}", b"")
@@ -172,7 +172,7 @@ def test_changes_are_remembered_up_to_a_bound_and_one_knows_which() -> None:
 
 
 @pytest.mark.usefixtures("few_changes")
-def test_who_watches_for_what_does_not_change_is_not_left_behind() -> None:
+def test_idle_watch_keeps_advancing() -> None:
     """Other keys may change any number of times. The watcher gets a new position before its old one is forgotten."""
     one = Dictionary()
     seen = 0
@@ -220,7 +220,7 @@ def test_keys_stay_in_order(first: list[str], then: list[tuple[str, bool]], star
 @given(
     st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 9), st.sampled_from(["put", "drop", "pass"])))
 )
-def test_what_ends_ends_in_order_and_once(steps: list[tuple[str, int, str]]) -> None:
+def test_keys_expire_once_in_order(steps: list[tuple[str, int, str]]) -> None:
     model: dict[str, int] = {}
     deadlines: Deadlines[str] = Deadlines({})
     age_ns = 0

@@ -35,7 +35,7 @@ def keep(holder: LeaseHolder, *leases: int) -> list[int]:
 # -- deadlines
 
 
-def test_what_is_put_off_ends_at_its_last_end_alone() -> None:
+def test_only_latest_deadline_fires() -> None:
     deadlines = Deadlines[str]({"a": 3, "b": 2, "c": 2})
     deadlines.put("a", 1)
     deadlines.put("b", 5)
@@ -47,7 +47,7 @@ def test_what_is_put_off_ends_at_its_last_end_alone() -> None:
     assert deadlines.earliest() is None
 
 
-def test_ends_that_are_put_off_for_ever_cost_no_memory() -> None:
+def test_repeated_rescheduling_uses_bounded_memory() -> None:
     """Old deadlines are removed even if an entry with an earlier deadline is before them."""
     ends = {"soon": 1}
     deadlines = Deadlines(ends)
@@ -61,7 +61,7 @@ def test_ends_that_are_put_off_for_ever_cost_no_memory() -> None:
 # -- leases
 
 
-def test_a_lease_ends_when_its_owner_was_not_heard_of_for_so_long() -> None:
+def test_lease_expires_without_renewal() -> None:
     locks = Locks()
     lease, _ = locks.enter.direct("x", TTL_NS)
     pass_time(locks, 6)
@@ -76,7 +76,7 @@ def test_a_lease_ends_when_its_owner_was_not_heard_of_for_so_long() -> None:
     assert not end(locks, lease)
 
 
-def test_a_lease_lasts_for_longer_than_nothing() -> None:
+def test_lease_duration_must_be_positive() -> None:
     locks = Locks()
     with pytest.raises(ValueError, match="longer than nothing"):
         locks.enter.direct("x", 0)
@@ -108,7 +108,7 @@ def a_machine() -> tuple[Objects, Locks, Queue, Barriers]:
     return Objects([locks, jobs, barriers]), locks, jobs, barriers
 
 
-def test_a_replica_from_a_snapshot_goes_on_alike() -> None:
+def test_restored_replica_behaves_identically() -> None:
     """The same leases end at the same age, and the same clients are next."""
     first, second = a_machine(), a_machine()
     machine, locks, jobs, barriers = first
@@ -138,7 +138,7 @@ def test_a_replica_from_a_snapshot_goes_on_alike() -> None:
 # -- locks
 
 
-def test_a_lock_goes_to_whoever_came_first() -> None:
+def test_lock_is_fifo() -> None:
     locks = Locks()
     leases = [locks.enter.direct("x", TTL_NS, note=name)[0] for name in ("ann", "bob", "cleo", "dan")]
     assert locks.holders.direct("x") == [Holder(leases[0], "ann")]
@@ -152,7 +152,7 @@ def test_a_lock_goes_to_whoever_came_first() -> None:
     assert leases == sorted(leases), "tokens rise"
 
 
-def test_a_room_is_gone_with_the_last_who_was_in_it() -> None:
+def test_unused_lock_is_deleted() -> None:
     locks = Locks()
     leases = [locks.enter.direct("x", TTL_NS)[0] for _ in range(3)]
     for lease in leases:
@@ -162,7 +162,7 @@ def test_a_room_is_gone_with_the_last_who_was_in_it() -> None:
     assert locks.enter.direct("x", TTL_NS, limit=2)[1], "so it may have other places now"
 
 
-def test_who_would_have_to_wait_may_go() -> None:
+def test_nonblocking_acquire() -> None:
     locks = Locks()
     locks.enter.direct("x", TTL_NS)
     before = locks.leases.last
@@ -171,7 +171,7 @@ def test_who_would_have_to_wait_may_go() -> None:
     assert locks.enter.direct("y", TTL_NS, wait=False) == (before + 1, True)
 
 
-def test_a_semaphore_has_so_many_places() -> None:
+def test_semaphore_limits_holders() -> None:
     locks = Locks()
     entered = [locks.enter.direct("x", TTL_NS, limit=2) for _ in range(4)]
     assert [is_inside for _, is_inside in entered] == [True, True, False, False]
@@ -183,7 +183,7 @@ def test_a_semaphore_has_so_many_places() -> None:
         locks.enter.direct("y", TTL_NS, limit=0)
 
 
-def test_whoever_observes_is_told_of_changes_alone() -> None:
+def test_observer_sees_only_changes() -> None:
     locks = Locks()
     with pytest.raises(NotYet):
         locks.next_holders.direct("x", [])
@@ -199,7 +199,7 @@ def test_whoever_observes_is_told_of_changes_alone() -> None:
 # -- queues
 
 
-def test_jobs_go_out_in_their_order_to_those_who_came_first() -> None:
+def test_jobs_and_workers_are_fifo() -> None:
     jobs = Queue()
     first, nothing = jobs.take.direct(TTL_NS)
     second, _ = jobs.take.direct(TTL_NS)
@@ -216,7 +216,7 @@ def test_jobs_go_out_in_their_order_to_those_who_came_first() -> None:
     assert jobs.take.direct(TTL_NS, wait=False) == (0, None)
 
 
-def test_a_job_whose_worker_is_gone_is_the_next() -> None:
+def test_job_of_dead_worker_is_redelivered_first() -> None:
     jobs = Queue()
     for value in (b"a", b"b", b"c"):
         jobs.put.direct(value)
@@ -231,7 +231,7 @@ def test_a_job_whose_worker_is_gone_is_the_next() -> None:
     assert jobs.take.direct(TTL_NS)[1] == Job(3, b"c", 1)
 
 
-def test_a_worker_who_goes_while_it_waits_gets_nothing() -> None:
+def test_departed_worker_gets_no_job() -> None:
     jobs = Queue()
     gone, _ = jobs.take.direct(TTL_NS)
     there, _ = jobs.take.direct(TTL_NS)
@@ -241,7 +241,7 @@ def test_a_worker_who_goes_while_it_waits_gets_nothing() -> None:
     assert not jobs.done.direct(gone)
 
 
-def test_a_lease_of_something_else_ends_no_job() -> None:
+def test_unrelated_lease_cannot_finish_job() -> None:
     locks, jobs = Locks(), Queue()
     Objects([locks, jobs])
     lease, _ = locks.enter.direct("x", TTL_NS)
@@ -252,7 +252,7 @@ def test_a_lease_of_something_else_ends_no_job() -> None:
 # -- barriers
 
 
-def test_a_barrier_opens_for_those_who_are_there() -> None:
+def test_barrier_releases_waiting_parties() -> None:
     barriers = Barriers()
     first, opened = barriers.arrive.direct("b", 2, TTL_NS)
     assert not opened
@@ -267,7 +267,7 @@ def test_a_barrier_opens_for_those_who_are_there() -> None:
     assert barriers.through == {}
 
 
-def test_who_dies_at_a_barrier_counts_no_more() -> None:
+def test_dead_party_leaves_barrier() -> None:
     barriers = Barriers()
     barriers.arrive.direct("b", 3, TTL_NS)
     barriers.arrive.direct("b", 3, 2 * TTL_NS)
@@ -282,5 +282,5 @@ def test_who_dies_at_a_barrier_counts_no_more() -> None:
 
 
 @pytest.mark.parametrize("kind", [Locks, Queue, Barriers])
-def test_an_object_without_leases_has_no_time(kind: type[Replicated]) -> None:
+def test_no_deadline_without_leases(kind: type[Replicated]) -> None:
     assert Objects([kind()]).next_deadline() is None

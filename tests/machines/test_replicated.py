@@ -65,7 +65,7 @@ def attached(*replicas: Replicated) -> Objects:
 # -- state and calls
 
 
-def test_state_begins_with_what_the_class_says_or_with_nothing() -> None:
+def test_initial_state_is_default_or_empty() -> None:
     one, other = Store(), Store()
     assert (one.stock, one.seen, one.last, one.rounds, len(one.prices)) == ({}, set(), None, 7, 0)
     one.stock["pear"] = 1
@@ -74,7 +74,7 @@ def test_state_begins_with_what_the_class_says_or_with_nothing() -> None:
     assert other.shelf == Shelf([])
 
 
-def test_a_call_travels_with_its_places_names_and_defaults() -> None:
+def test_call_encodes_positional_keyword_and_default_arguments() -> None:
     store = Store()
     machine = attached(store)
     assert store.add.wait("pear", price=0.5) == 1
@@ -87,7 +87,7 @@ def test_a_call_travels_with_its_places_names_and_defaults() -> None:
     assert Store.add.__doc__ == "Put some in."
 
 
-def test_wrong_arguments_are_refused_where_the_call_is_made() -> None:
+def test_wrong_arguments_fail_at_call_site() -> None:
     store: Any = Store()
     attached(store)
     with pytest.raises(TypeError):
@@ -117,7 +117,7 @@ def test_objects_of_one_class_have_names() -> None:
         Objects([Store(), Store()])
 
 
-def test_what_is_returned_is_no_part_of_the_state() -> None:
+def test_result_does_not_alias_state() -> None:
     store = Store()
     machine = attached(store)
     store.add.wait("pear", price=1.0)
@@ -136,7 +136,7 @@ def test_an_object_belongs_to_one_caller() -> None:
         attached(store)
 
 
-def test_how_a_call_is_made_is_said_before_it() -> None:
+def test_using_sets_call_options() -> None:
     store = Store()
     attached(store)
     assert store.left.using(timeout_s=1.0).wait("pear") == 0
@@ -166,7 +166,7 @@ def test_equal_states_give_equal_checksums() -> None:
     assert parts(Objects([one])) != parts(Objects([other]))
 
 
-def test_a_snapshot_is_of_the_moment_at_which_it_was_taken_and_is_restored() -> None:
+def test_snapshot_is_point_in_time() -> None:
     store = Store()
     machine = Objects([store])
     for number in range(100):
@@ -202,7 +202,7 @@ def test_a_class_may_gain_attributes() -> None:
     assert (new.stock, new.weight) == ({"pear": 1}, 5)
 
 
-def test_a_snapshot_of_an_object_that_is_not_there_is_refused() -> None:
+def test_snapshot_of_unknown_object_is_refused() -> None:
     with pytest.raises(ConfigurationError, match="holds an object 'other': add it to objects="):
         Objects([Smaller("it")]).restore(Objects([Smaller("other")]).snapshot())
 
@@ -378,12 +378,12 @@ def no_object() -> object:
         (has_field, "Bad.items is a dataclass field: leave out"),
     ],
 )
-def test_a_bad_class_is_refused_with_its_remedy(make: Callable[[], object], why: str) -> None:
+def test_invalid_class_is_rejected_with_hint(make: Callable[[], object], why: str) -> None:
     with pytest.raises(ConfigurationError, match=why):
         make()
 
 
-def test_an_object_that_fails_in_time_keeps_no_other_from_being_told() -> None:
+def test_pass_time_error_does_not_affect_other_objects() -> None:
     class Broken(Replicated):
         value: int
 

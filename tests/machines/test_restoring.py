@@ -22,7 +22,7 @@ from totora.machines.snapshots import scan
 
 
 @pytest.mark.parametrize("first", CONTAINERS)
-def test_a_shared_object_stays_one(first):
+def test_shared_object_keeps_identity(first):
     put, get = CONTAINERS[first]
     kinds = itertools.cycle([(Booking, Booking), (list[int], list), (set[str], set), (dict[str, int], dict)])
     for (other_put, other_get), (hint, make) in zip(CONTAINERS.values(), kinds, strict=False):
@@ -37,7 +37,7 @@ def test_a_shared_object_stays_one(first):
 
 
 @pytest.mark.parametrize("make", [make_dataclass, msgspec.defstruct])
-def test_a_frozen_record_that_compares_by_identity_stays_one(make):
+def test_frozen_record_keeps_identity(make):
     row = make("Row", [("id", int)], frozen=True, eq=False)
     copy, _ = restart(holder(rows=(list[row], [first := row(1)]), first=(row | None, first)))
     assert copy.first in copy.rows
@@ -155,7 +155,7 @@ class Summer(tzinfo):
         (tuple[Guest, set[Guest]], (ann := Guest("Ann"), {ann}), "[0] and Shop.rows[...][1][...] are one"),
     ],
 )
-def test_a_loss_is_named(hint, value, loss):
+def test_data_loss_is_reported(hint, value, loss):
     _, (found,) = restart(holder(rows=(list[hint], [value])))
     assert found.startswith("Shop.rows[...]")
     assert loss in found

@@ -46,7 +46,7 @@ def restored(old: Replicated, new: ReplicatedT, version: int | None = None) -> R
     return new
 
 
-def test_a_snapshot_is_what_55eaf35_makes_of_the_same_state() -> None:
+def test_snapshot_matches_55eaf35() -> None:
     """Nodes of both releases share their snapshots. The expected digest was computed with that release."""
     store = Store()
     for number in range(5_000):
@@ -94,7 +94,7 @@ class Lighter(Replicated, removed={"weight": 2}):
     def add(self, sku: str) -> None: ...
 
 
-def test_a_renamed_attribute_keeps_its_content_and_its_place_in_snapshots() -> None:
+def test_renamed_attribute_keeps_content_and_stored_name() -> None:
     """Therefore programs with either name can use and compare each other's snapshots."""
     old, new = Stock("it"), Renamed("it")
     old.stock = new.items = {"pear": 3}
@@ -103,7 +103,7 @@ def test_a_renamed_attribute_keeps_its_content_and_its_place_in_snapshots() -> N
     assert restored(new, Stock("it")).stock == {"pear": 3}
 
 
-def test_a_snapshot_from_before_the_name_was_declared_is_read_too() -> None:
+def test_snapshot_from_before_rename_is_read() -> None:
     class Undeclared(Replicated):
         items: dict[str, int]
 
@@ -122,7 +122,7 @@ class Smaller(Replicated):
     def add(self, sku: str) -> None: ...
 
 
-def test_an_attribute_that_is_gone_must_be_declared() -> None:
+def test_removed_attribute_must_be_declared() -> None:
     old = Stock("it")
     old.stock = {"pear": 3}
     with pytest.raises(
@@ -133,13 +133,13 @@ def test_an_attribute_that_is_gone_must_be_declared() -> None:
     assert restored(old, Lighter("it")).stock == {"pear": 3}
 
 
-def test_an_empty_attribute_may_go_without_a_word() -> None:
+def test_empty_attribute_can_be_removed_undeclared() -> None:
     old = Stock("it")
     old.weight = 0
     assert restored(old, Renamed("it")).items == {}
 
 
-def test_members_that_still_need_a_removed_attribute_get_no_snapshot_without_it() -> None:
+def test_snapshot_keeps_attribute_that_members_still_need() -> None:
     """This applies until all members run the version without the attribute."""
     machine = Objects([Lighter("it")])
     assert program_of(machine.signature.version) == 2
@@ -158,7 +158,7 @@ class Larger(Stock):
         self.notes.append(text)
 
 
-def test_a_program_takes_snapshots_of_a_later_one_until_that_is_in_force() -> None:
+def test_newer_snapshot_is_accepted_until_activation() -> None:
     """Attributes that this program does not know are dropped. After its upgrade they have their initial value."""
     new = Larger("it")
     new.stock = {"pear": 3}
@@ -198,12 +198,12 @@ def removed_in_use() -> object:
         (removed_in_use, r"Bad\.stock is said to be renamed or removed, and is used"),
     ],
 )
-def test_a_declaration_that_cannot_be_true_is_refused(make: Callable[[], object], why: str) -> None:
+def test_invalid_declaration_is_rejected(make: Callable[[], object], why: str) -> None:
     with pytest.raises(ConfigurationError, match=why):
         make()
 
 
-def test_all_names_but_those_of_methods_are_free() -> None:
+def test_only_method_names_are_reserved() -> None:
     """This includes names that 55eaf35 used internally."""
 
     class Document(Replicated):
@@ -254,7 +254,7 @@ class Loose(Replicated):
     def add(self) -> None: ...
 
 
-def test_types_that_cannot_be_written_down_are_known_before_there_is_a_value() -> None:
+def test_unserializable_types_are_detected_early() -> None:
     troubles = Objects([Loose()]).signature.troubles
     assert [trouble.partition(" may contain")[0].partition(" is a")[0] for trouble in troubles] == [
         "Loose.people",
@@ -289,7 +289,7 @@ def test_a_snapshot_that_could_not_be_restored_names_the_attribute(size: int) ->
         machine.snapshot()
 
 
-def test_the_length_that_an_annotation_asks_for_is_that_of_the_whole_value() -> None:
+def test_length_constraint_applies_to_whole_value() -> None:
     class Long(Replicated):
         numbers: Annotated[list[int], msgspec.Meta(min_length=300_000)] = [0] * 300_000
 
@@ -347,7 +347,7 @@ class Attentive(Replicated):
         self.stock["pear"] += 1
 
 
-def test_an_attribute_that_a_command_changes_is_missed_in_the_next_snapshot() -> None:
+def test_changed_unannotated_attribute_fails_snapshot() -> None:
     attentive = Attentive()
     machine = Objects([attentive])
     for _ in range(50):
@@ -361,7 +361,7 @@ def test_an_attribute_that_a_command_changes_is_missed_in_the_next_snapshot() ->
         machine.snapshot()
 
 
-def test_an_attribute_that_a_command_makes_is_missed_too() -> None:
+def test_new_unannotated_attribute_fails_snapshot() -> None:
     """This does not apply to the values of cached properties."""
 
     class Careless(Replicated):
@@ -388,7 +388,7 @@ def test_an_attribute_that_a_command_makes_is_missed_too() -> None:
         machine.snapshot()
 
 
-def test_commands_are_watched_again_after_a_snapshot() -> None:
+def test_attribute_tracking_resumes_after_snapshot() -> None:
     class Late(Replicated):
         def __init__(self) -> None:
             super().__init__()
@@ -411,7 +411,7 @@ def test_commands_are_watched_again_after_a_snapshot() -> None:
         machine.snapshot()
 
 
-def test_an_object_that_was_not_initialized_says_so() -> None:
+def test_uninitialized_object_is_reported() -> None:
     class Hasty(Replicated):
         total: int
 

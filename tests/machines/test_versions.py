@@ -44,7 +44,7 @@ def codec(machine: object) -> EntryCodec[object]:
     return EntryCodec(signature.command, signature.since)
 
 
-def test_the_types_of_commands_say_since_when_they_are() -> None:
+def test_command_types_declare_versions() -> None:
     """A field named `since` has no effect."""
     signature = signature_of(Bank)
     assert (signature.version, signature.since) == (3, {Withdraw: 2})
@@ -56,7 +56,7 @@ def test_programs_of_two_versions_have_one_fingerprint() -> None:
     assert codec(Bank).fingerprint != EntryCodec(signature_of(Bank).command).fingerprint
 
 
-def test_a_later_command_is_none_before_its_version_is_in_force() -> None:
+def test_new_command_is_invalid_before_activation() -> None:
     entries = codec(Bank)
     with pytest.raises(VersionTooNew, match="of version 2 of the state machine") as raised:
         entries.encode(Withdraw(5))
@@ -87,7 +87,7 @@ class Shop(Replicated):
         self.stock[sku] = self.program_version
 
 
-def test_objects_may_be_added_later_with_all_that_they_need() -> None:
+def test_objects_can_be_added_in_later_version() -> None:
     """This includes the leases that a lock needs. A program without these objects accepts snapshots of a program with them."""
     shop = Shop()
     old, new = Objects([shop]), Objects([Shop(), Since(2, Dict(int, "prices"), Locks("locks"))])
@@ -102,7 +102,7 @@ def test_objects_may_be_added_later_with_all_that_they_need() -> None:
         old.restore(new.snapshot())
 
 
-def test_an_object_alone_is_of_the_latest_version() -> None:
+def test_standalone_object_uses_latest_version() -> None:
     class Both(Replicated):
         @command(changed=4)
         def which(self) -> int:

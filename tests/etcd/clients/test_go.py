@@ -29,7 +29,7 @@ def built() -> None:
         ("transactions", "transactions: nothing is lost\n"),
     ],
 )
-def test_the_package_concurrency(program: str, printed: str, cluster: Cluster) -> None:
+def test_concurrency_package(program: str, printed: str, cluster: Cluster) -> None:
     ended = subprocess.run(
         [GO_CLIENTS, program, "-endpoints", cluster.endpoints],
         capture_output=True,

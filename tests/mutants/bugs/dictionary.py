@@ -17,7 +17,7 @@ BUGS: Final = (
         [(Dictionary.put.function, "if revision != (0 if item is None else item.revision):", "if False:")],
         violates=["the dictionary is linearizable"],
         workload="dict",
-        tests=["test_it_is_what_a_plain_dictionary_would_be"],
+        tests=["test_matches_dict_model"],
     ),
     Bug(
         "end_of_a_former_value_kept",
@@ -26,7 +26,7 @@ BUGS: Final = (
         [(Dictionary._put, "elif former.end_ns and not end_ns:", "elif False:")],
         violates=["an item without a time to live does not expire", "all dictionaries are the same"],
         workload="dict",
-        tests=["test_it_is_what_a_plain_dictionary_would_be"],
+        tests=["test_matches_dict_model"],
     ),
     Bug(
         "ends_forgotten_at_a_restart",
@@ -35,7 +35,7 @@ BUGS: Final = (
         [(Dictionary.prepare, "if item.end_ns", "if False")],
         violates=["the dictionary is linearizable", "all dictionaries are the same"],
         workload="dict",
-        tests=["test_it_is_what_a_plain_dictionary_would_be"],
+        tests=["test_matches_dict_model"],
     ),
     Bug(
         "change_told_twice",

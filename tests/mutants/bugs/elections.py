@@ -125,7 +125,7 @@ BUGS: Final = (
         "paper 5.2",
         [(election.on_vote_accepted, "and response.term == state.current_term", "")],
         violates=["BecomeLeader"],
-        tests=["test_5_1_an_answer_of_a_stale_term_changes_nothing"],
+        tests=["test_5_1_stale_response_is_ignored"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -145,7 +145,7 @@ BUGS: Final = (
             )
         ],
         violates=["BecomeLeader"],
-        tests=["test_9_6_pre_votes_that_come_after_the_election_began_do_not_count"],
+        tests=["test_9_6_late_pre_votes_are_ignored"],
     ),
     Bug(
         "own_vote_counted_before_it_is_durable",
@@ -182,7 +182,7 @@ BUGS: Final = (
             )
         ],
         violates=["BecomeLeader"],
-        tests=["test_5_1_a_server_that_hears_of_a_higher_term_in_a_response_follows"],
+        tests=["test_5_1_higher_term_in_response_converts_to_follower"],
     ),
     Bug(
         "vote_asked_for_with_the_committed_log",
@@ -196,7 +196,7 @@ BUGS: Final = (
             )
         ],
         violates=["RequestVote"],
-        tests=["test_5_2_a_candidate_enters_the_next_term_votes_for_itself_and_asks_everyone"],
+        tests=["test_5_2_candidate_increments_term_and_requests_votes"],
     ),
     Bug(
         "refused_pre_vote_teaches_no_term",
@@ -218,7 +218,7 @@ BUGS: Final = (
             )
         ],
         violates=["not within N virtual seconds"],
-        tests=["test_5_2_a_candidate_whose_election_ends_without_a_leader_stands_again"],
+        tests=["test_5_2_candidate_retries_after_timeout"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -232,7 +232,7 @@ BUGS: Final = (
                 "if isinstance(state.role, Follower): state.role.heard_ns = state.now",
             )
         ],
-        tests=["test_9_6_a_pre_vote_is_given_to_any_number_and_changes_nothing"],
+        tests=["test_9_6_granting_pre_votes_changes_no_state"],
     ),
     Bug(
         "pre_vote_request_restarts_the_timer",
@@ -245,21 +245,21 @@ BUGS: Final = (
                 "state.role.deadline_ns = state.election_deadline()",
             )
         ],
-        tests=["test_9_6_being_asked_is_no_sign_of_a_leader"],
+        tests=["test_9_6_pre_vote_request_is_not_leader_contact"],
     ),
     Bug(
         "vote_while_a_leader_is_heard",
         "A server that hears from a leader grants no vote.",
         "thesis 4.2.3",
         [(election.hears_leader, "state.now - heard_ns < state.settings.election_min_ns", "False")],
-        tests=["test_5_2_no_vote_is_given_while_a_leader_is_heard"],
+        tests=["test_5_2_vote_is_refused_while_leader_is_active"],
     ),
     Bug(
         "higher_term_ignored",
         "A server adopts every higher term.",
         "paper 5.1",
         [(transitions.follow, "if term > state.current_term:", "if term > state.current_term + 100:")],
-        tests=["test_5_1_a_server_that_hears_of_a_higher_term_in_a_call_follows"],
+        tests=["test_5_1_higher_term_in_request_converts_to_follower"],
     ),
     Bug(
         "leader_stays_without_a_majority",
@@ -272,6 +272,6 @@ BUGS: Final = (
                 "if False:",
             )
         ],
-        tests=["test_a_leader_that_no_majority_answers_gives_way"],
+        tests=["test_leader_without_quorum_steps_down"],
     ),
 )

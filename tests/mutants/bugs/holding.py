@@ -30,7 +30,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        tests=["test_a_replica_from_a_snapshot_goes_on_alike"],
+        tests=["test_restored_replica_behaves_identically"],
         workload="holding",
     ),
     Bug(
@@ -38,7 +38,7 @@ BUGS: Final = (
         "A lease lasts for as long as its owner is heard of.",
         "Gray and Cheriton 1989",
         [(Leases._renew, "self._deadlines.put(lease, self.log_age_ns + self.ttls[lease])", "pass")],
-        tests=["test_a_lease_ends_when_its_owner_was_not_heard_of_for_so_long"],
+        tests=["test_lease_expires_without_renewal"],
         workload="holding",
     ),
     Bug(
@@ -65,7 +65,7 @@ BUGS: Final = (
         "A lock goes to whoever came first, so that tokens rise.",
         "fencing tokens",
         [(Locks.lease_ended, "self._queues[name].popleft()", "room.waiting.popitem()")],
-        tests=["test_a_lock_goes_to_whoever_came_first"],
+        tests=["test_lock_is_fifo"],
         workload="holding",
     ),
     Bug(
@@ -73,7 +73,7 @@ BUGS: Final = (
         "So many are inside at a time, and no more.",
         "design/holding.md",
         [(Locks.lease_ended, "len(room.inside) < room.limit", "len(room.inside) <= room.limit")],
-        tests=["test_a_lock_goes_to_whoever_came_first"],
+        tests=["test_lock_is_fifo"],
         workload="holding",
     ),
     Bug(
@@ -81,7 +81,7 @@ BUGS: Final = (
         "A job is given to one worker at a time.",
         "design/holding.md",
         [(Queue._deal, "jobs.popleft()", "next(iter(jobs._items.items()))")],
-        tests=["test_jobs_go_out_in_their_order_to_those_who_came_first"],
+        tests=["test_jobs_and_workers_are_fifo"],
         workload="holding",
     ),
     Bug(
@@ -89,7 +89,7 @@ BUGS: Final = (
         "A job ends by being done alone.",
         "design/holding.md",
         [(Queue.lease_ended, "self._returned.append(job, None)", "self.pop(job)")],
-        tests=["test_a_job_whose_worker_is_gone_is_the_next"],
+        tests=["test_job_of_dead_worker_is_redelivered_first"],
         workload="holding",
     ),
     Bug(
@@ -105,7 +105,7 @@ BUGS: Final = (
         "No participant passes the barrier before all have arrived.",
         "design/holding.md",
         [(Barriers.arrive.function, "if len(gate.arrived) < size:", "if len(gate.arrived) < size - 1:")],
-        tests=["test_a_barrier_opens_for_those_who_are_there"],
+        tests=["test_barrier_releases_waiting_parties"],
         workload="holding",
     ),
     Bug(

@@ -23,7 +23,7 @@ BUGS: Final = (
             )
         ],
         tests=[
-            "test_6_4_1_a_lease_counts_from_when_the_round_left",
+            "test_6_4_1_lease_starts_when_round_is_sent",
             "test_lease_under_pause_of_clocks_that_drift",
         ],
         unlikely="The responses must be slow and a successor must be elected in that moment.",
@@ -49,7 +49,7 @@ BUGS: Final = (
         "thesis 6.4.1",
         [(leases.holds_lease, "lease.length_ns * used // whole", "lease.length_ns * used // used")],
         tests=[
-            "test_6_4_1_a_part_of_the_lease_is_left_to_clocks_that_drift",
+            "test_6_4_1_lease_allows_for_clock_drift",
             "test_lease_under_pause_of_clocks_that_drift",
         ],
         unlikely="The leader's clock must be slow, its voters' clocks fast, and a read must arrive in that moment.",
@@ -60,7 +60,7 @@ BUGS: Final = (
         "thesis 6.4.1",
         [(leases._is_granted, "progress.acked_round >= asked_round", "asked_round")],
         violates=["Lease"],
-        tests=["test_6_4_1_a_majority_grants_it"],
+        tests=["test_6_4_1_lease_requires_majority"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -76,7 +76,7 @@ BUGS: Final = (
         "Leases are used only after the entry that enables them is committed.",
         "paper 6",
         [(leases._leasehold, "min(", "max(")],
-        tests=["test_6_4_1_a_lease_counts_once_its_entry_is_committed"],
+        tests=["test_6_4_1_lease_applies_once_committed"],
         unlikely="A voter must restart between its consent and the commit.",
     ),
     Bug(
@@ -91,7 +91,7 @@ BUGS: Final = (
             )
         ],
         tests=[
-            "test_6_4_1_who_granted_a_lease_votes_for_nobody_before_it_is_over",
+            "test_6_4_1_voter_refuses_votes_during_lease",
             "test_lease_under_pause_of_an_order_to_stand",
         ],
         unlikely="Candidates wait for leases that they granted themselves, which end at about the same time.",
@@ -101,7 +101,7 @@ BUGS: Final = (
         "A voter that granted a lease does not start an election until the lease has ended.",
         "thesis 6.4.1",
         [(election.election_timeout, "if free_ns(state) > state.now:", "if free_ns(state) < 0:")],
-        tests=["test_6_4_1_nor_does_it_stand_itself"],
+        tests=["test_6_4_1_voter_does_not_campaign_during_lease"],
         unlikely="Voters that wait refuse the candidate, so it must have lost its connections long before them.",
     ),
     Bug(
@@ -110,7 +110,7 @@ BUGS: Final = (
         "raft-rs#234",
         [(State.__init__, "unknown_until_ns=now + longest_ns", "unknown_until_ns=now")],
         tests=[
-            "test_6_4_1_a_server_that_starts_anew_waits_for_what_it_may_have_granted",
+            "test_6_4_1_restarted_server_waits_out_lease",
             "test_lease_under_pause_of_voters_that_start_anew",
         ],
         unlikely="A majority must restart within one lease.",
@@ -123,7 +123,7 @@ BUGS: Final = (
             (transfer._ask, "give_up(leader)", "_ = give_up"),
             (leases.asked_ns, "0 if transfer is not None and transfer.asked else ", ""),
         ],
-        tests=["test_6_4_1_a_leader_gives_its_lease_up_before_it_tells_another_to_stand"],
+        tests=["test_6_4_1_leader_drops_lease_before_timeout_now"],
         unlikely="The old leader must not hear of its successor for a while.",
     ),
     Bug(
@@ -132,7 +132,7 @@ BUGS: Final = (
         "raft-rs#234",
         [(leases.may_vote, "consent >= granted.to", "consent[0] >= granted.to[0]")],
         tests=[
-            "test_6_4_1_a_late_consent_is_none_to_later_leases",
+            "test_6_4_1_stale_transfer_does_not_override_newer_lease",
             "test_lease_under_pause_of_an_order_to_stand",
         ],
         unlikely="TimeoutNow must arrive after the transfer was abandoned, and the leader must have a lease again.",
@@ -142,7 +142,7 @@ BUGS: Final = (
         "A voter's consent counts only after its log contains the entry that enables leases.",
         "thesis 6.4.1",
         [(leases._is_granted, "progress.match_index >= lease.index", "lease.index >= 0")],
-        tests=["test_6_4_1_a_voter_that_lacks_the_entry_does_not_count"],
+        tests=["test_6_4_1_voter_without_lease_entry_does_not_count"],
         unlikely="One of the few voters that granted a lease must lack the entry and restart before it receives it.",
     ),
 )

@@ -25,7 +25,7 @@ BUGS: Final = (
                 "for member in state.configuration.members if member.id in state.configuration.voters",
             )
         ],
-        tests=["test_a_learner_counts"],
+        tests=["test_learner_blocks_activation"],
         unlikely=ONE,
     ),
     Bug(
@@ -39,7 +39,7 @@ BUGS: Final = (
                 "common_version(state)",
             )
         ],
-        tests=["test_a_version_never_falls"],
+        tests=["test_version_never_decreases"],
         unlikely=ONE,
     ),
     Bug(
@@ -47,7 +47,7 @@ BUGS: Final = (
         "A member that is not connected counts with the version that it had.",
         "design/machine-versions.md",
         [(Raft._dispatch, "state.machine_versions.pop(event.peer, None)", "pass")],
-        tests=["test_who_cannot_be_reached_may_come_back_as_it_was"],
+        tests=["test_unreachable_member_blocks_activation"],
         unlikely=ONE,
     ),
     Bug(
@@ -61,7 +61,7 @@ BUGS: Final = (
                 "pass",
             )
         ],
-        tests=["test_who_knows_an_older_machine_takes_nothing_of_a_later_one"],
+        tests=["test_old_member_rejects_newer_entries"],
         unlikely=ONE,
     ),
     Bug(

@@ -39,7 +39,7 @@ BUGS: Final = (
         "paper 6",
         [(Configuration.joint, "voters_old=self.voters", "voters_old=frozenset()")],
         violates=["Configuration"],
-        tests=["test_6_a_new_voter_learns_the_log_then_both_majorities_agree"],
+        tests=["test_6_new_voter_catches_up_before_joint_consensus"],
     ),
     Bug(
         "joint_consensus_of_the_new_set_twice",
@@ -47,7 +47,7 @@ BUGS: Final = (
         "paper 6",
         [(Configuration.joint, "voters_old=self.voters", "voters_old=voters")],
         violates=["Configuration"],
-        tests=["test_6_a_new_voter_learns_the_log_then_both_majorities_agree"],
+        tests=["test_6_new_voter_catches_up_before_joint_consensus"],
     ),
     Bug(
         "old_majority_not_asked_for_a_commit",
@@ -106,7 +106,7 @@ BUGS: Final = (
         "thesis 4.2.1",
         [(election.election_timeout, "if not state.may_stand:", "if False:")],
         violates=["Timeout"],
-        tests=["test_6_a_learner_never_stands"],
+        tests=["test_6_learner_never_campaigns"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -130,7 +130,7 @@ BUGS: Final = (
         "paper 6",
         [(membership.advance_change, "_append(state, leader, configuration.settled())", "return")],
         violates=["not within N virtual seconds"],
-        tests=["test_6_a_new_voter_learns_the_log_then_both_majorities_agree"],
+        tests=["test_6_new_voter_catches_up_before_joint_consensus"],
     ),
     Bug(
         "change_of_an_earlier_leader_dropped",
@@ -144,7 +144,7 @@ BUGS: Final = (
             )
         ],
         violates=["not within N virtual seconds"],
-        tests=["test_6_a_new_leader_carries_the_change_on"],
+        tests=["test_6_new_leader_completes_change"],
     ),
     Bug(
         "removed_leader_stays",
@@ -152,7 +152,7 @@ BUGS: Final = (
         "thesis 4.2.2",
         [(membership._settle, "transfer.retire(state, leader)", "pass")],
         violates=["node N stopped by itself"],
-        tests=["test_6_a_leader_that_removes_itself_hands_over_after_the_commit"],
+        tests=["test_6_removed_leader_transfers_after_commit"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -213,7 +213,7 @@ BUGS: Final = (
                 "return known is None",
             )
         ],
-        tests=["test_what_another_data_directory_acknowledged_counts_for_nobody"],
+        tests=["test_acks_from_other_data_directory_are_discarded"],
         unlikely="A message of the former node must arrive between two steps of the change.",
     ),
     Bug(
@@ -242,6 +242,6 @@ BUGS: Final = (
         "A new server becomes a voter after it has caught up.",
         "thesis 4.2.1",
         [(membership._end_rounds, "and leader.progress[joiner].match_index >= catch_up.target_index", "")],
-        tests=["test_4_2_1_a_round_that_takes_longer_than_an_election_timeout_is_followed_by_another"],
+        tests=["test_4_2_1_slow_catch_up_round_is_repeated"],
     ),
 )

@@ -58,7 +58,7 @@ BUGS: Final = (
             )
         ],
         violates=["ReadIndex"],
-        tests=["test_6_4_a_leader_that_was_cut_off_answers_no_read"],
+        tests=["test_6_4_partitioned_leader_serves_no_reads"],
     ),
     Bug(
         "read_confirmed_by_an_earlier_round",
@@ -155,7 +155,7 @@ BUGS: Final = (
                 "if (self._take(batches) and self._take(batches)) or",
             )
         ],
-        tests=["test_a_long_replay_leaves_the_loop_time_for_everything_else"],
+        tests=["test_long_replay_yields_to_event_loop"],
     ),
     Bug(
         "result_of_the_next_command",

@@ -49,7 +49,7 @@ BUGS: Final = (
             )
         ],
         violates=["State Machine Safety", "AppendAccepted"],
-        tests=["test_5_3_receiver_3_what_agrees_before_a_conflict_stays"],
+        tests=["test_5_3_receiver_3_entries_before_conflict_are_kept"],
     ),
     Bug(
         "previous_entry_not_compared",
@@ -63,7 +63,7 @@ BUGS: Final = (
             )
         ],
         violates=["HandleAppendEntriesRequest"],
-        tests=["test_5_3_receiver_2_a_log_with_another_term_at_the_previous_entry_refuses"],
+        tests=["test_5_3_receiver_2_previous_term_mismatch_is_rejected"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -109,7 +109,7 @@ BUGS: Final = (
             )
         ],
         violates=["AppendAccepted", "Durability"],
-        tests=["test_5_3_an_empty_append_acknowledges_what_it_verified_not_what_the_log_holds"],
+        tests=["test_5_3_empty_append_acknowledges_only_verified_prefix"],
     ),
     Bug(
         "acknowledged_before_the_sync",
@@ -117,7 +117,7 @@ BUGS: Final = (
         "paper 5.2, Figure 2",
         [(replication.on_append_entries, "up_to=verified", "up_to=0")],
         violates=["Durability"],
-        tests=["test_5_3_receiver_4_entries_that_are_not_in_the_log_are_appended"],
+        tests=["test_5_3_receiver_4_new_entries_are_appended"],
     ),
     Bug(
         "heartbeat_answered_before_its_term_is_durable",
@@ -139,7 +139,7 @@ BUGS: Final = (
         violates=["AdvanceCommitIndex"],
         tests=[
             "test_single_node_ack",
-            "test_5_3_a_leader_counts_itself_only_up_to_what_is_durable",
+            "test_5_3_leader_counts_only_its_durable_entries",
             "test_all_properties_hold_in_random_runs",
         ],
     ),
@@ -149,7 +149,7 @@ BUGS: Final = (
         "etcd raft, `newStorageAppendRespMsg`",
         [(RaftLog.truncate_after, "self.durable_index = min(self.durable_index, index)", "pass")],
         violates=["Durability"],
-        tests=["test_a_log_under_random_appends_truncations_and_trims_is_like_a_list"],
+        tests=["test_log_matches_list_model"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -163,7 +163,7 @@ BUGS: Final = (
                 "Progress(next_index=first_index, match_index=first_index - 1, contact_ns=now)",
             )
         ],
-        tests=["test_5_2_a_new_leaders_index_of_what_to_send_starts_after_its_own_last_entry"],
+        tests=["test_5_2_next_index_starts_after_last_entry"],
     ),
     Bug(
         "match_index_of_what_was_sent",
@@ -211,7 +211,7 @@ BUGS: Final = (
         [(State.answer, "self.unpersisted", "None")],
         tests=[
             "test_crash_before_vote_persisted",
-            "test_5_1_a_term_that_grew_is_on_disk_before_it_is_answered",
+            "test_5_1_new_term_is_durable_before_response",
             "test_all_properties_hold_in_random_runs",
         ],
     ),
@@ -240,6 +240,6 @@ BUGS: Final = (
                 "leader.progress[peer].next_index - 1",
             )
         ],
-        tests=["test_6_4_a_heartbeat_carries_what_the_follower_is_known_to_hold"],
+        tests=["test_6_4_heartbeat_carries_match_index"],
     ),
 )

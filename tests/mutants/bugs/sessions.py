@@ -24,7 +24,7 @@ BUGS: Final = (
         violates=["nothing is applied twice", "the history is not linearizable"],
         tests=[
             "test_retry_across_leaders",
-            "test_a_duplicate_is_answered_at_its_place_and_not_appended_again",
+            "test_duplicate_returns_original_index",
             "test_all_properties_hold_in_random_runs",
         ],
     ),
@@ -33,7 +33,7 @@ BUGS: Final = (
         "The appends of a session are in the order in which they were sent.",
         "thesis 6.3",
         [(proposals._is_next, "if event.sequence == next_sequence:", "if event.sequence >= next_sequence:")],
-        tests=["test_a_gap_is_refused_with_the_number_that_is_expected"],
+        tests=["test_gap_is_refused_with_expected_sequence"],
         unlikely="The missing requests are refused afterwards, so their outcome is unknown, but no answer is wrong.",
     ),
     Bug(
@@ -57,7 +57,7 @@ BUGS: Final = (
         "The time of the log does not depend on the difference between the clocks of two hosts.",
         "the guide, guarantees",
         [(LogClock.advance, "if term != self.term or not self.time_ns:", "if not self.time_ns:")],
-        tests=["test_a_new_leader_whose_clock_is_ahead_ages_nothing"],
+        tests=["test_new_leader_clock_skew_adds_no_age"],
         unlikely="A session that expires too early makes outcomes unknown, but no answer is wrong.",
     ),
     Bug(
@@ -180,7 +180,7 @@ BUGS: Final = (
         "the guide, guarantees",
         [(reads._answer_conditions, "condition.last_index <= state.commit_index", "True")],
         violates=["a response contains an uncommitted entry"],
-        tests=["test_a_mismatch_is_told_only_once_it_is_certain"],
+        tests=["test_mismatch_is_reported_only_when_confirmed"],
     ),
     Bug(
         "messages_leave_when_their_write_begins",

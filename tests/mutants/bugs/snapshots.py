@@ -39,7 +39,7 @@ BUGS: Final = (
                 "if state.log.last_index < index:",
             )
         ],
-        tests=["test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows"],
+        tests=["test_7_conflicting_log_is_discarded"],
         unlikely="The follower's uncommitted entries must reach as far as the snapshot.",
     ),
     Bug(
@@ -47,7 +47,7 @@ BUGS: Final = (
         "If the log contains the last entry of an installed snapshot, the entries after it are kept.",
         "paper 7, receiver rule 6",
         [(snapshots.snapshot_fetched, "if state.log.term_at(index) != term:", "if True:")],
-        tests=["test_7_what_follows_a_snapshot_in_the_log_is_kept"],
+        tests=["test_7_entries_after_snapshot_are_kept"],
         unlikely="A follower that has the entry is rarely offered the snapshot.",
     ),
     Bug(
@@ -62,7 +62,7 @@ BUGS: Final = (
             )
         ],
         violates=["Durability"],
-        tests=["test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows"],
+        tests=["test_7_conflicting_log_is_discarded"],
     ),
     Bug(
         "log_not_begun_anew_on_disk",
@@ -70,7 +70,7 @@ BUGS: Final = (
         "etcd#1763",
         [(State.reset_to_snapshot, "= base, staged.token", "= None, staged.token")],
         violates=["Persist"],
-        tests=["test_7_who_lacks_what_is_compacted_gets_a_snapshot"],
+        tests=["test_7_follower_behind_log_start_gets_snapshot"],
     ),
     Bug(
         "snapshot_taken_too_late",
@@ -89,7 +89,7 @@ BUGS: Final = (
         "Commands that are applied while a snapshot is taken are not part of it.",
         "camunda#6269",
         [(Buckets._own, "if self._shared[number]:", "if False:")],
-        tests=["test_what_is_frozen_stays_as_it_was"],
+        tests=["test_frozen_view_is_unchanged_by_writes"],
         unlikely="The small state of random runs is copied in one turn of the event loop.",
     ),
     Bug(
@@ -106,7 +106,7 @@ BUGS: Final = (
         "A snapshot contains no configuration or session of an uncommitted entry.",
         "canonical/raft#250",
         [(LogSummary.upto, "twin.truncate_after(index)", "pass")],
-        tests=["test_7_a_configuration_that_is_not_committed_is_in_no_snapshot"],
+        tests=["test_7_snapshot_excludes_uncommitted_configuration"],
         unlikely="Such a configuration is nearly always committed in the end.",
     ),
     Bug(
@@ -114,7 +114,7 @@ BUGS: Final = (
         "A write that completes after a snapshot was installed does not make the new log durable.",
         "etcd raft, `newStorageAppendRespMsg`",
         [(State.reset_to_snapshot, "write.last_index = min(write.last_index, base.index)", "pass")],
-        tests=["test_7_what_conflicts_with_a_snapshot_is_removed_with_all_that_follows"],
+        tests=["test_7_conflicting_log_is_discarded"],
         unlikely="A write must be in progress exactly when a snapshot is installed.",
     ),
     Bug(
@@ -185,7 +185,7 @@ BUGS: Final = (
         "thesis 6.3",
         [(SessionTable._forget, "self.horizon = max(self.horizon, first_index + count - 1)", "pass")],
         tests=[
-            "test_sessions_that_are_idle_for_an_hour_of_the_log_are_forgotten",
+            "test_idle_sessions_expire_after_an_hour",
             "test_retry_across_leaders_after_the_session_is_forgotten",
         ],
         unlikely="This takes an hour of log time, or thousands of sessions.",

@@ -17,7 +17,7 @@ BUGS: Final = (
         "The leadership is transferred to voters only, whatever the priorities are.",
         "thesis 3.10",
         [(transfer.prefer, "and peer in state.configuration.voters", "")],
-        tests=["test_a_learner_is_preferred_to_nobody"],
+        tests=["test_learner_priority_is_ignored"],
         unlikely="Nodes have no priorities in random runs, except in one test.",
     ),
     Bug(
@@ -31,7 +31,7 @@ BUGS: Final = (
                 "leader.prefer_after_ns = state.now + 0",
             )
         ],
-        tests=["test_a_preferred_server_that_does_not_stand_is_asked_seldom"],
+        tests=["test_failed_priority_transfer_backs_off"],
         unlikely="Nodes have no priorities in random runs, except in one test.",
     ),
     Bug(
@@ -48,7 +48,7 @@ BUGS: Final = (
         "A TimeoutNow message counts only in the term in which it was sent.",
         "thesis 3.10",
         [(election.on_timeout_now, "and call.term == state.current_term\n        and role", "and role")],
-        tests=["test_an_order_of_nobody_who_leads_is_passed_over"],
+        tests=["test_timeout_now_from_non_leader_is_ignored"],
         unlikely="The node must follow the same leader again in a later term before the message arrives.",
     ),
     Bug(
@@ -63,7 +63,7 @@ BUGS: Final = (
             )
         ],
         violates=["RequestVote"],
-        tests=["test_5_2_a_candidate_enters_the_next_term_votes_for_itself_and_asks_everyone"],
+        tests=["test_5_2_candidate_increments_term_and_requests_votes"],
     ),
     Bug(
         "consent_replaces_the_log",
@@ -76,7 +76,7 @@ BUGS: Final = (
                 "and (call.transfer or _is_up_to_date(state, call.last_log_index, call.last_log_term))",
             )
         ],
-        tests=["test_consent_replaces_neither_a_log_nor_a_vote"],
+        tests=["test_transfer_keeps_log_and_vote_checks"],
         unlikely="The message must arrive after the leader has abandoned the transfer and appended more entries.",
     ),
     Bug(
@@ -90,7 +90,7 @@ BUGS: Final = (
                 "if False:",
             )
         ],
-        tests=["test_what_stands_in_the_log_is_answered_while_it_hands_over"],
+        tests=["test_appended_entries_commit_during_transfer"],
         unlikely="The bug costs the successor its election, but loses no entry.",
     ),
     Bug(
