@@ -37,7 +37,7 @@ def refusal(**settings: Any) -> str:
 
 @pytest.mark.parametrize("name", TIMES)
 @pytest.mark.parametrize("value", [0, -1, -0.1, math.nan, math.inf, 2 * SECONDS_MAX, "1", True])
-def test_a_time_is_a_positive_number_of_seconds(name: str, value: Any) -> None:
+def test_durations_must_be_positive(name: str, value: Any) -> None:
     why = refusal(**{name: value})
     assert why.startswith(f"{name} is a positive number of seconds, at most ")
     assert why.endswith(f", not {value!r}")
@@ -45,12 +45,12 @@ def test_a_time_is_a_positive_number_of_seconds(name: str, value: Any) -> None:
 
 @pytest.mark.parametrize("name", SIZES)
 @pytest.mark.parametrize("value", ["1", True, 65_536.0, math.nan])
-def test_a_size_is_a_whole_number_of_bytes(name: str, value: Any) -> None:
+def test_sizes_must_be_integers(name: str, value: Any) -> None:
     assert refusal(**{name: value}) == f"{name} is a whole number of bytes, not {value!r}"
 
 
 @pytest.mark.parametrize("name", [name for name in (*TIMES, *SIZES) if not name.startswith("snapshot_")])
-def test_most_of_them_must_be_given(name: str) -> None:
+def test_only_snapshot_settings_accept_none(name: str) -> None:
     """Only the settings for snapshots accept None, which disables them."""
     assert refusal(**{name: None}).startswith(f"{name} is a ")
     assert Settings(snapshot_bytes=None, snapshot_s=None) == Settings()
@@ -87,17 +87,17 @@ def test_most_of_them_must_be_given(name: str) -> None:
     ],
     ids=str,
 )
-def test_settings_that_do_not_fit_together_are_refused(settings: dict[str, Any], why: str) -> None:
+def test_inconsistent_settings_are_rejected(settings: dict[str, Any], why: str) -> None:
     assert refusal(**settings).startswith(why)
 
 
-def test_settings_at_their_bounds_are_taken() -> None:
+def test_boundary_values_are_accepted() -> None:
     Settings(heartbeat_s=0.5, election_min_s=1.0, election_max_s=SECONDS_MAX, request_timeout_s=SECONDS_MAX)
     Settings(entry_max_bytes=1, batch_max_bytes=1, segment_bytes=4096)
     Settings(entry_max_bytes=1 << 20, batch_max_bytes=8 << 20)
 
 
-def test_times_are_nanoseconds_inside() -> None:
+def test_durations_convert_to_nanoseconds() -> None:
     settings = Settings(
         heartbeat_s=1,
         election_min_s=2,
@@ -117,14 +117,14 @@ def test_times_are_nanoseconds_inside() -> None:
     assert inside == tuple(n * 10**9 for n in range(1, 7))
 
 
-def test_settings_are_frozen_and_named() -> None:
+def test_settings_are_frozen_and_keyword_only() -> None:
     with pytest.raises(dataclasses.FrozenInstanceError):
         Settings().heartbeat_s = 1.0  # type: ignore[misc]
     with pytest.raises(TypeError):
         Settings(0.1)  # type: ignore[call-arg]
 
 
-def test_udp_carries_smaller_batches_and_asks_again() -> None:
+def test_udp_uses_smaller_batches_and_retries() -> None:
     tcp, udp = Settings(), Settings(transport="udp")
     assert tcp.batch_limit_bytes == tcp.batch_max_bytes
     assert udp.batch_limit_bytes == UDP_BATCH_BYTES_MAX
@@ -171,7 +171,7 @@ def test_nodes_are_a_mapping_or_pairs(nodes: Any) -> None:
     ],
     ids=str,
 )
-def test_what_is_no_list_of_nodes(nodes: Any, why: str) -> None:
+def test_invalid_node_list(nodes: Any, why: str) -> None:
     with pytest.raises(ConfigurationError, match=why):
         checked_nodes(nodes)
 
@@ -201,11 +201,11 @@ def test_a_host_is_a_name_or_an_address(host: Any) -> None:
 @pytest.mark.parametrize(
     "host", ["localhost", "127.0.0.1", "::1", "fe80::1%lo", "a-b.example", "b\u00fccher.example", "h" * 63]
 )
-def test_hosts_that_are_taken_as_they_are(host: str) -> None:
+def test_valid_hosts(host: str) -> None:
     assert checked_nodes({1: (host, 65_535)}) == {1: (host, 65_535)}
 
 
-def test_the_largest_id_is_taken() -> None:
+def test_largest_id_is_accepted() -> None:
     assert checked_member(NUMBER_MAX, {NUMBER_MAX: HERE}) == {NUMBER_MAX: HERE}
 
 
@@ -218,7 +218,7 @@ def test_a_node_must_be_in_its_list() -> None:
 @pytest.mark.parametrize(
     ("id", "nodes"), [(3, {1: HERE, 2: THERE}), (0, {0: HERE}), (1, {1: HERE, 2: HERE}), (1, {})], ids=str
 )
-def test_every_face_refuses_a_bad_list_at_once(id: int, nodes: dict[int, Address]) -> None:
+def test_every_api_rejects_invalid_list(id: int, nodes: dict[int, Address]) -> None:
     """The error is raised before a thread, a socket or a file is opened."""
     with pytest.raises(ConfigurationError):
         Node(id, nodes, entry_type=str)
@@ -262,7 +262,7 @@ def test_a_value_type_that_cannot_be_encoded_is_refused() -> None:
         ("128.0.0.1", False),
     ],
 )
-def test_what_is_loopback(host: str, local: bool) -> None:
+def test_loopback_detection(host: str, local: bool) -> None:
     """Names are not resolved. Of all names, only localhost counts as loopback."""
     assert is_loopback(host) == local
 
@@ -271,9 +271,7 @@ def test_what_is_loopback(host: str, local: bool) -> None:
 @pytest.mark.parametrize("encrypted", [False, True])
 @pytest.mark.parametrize("allowed", [False, True])
 @pytest.mark.parametrize("away", [False, True])
-def test_plaintext_leaves_this_machine_only_if_it_is_allowed(
-    transport: Any, encrypted: bool, allowed: bool, away: bool
-) -> None:
+def test_remote_plaintext_is_opt_in(transport: Any, encrypted: bool, allowed: bool, away: bool) -> None:
     """A single address beyond loopback is enough. TLS settings do not encrypt UDP."""
     addresses = [HERE, ("192.0.2.1", 9)] if away else [HERE]
     settings = Settings(transport=transport)
@@ -288,7 +286,7 @@ def test_plaintext_leaves_this_machine_only_if_it_is_allowed(
     assert ("tls=" in why) == (transport == "tcp"), "it proposes what would help"
 
 
-def test_every_face_refuses_plaintext_beyond_loopback() -> None:
+def test_every_api_refuses_remote_plaintext() -> None:
     """For a node, this also applies to the address that it binds."""
     away = {1: HERE, 2: ("192.0.2.1", 7001)}
     with pytest.raises(ConfigurationError, match=r"192\.0\.2\.1:7001 is not loopback"):
@@ -304,7 +302,7 @@ def test_every_face_refuses_plaintext_beyond_loopback() -> None:
 
 
 @pytest.mark.parametrize("priority", [-1, 101, "1", None, True, 1.0])
-def test_a_priority_is_a_number_up_to_a_hundred(priority: object) -> None:
+def test_priority_range(priority: object) -> None:
     with pytest.raises(ConfigurationError, match="priority is a whole number from 0 to 100"):
         Settings(priority=priority)  # type: ignore[arg-type]
     assert Settings(priority=100).priority == 100

@@ -45,7 +45,7 @@ def metrics() -> str:
     return asyncio.run(scenario())
 
 
-def test_the_manifest_fits_together() -> None:
+def test_manifest_is_consistent() -> None:
     service, budget, nodes = documents("kubernetes.yaml")
     [container] = nodes["spec"]["template"]["spec"]["containers"]
     given = options(container["args"])
@@ -70,7 +70,7 @@ def test_the_compose_file_starts_a_cluster() -> None:
         assert f"{name}.{given['discover'][0][0]}" in node["networks"]["default"]["aliases"]
 
 
-def test_the_unit_is_that_of_the_page() -> None:
+def test_systemd_unit_matches_docs() -> None:
     assert (DEPLOY / "totora.service").read_text() in (ROOT / "docs/guide/deployment.md").read_text()
 
 

@@ -172,7 +172,7 @@ def network() -> Iterator[Network]:
         made.remove()
 
 
-def test_three_hosts_as_the_page_says(network: Network, tmp_path: Path) -> None:
+def test_documented_three_host_deployment(network: Network, tmp_path: Path) -> None:
     """A rolling restart and the loss of the leader's host lose nothing."""
     certificates = tmp_path / "certificates"
     certificates.mkdir()

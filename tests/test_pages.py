@@ -67,7 +67,7 @@ def environment() -> dict[str, str]:
 
 
 @pytest.mark.parametrize("snippet", list(snippets("python")), ids=str)
-def test_python_runs(snippet: Snippet, tmp_path: Path) -> None:
+def test_python_snippets_run(snippet: Snippet, tmp_path: Path) -> None:
     """Each snippet runs in its own process and directory. Warnings are errors."""
     script = tmp_path / "snippet.py"
     script.write_text(with_free_ports(shortened(snippet.text)))
@@ -85,7 +85,7 @@ def test_python_runs(snippet: Snippet, tmp_path: Path) -> None:
     ],
     ids=str,
 )
-def test_commands_print_what_the_page_shows(snippet: Snippet, tmp_path: Path) -> None:
+def test_command_output_matches_docs(snippet: Snippet, tmp_path: Path) -> None:
     """Run the commands after `$` in one shell, and compare their output with the lines below them. Numbers and roles may differ.
 
     Each command starts a new interpreter, as for users, so some snippets take more than two seconds.

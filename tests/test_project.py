@@ -50,7 +50,7 @@ def files() -> list[Path]:
 # -- the package -----------------------------------------------------------------------------------
 
 
-def test_metadata_says_what_is_so() -> None:
+def test_package_metadata() -> None:
     metadata = importlib.metadata.metadata("totora")
     assert metadata["Version"] == totora.__version__, (
         "run `make setup`: the installed metadata is of another version"
@@ -73,7 +73,7 @@ def test_public_names_are_importable_sorted_and_not_repeated() -> None:
         assert hasattr(totora, name), f"totora.__all__ names {name}, which is not there"
 
 
-def test_importing_totora_costs_no_extra() -> None:
+def test_import_loads_no_extras() -> None:
     """`import totora` loads neither the dependencies of extras nor the command line."""
     heavy = {"click", "rich", "uvloop", "totora.cli"}
     loaded = run("-c", "import sys, totora; print(*sys.modules)").split()
@@ -117,7 +117,7 @@ TEST: Final = re.compile(r"^def (test_\w+)", re.MULTILINE)
 FENCE: Final = re.compile(r"^(```+|~~~+).*?^\1", re.MULTILINE | re.DOTALL)
 
 
-def test_relative_links_lead_somewhere() -> None:
+def test_relative_links_resolve() -> None:
     broken: list[str] = []
     for page in files():
         if page.suffix != ".md":
@@ -140,7 +140,7 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def test_the_page_of_figure_2_names_what_exists() -> None:
+def test_figure_2_references_exist() -> None:
     """Each rule names functions that exist in the core, and tests that exist in tests/core."""
     defined = {
         name
@@ -195,7 +195,7 @@ def test_no_file_names_a_registry_or_a_path_of_a_machine() -> None:
     assert not found, "\n".join(found)
 
 
-def test_pins_are_hashed_and_cover_what_is_asked_for() -> None:
+def test_pins_are_hashed_and_cover_requirements() -> None:
     requirements = ROOT / "requirements"
     asked = re.findall(
         r"^\w[\w-]*", "".join(map(Path.read_text, requirements.glob("[dt]e*.in"))), re.MULTILINE

@@ -130,7 +130,7 @@ FACES: Final = [
 
 
 @pytest.mark.parametrize("kind", FACES, ids=lambda kind: f"{kind.__module__}.{kind.__name__}")
-def test_every_public_method_of_a_face_is_documented(kind: type[Any]) -> None:
+def test_every_public_method_is_documented(kind: type[Any]) -> None:
     assert kind.__doc__
     members = inspect.getmembers(
         kind, lambda member: inspect.isroutine(member) or isinstance(member, property)
@@ -139,7 +139,7 @@ def test_every_public_method_of_a_face_is_documented(kind: type[Any]) -> None:
     assert [name for name, member in public.items() if not inspect.getdoc(member)] == []
 
 
-def test_dir_lists_what_is_public() -> None:
+def test_dir_lists_public_names() -> None:
     """This includes names that are loaded only when they are used."""
     assert dir(totora) == sorted(totora.__all__)
     with pytest.raises(AttributeError, match="no attribute 'Nodes'"):
@@ -160,7 +160,7 @@ def test_every_error_is_public(name: str) -> None:
     assert getattr(totora, name) is KINDS[name]
 
 
-def test_the_tree_at_the_top_of_errors_is_the_tree() -> None:
+def test_documented_error_hierarchy_matches() -> None:
     """The docstring of the module shows each class under its base class."""
     drawn: dict[str, str | None] = {}
     above: list[tuple[int, str]] = []
@@ -180,7 +180,7 @@ def test_the_tree_at_the_top_of_errors_is_the_tree() -> None:
 
 
 @pytest.mark.parametrize("error", EXAMPLES, ids=example_id)
-def test_an_error_is_a_sentence(error: RaftError) -> None:
+def test_error_messages_are_sentences(error: RaftError) -> None:
     """The message is one line of text, without a tuple of arguments, the name of a class, or None."""
     text = str(error)
     with pytest.raises(type(error)) as raised:
@@ -195,14 +195,14 @@ def test_an_error_is_a_sentence(error: RaftError) -> None:
 
 @pytest.mark.parametrize("error", EXAMPLES, ids=example_id)
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy])
-def test_a_copy_of_an_error_tells_the_same(error: RaftError, duplicate: Any) -> None:
+def test_errors_can_be_copied(error: RaftError, duplicate: Any) -> None:
     again = duplicate(error)
     assert again is not error
     assert told(again) == told(error)
 
 
 @pytest.mark.parametrize("error", EXAMPLES, ids=example_id)
-def test_an_error_travels_between_processes(error: RaftError) -> None:
+def test_errors_can_be_pickled(error: RaftError) -> None:
     """Users send errors through executors and queues. totora itself never unpickles anything."""
     ours, theirs = multiprocessing.Pipe()
     with ours, theirs:
@@ -210,7 +210,7 @@ def test_an_error_travels_between_processes(error: RaftError) -> None:
         assert told(theirs.recv()) == told(error)
 
 
-def test_what_was_noted_on_an_error_travels_with_it() -> None:
+def test_error_notes_survive_pickling() -> None:
     error = Overloaded(7)
     error.add_note("while the import ran")
     assert getattr(copy.copy(error), "__notes__", None) == ["while the import ran"]
@@ -224,7 +224,7 @@ class _OfAUser(LogMismatch):
         self.table = table
 
 
-def test_a_users_subclass_travels_too() -> None:
+def test_user_subclass_can_be_pickled() -> None:
     error = _OfAUser("stock", LogMismatch(7, 2))
     assert told(copy.copy(error)) == told(error)
 
@@ -233,7 +233,7 @@ def _fail(error: RaftError) -> None:
     raise error
 
 
-def test_an_error_that_is_raised_in_an_executors_process_arrives_here() -> None:
+def test_error_propagates_from_process_pool() -> None:
     """If an error could not be unpickled, the whole process pool would fail."""
     with ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as pool:
         for error in (Overloaded(7), LogMismatch(7, 2), NodeStopped(StorageError("data/1", 8, "damaged"))):

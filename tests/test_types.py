@@ -88,9 +88,7 @@ def _place(path: Path, line: int) -> Place:
 
 
 @pytest.mark.parametrize("checker", [mypy, pytest.param(pyright, marks=pytest.mark.ci)])
-def test_accepts_and_rejects_what_it_should(
-    checker: Callable[[Path], dict[Place, str]], tmp_path: Path
-) -> None:
+def test_type_checker_verdicts(checker: Callable[[Path], dict[Place, str]], tmp_path: Path) -> None:
     expected, found = marked(), checker(tmp_path)
     wrong = [
         f"{file}:{line}: rejected: {found[file, line]}" for file, line in sorted(found.keys() - expected)
@@ -100,6 +98,6 @@ def test_accepts_and_rejects_what_it_should(
         pytest.fail("\n".join(wrong), pytrace=False)
 
 
-def test_each_rejected_file_marks_what_is_rejected() -> None:
+def test_rejected_files_mark_expected_errors() -> None:
     files_with_marks = {file for file, _ in marked()}
     assert files_with_marks == {path.relative_to(HERE).as_posix() for path in HERE.glob("rejected/*.py")}

@@ -34,7 +34,7 @@ def values(monitor: Monitor) -> dict[str, float]:
     }
 
 
-def test_metrics_count_what_was_done(tmp_path: Path) -> None:
+def test_metrics_count_operations(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with cluster(3, tmp_path) as members:
             leader = await eventually("a leader", lambda: members[0][0].status().leader)
@@ -141,7 +141,7 @@ def test_a_node_that_finds_no_leader_is_not_ready() -> None:
     run(scenario())
 
 
-def test_it_is_read_only() -> None:
+def test_monitor_is_read_only() -> None:
     async def scenario() -> None:
         async with cluster(1) as [(node, _)], Monitor(node).listen("127.0.0.1:0") as address:
             assert (await get(address, "/status", method="POST")).status == 405
@@ -162,7 +162,7 @@ def test_other_hosts_need_permission() -> None:
     run(scenario())
 
 
-def test_it_is_an_asgi_application() -> None:
+def test_asgi_application() -> None:
     from fastapi import FastAPI
 
     async def scenario() -> None:
@@ -191,7 +191,7 @@ def test_it_is_an_asgi_application() -> None:
     run(scenario())
 
 
-def test_the_collector_and_the_routes_work_in_each_phase_of_a_node_in_a_thread(caplog):
+def test_collector_and_routes_work_in_every_phase(caplog):
     node, registry = Node(1, free_addresses(1), entry_type=str), CollectorRegistry(auto_describe=True)
     registry.register(monitor := Monitor(node))
 

@@ -50,7 +50,7 @@ def test_a_reader_steps_to_the_violation(broken: Page) -> None:
     assert broken.text("why") == why
 
 
-def test_play_goes_on_until_pause(broken: Page) -> None:
+def test_play_and_pause(broken: Page) -> None:
     broken.press("Home")
     broken.run("document.getElementById('speed').value = '200'")
     broken.click_on("play")

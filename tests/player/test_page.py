@@ -43,7 +43,7 @@ def test_each_explanation_is_one_sentence() -> None:
     assert [name for name, why in sentences.items() if ". " in why or not why.endswith(".")] == []
 
 
-def test_lost_late_and_repeated_messages_are_told_apart() -> None:
+def test_lost_late_and_duplicate_messages_are_distinguished() -> None:
     """Datagrams are lost, delayed and duplicated. Most of them arrive normally."""
     records: list[Record] = []
     settings = Settings(transport="udp", segment_bytes=64 << 10)
@@ -160,7 +160,7 @@ def test_replay_writes_the_page_and_names_the_violation(tmp_path: Path) -> None:
     assert told["violation"] == texts_of(data)[-1]
 
 
-def test_replay_refuses_what_is_no_trace(tmp_path: Path) -> None:
+def test_replay_rejects_invalid_trace(tmp_path: Path) -> None:
     trace = tmp_path / "run.jsonl"
     trace.write_text("{}")
     result = invoke("replay", str(trace))

@@ -55,7 +55,7 @@ def entries(response: Response[str]) -> Sequence[Entry[str]]:
     return response.value
 
 
-def test_what_one_node_appends_all_nodes_read(pairs: dict[int, Pair]) -> None:
+def test_appends_are_readable_on_all_nodes(pairs: dict[int, Pair]) -> None:
     """Any node accepts any request. A successful response is Ok and contains the entries with their indexes."""
     last = 0
     for id, (requests, responses) in pairs.items():
@@ -99,7 +99,7 @@ def test_responses_come_in_the_order_of_the_requests(pairs: dict[int, Pair]) -> 
     assert indexes == sorted(set(indexes)), "one sender's appends stand in sending order"
 
 
-def test_a_conditional_append_holds_only_behind_the_last_entry(pairs: dict[int, Pair]) -> None:
+def test_conditional_append_requires_last_entry(pairs: dict[int, Pair]) -> None:
     """The condition (0, 0) is true while there is no user entry. Afterwards only the last returned entry is accepted."""
     requests, responses = pairs[3]
     requests.send(append_request(["first"], prev_log_index=0, prev_log_term=0))
@@ -113,7 +113,7 @@ def test_a_conditional_append_holds_only_behind_the_last_entry(pairs: dict[int, 
     assert (late.error.last_index, late.error.last_term) == (second.index, second.term)
 
 
-def test_threads_share_a_channel_and_each_entry_stands_once(pairs: dict[int, Pair]) -> None:
+def test_shared_channel_appends_exactly_once(pairs: dict[int, Pair]) -> None:
     """Eight threads send requests over the channels of three nodes. One thread per channel reads the responses."""
     each = 50
 
@@ -141,7 +141,7 @@ def test_threads_share_a_channel_and_each_entry_stands_once(pairs: dict[int, Pai
         assert own == [f"{name}.{n}" for n in range(each)], "one thread's appends stand in its order"
 
 
-def test_closing_the_sender_answers_what_was_sent_and_ends_the_iteration(tmp_path: Path) -> None:
+def test_closing_sender_drains_responses(tmp_path: Path) -> None:
     """The cluster has one node. When the iteration ends, the log is on disk."""
     nodes = free_addresses(1)
     requests, responses = RaftNode.start(1, nodes, entry_type=str, data_dir=tmp_path, settings=QUICK)

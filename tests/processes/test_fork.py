@@ -29,7 +29,7 @@ with Node(1, {1: ("127.0.0.1", int(sys.argv[1]))}, entry_type=str, data_dir=sys.
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
-def test_a_killed_node_starts_again_while_a_worker_of_its_pool_lives(tmp_path: Path) -> None:
+def test_killed_node_restarts_despite_live_child(tmp_path: Path) -> None:
     """The worker holds neither the lock of the directory nor the port."""
     addresses = free_addresses(1)
     service = subprocess.Popen(
@@ -68,7 +68,7 @@ with Node(1, {1: ("127.0.0.1", int(sys.argv[1]))}, entry_type=str, data_dir=sys.
 """
 
 
-def test_a_child_that_leaves_the_block_of_a_node_ends_without_an_error(tmp_path: Path) -> None:
+def test_child_exits_node_context_cleanly(tmp_path: Path) -> None:
     words = [
         sys.executable,
         "-W",
@@ -115,7 +115,7 @@ with Node(1, nodes, objects=[kept], data_dir=sys.argv[2]) as node, Client(nodes,
 """
 
 
-def test_a_forked_child_is_told_what_to_do_and_can_do_it(tmp_path: Path) -> None:
+def test_forked_child_gets_working_hint(tmp_path: Path) -> None:
     """The child creates a new client with the inherited object."""
     words = ["-W", "ignore", "-c", AFTER, str(free_addresses(1)[1][1]), str(tmp_path / "data")]
     ended = subprocess.run([sys.executable, *words], capture_output=True, text=True, check=False)

@@ -25,7 +25,7 @@ async def refused_start(node: Node[Any]) -> str:
     return str(raised.value)
 
 
-def test_an_address_in_use_is_said_so(tmp_path: Path) -> None:
+def test_address_in_use_is_reported(tmp_path: Path) -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:

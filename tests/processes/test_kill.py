@@ -17,7 +17,7 @@ from totora import Client
 
 
 @pytest.mark.timeout(600)
-def test_kill_9_at_any_moment_loses_and_doubles_nothing(tmp_path: Path) -> None:
+def test_sigkill_loses_and_duplicates_nothing(tmp_path: Path) -> None:
     """A client appends to three processes.
 
     A random process is killed after a random number of acknowledgements, restarts and catches up.

@@ -40,7 +40,7 @@ async def refused_start(node: Node[str]) -> str:
 # -- addresses ------------------------------------------------------------------------------------
 
 
-def test_an_address_in_use_is_said_so_and_everything_is_released(tmp_path: Path) -> None:
+def test_address_in_use_releases_resources(tmp_path: Path) -> None:
     """Another program uses the address. With a free address, the node can start with the same directory."""
     nodes = free_addresses(1)
     host, port = nodes[1]
@@ -67,7 +67,7 @@ def test_an_address_in_use_is_said_so_and_everything_is_released(tmp_path: Path)
     ],
     ids=["not here", "no port", "negative port", "no name", "unknown name"],
 )
-def test_what_cannot_be_bound_is_named(
+def test_bind_failure_is_reported(
     bind: Address, advice: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     look_up = socket.getaddrinfo
@@ -92,7 +92,7 @@ def test_what_cannot_be_bound_is_named(
 
 
 @pytest.mark.parametrize("bind", ["127.0.0.1:7001", ("127.0.0.1",), 7001, ("127.0.0.1", 1, 2)])
-def test_what_is_no_address_is_not_bound(bind: Any) -> None:
+def test_invalid_bind_address_is_rejected(bind: Any) -> None:
     with pytest.raises(ConfigurationError, match=r"an address is \(host, port\), not "):
         alone(bind=bind)
 
@@ -134,7 +134,7 @@ def test_the_bound_address_may_differ_from_the_advertised_one(tmp_path: Path) ->
     run(scenario())
 
 
-def test_port_0_is_any_that_is_free() -> None:
+def test_port_0_picks_free_port() -> None:
     """This is for a node that other nodes need not find. Its address contains the selected port."""
 
     async def scenario() -> None:
@@ -157,7 +157,7 @@ def is_here(host: str) -> bool:
     return True
 
 
-def test_names_serve_as_addresses(tmp_path: Path) -> None:
+def test_host_names_as_addresses(tmp_path: Path) -> None:
     """A node listens on every address to which its name resolves on this machine."""
     nodes = {id: ("localhost", port) for id, (_, port) in free_addresses(3).items()}
     stands_for = {found[4][0] for found in socket.getaddrinfo("localhost", None, type=socket.SOCK_STREAM)}
@@ -202,7 +202,7 @@ async def every_request(node: Node[str]) -> list[BaseException]:
     return errors
 
 
-def test_before_its_start_a_node_says_how_to_start_it() -> None:
+def test_use_before_start_gives_hint() -> None:
     async def scenario() -> None:
         node = alone()
         for error in await every_request(node):
@@ -215,7 +215,7 @@ def test_before_its_start_a_node_says_how_to_start_it() -> None:
     run(scenario())
 
 
-def test_after_its_end_a_node_says_that_it_has_stopped() -> None:
+def test_use_after_stop_raises() -> None:
     """The error contains no cause, because the stop was requested.
 
     A second stop does nothing, and neither does a second start.
@@ -247,7 +247,7 @@ def test_a_node_starts_once() -> None:
     run(scenario())
 
 
-def test_a_client_has_the_same_life() -> None:
+def test_client_life_cycle() -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
@@ -281,7 +281,7 @@ class Trouble(Exception):
     """An exception of the program that uses a node."""
 
 
-def test_an_exception_within_the_block_stops_the_node_and_goes_on(tmp_path: Path) -> None:
+def test_exception_stops_node_and_propagates(tmp_path: Path) -> None:
     """The caller gets the exception, and the log is closed."""
 
     async def scenario() -> None:
@@ -301,7 +301,7 @@ def test_an_exception_within_the_block_stops_the_node_and_goes_on(tmp_path: Path
     run(scenario())
 
 
-def test_what_was_asked_gets_an_outcome_when_the_node_stops() -> None:
+def test_stop_resolves_pending_requests() -> None:
     """Without a quorum no request completes before the stop.
 
     All requests get an outcome, and none is reported as failed if its result is unknown.
@@ -322,7 +322,7 @@ def test_what_was_asked_gets_an_outcome_when_the_node_stops() -> None:
     run(scenario())
 
 
-def test_a_caller_that_gives_up_leaves_nothing_behind() -> None:
+def test_abandoned_request_is_cleaned_up() -> None:
     """The request continues without its caller, and the node accepts the next one."""
 
     async def scenario() -> None:
@@ -340,7 +340,7 @@ def test_a_caller_that_gives_up_leaves_nothing_behind() -> None:
     run(scenario())
 
 
-def test_a_caller_that_cannot_wait_at_all_is_told_at_once() -> None:
+def test_expired_timeout_fails_immediately() -> None:
     """The timeout is not positive or not a number. The request fails immediately and does not affect the node."""
     nodes = free_addresses(3)
 
@@ -373,7 +373,7 @@ def test_the_log_of_a_stopped_node_can_be_read_at_once(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("turns", range(8))
-def test_a_start_that_nobody_waits_for_any_more_leaves_nothing_open(turns: int, tmp_path: Path) -> None:
+def test_cancelled_start_releases_resources(turns: int, tmp_path: Path) -> None:
     """The start is cancelled at any turn of the event loop. Then the lock of the directory and the address are free."""
     nodes = free_addresses(1)
 

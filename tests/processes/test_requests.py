@@ -135,9 +135,7 @@ BAD: Final[list[tuple[str, Call, type[Exception], str]]] = [
 ]
 
 
-def test_every_bad_request_is_refused_at_every_face_and_nothing_is_appended(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_every_api_rejects_invalid_requests(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Valid requests are sent at the same time. The invalid ones stop no node and break no link."""
     caplog.set_level(logging.INFO, "totora")
 
@@ -163,7 +161,7 @@ def test_every_bad_request_is_refused_at_every_face_and_nothing_is_appended(
     run(scenario())
 
 
-def test_the_largest_request_is_taken_at_every_face(tmp_path: Path) -> None:
+def test_every_api_accepts_largest_request(tmp_path: Path) -> None:
     """The request has one large entry, or many entries with the same total size."""
 
     async def scenario() -> None:
@@ -176,7 +174,7 @@ def test_the_largest_request_is_taken_at_every_face(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_list_that_changes_after_the_call_changes_nothing(tmp_path: Path) -> None:
+def test_entries_are_copied_at_call_time(tmp_path: Path) -> None:
     """The appended and returned entries are those at the time of the call."""
 
     async def scenario() -> None:

@@ -21,7 +21,7 @@ CALLERS = 8
 
 
 @pytest.mark.timeout(300)
-def test_a_rolling_upgrade_is_not_noticed(tmp_path: Path) -> None:
+def test_rolling_upgrade_is_transparent(tmp_path: Path) -> None:
     """New commands are refused until the last node runs the new program. Changed commands take effect at one index of the log."""
     addresses = free_addresses(3)
     ports = [str(port) for _, port in addresses.values()]

@@ -44,7 +44,7 @@ async def read(node: Node[str]) -> list[tuple[int, int, str]]:
     return [(entry.index, entry.term, entry.value) async for entry in node.entries()]
 
 
-def test_the_log_of_three_nodes_is_whole(release: str, tmp_path: Path) -> None:
+def test_three_node_log_is_intact(release: str, tmp_path: Path) -> None:
     data(tmp_path, release, "log-1", "log-2", "log-3")
     expected = CONTENT["log"]
 
@@ -83,7 +83,7 @@ def test_replicated_objects_have_their_state(release: str, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["killed", pytest.param("rotated", marks=pytest.mark.ci)])
-def test_a_log_of_one_node_is_whole(name: str, release: str, tmp_path: Path) -> None:
+def test_single_node_log_is_intact(name: str, release: str, tmp_path: Path) -> None:
     """The log has several segments. Its node was killed under load."""
     data(tmp_path, release, name)
     expected = CONTENT[name]

@@ -103,7 +103,7 @@ def b64(text):
     return base64.b64encode(text.encode()).decode()
 
 
-def test_served_directory_is_whole(tmp_path):
+def test_served_directory_is_intact(tmp_path):
     data(tmp_path, RELEASE, "served")
     (tmp_path / "served").rename(tmp_path / "1")
     with Servers(tmp_path, 1) as servers:

@@ -16,7 +16,7 @@ ROWS: Final = [
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.split("`")[1])
-def test_a_scenario_is_a_test_of_its_name(row: str) -> None:
+def test_each_scenario_has_a_test(row: str) -> None:
     name, *files = re.findall(r"`([^`]+)`", row)
     assert files
     for file in files:
@@ -25,5 +25,5 @@ def test_a_scenario_is_a_test_of_its_name(row: str) -> None:
         assert any(test.startswith(f"test_{name}") for test in tests), file
 
 
-def test_there_are_twenty_five() -> None:
+def test_scenario_count() -> None:
     assert len(ROWS) == 25

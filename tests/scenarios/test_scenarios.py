@@ -400,7 +400,7 @@ def test_lease_under_pause() -> None:
             reading.go_on(0.1)
 
 
-def test_lease_under_pause_of_clocks_that_drift() -> None:
+def test_lease_under_pause_with_clock_drift() -> None:
     """The leader's clock is a tenth too slow, those of its voters a tenth too fast. It loses its links, and they elect another
     as soon as they may; it is asked all the time."""
     for seed in range(4):
@@ -411,7 +411,7 @@ def test_lease_under_pause_of_clocks_that_drift() -> None:
             reading.go_on(0.3)
 
 
-def test_lease_under_pause_of_voters_that_start_anew() -> None:
+def test_lease_under_pause_with_restarted_voters() -> None:
     """They granted a lease, lose power, and know nothing of it: they wait before they elect another."""
     for seed in range(4):
         with leased(seed, leader=1) as (cluster, reading):
@@ -423,7 +423,7 @@ def test_lease_under_pause_of_voters_that_start_anew() -> None:
             reading.go_on(0.3)
 
 
-def test_lease_under_pause_of_an_order_to_stand() -> None:
+def test_lease_under_pause_with_delayed_timeout_now() -> None:
     """A transfer fails, for its target hears nothing. The leader has its lease again when the target gets the order after all:
     it may stand, and who has granted the lease since does not vote for it."""
     for seed in range(4):

@@ -45,7 +45,7 @@ def test_responses_come_in_the_order_of_the_requests() -> None:
     assert [pair.poll() for _ in range(4)] == ["1", "2", "3", None]
 
 
-def test_a_read_waits_for_every_earlier_append_and_an_append_for_every_earlier_read() -> None:
+def test_reads_and_appends_keep_order() -> None:
     pair = channel()
     for request in ("a1", "a2", "r3", "r4", "a5"):
         pair.offer(request)
@@ -73,7 +73,7 @@ def test_the_queue_of_requests_is_bounded() -> None:
     assert pair.offer("a3")
 
 
-def test_unread_responses_are_overload_at_once() -> None:
+def test_unread_responses_cause_overload() -> None:
     """The limit includes all future responses: of queued requests, of requests in progress, and responses that are ready."""
     pair = channel(responses_max=3)
     pair.offer("a1")
@@ -87,7 +87,7 @@ def test_unread_responses_are_overload_at_once() -> None:
     assert pair.offer("a4")
 
 
-def test_what_was_sent_before_close_is_answered() -> None:
+def test_close_drains_pending_requests() -> None:
     pair = channel()
     assert not pair.wants_node
     pair.offer("a1")
@@ -109,7 +109,7 @@ def test_what_was_sent_before_close_is_answered() -> None:
     assert [pair.poll(), pair.poll()] == ["1", "2"]
 
 
-def test_discarded_responses_are_dropped_and_requests_go_on() -> None:
+def test_requests_continue_when_responses_are_discarded() -> None:
     pair = channel(responses_max=2)
     pair.offer("a1")
     pair.offer("a2")
@@ -121,7 +121,7 @@ def test_discarded_responses_are_dropped_and_requests_go_on() -> None:
     assert pair.offer("a3"), "they fill nothing"
 
 
-def test_abandon_answers_what_was_never_taken_in_its_turn() -> None:
+def test_abandon_answers_queued_requests_in_order() -> None:
     pair = channel()
     for request in ("a1", "r2", "a3"):
         pair.offer(request)

@@ -66,7 +66,7 @@ def test_any_node_takes_any_request(cluster: Cluster) -> None:
     assert len(values(cluster)) == 6
 
 
-def test_one_node_alone_serves_itself() -> None:
+def test_single_node_cluster() -> None:
     cluster = Cluster(1)
     cluster.elect(1)
     append = cluster.append(1, b"x")
@@ -77,7 +77,7 @@ def test_one_node_alone_serves_itself() -> None:
     assert append.appended == Appended(2, 1)
 
 
-def test_a_condition_that_fails_at_a_single_node_holds_up_nothing_behind_it() -> None:
+def test_failed_condition_does_not_block_single_node() -> None:
     """The requests that wait for its outcome are sent in the same turn, not at the next heartbeat."""
     cluster = Cluster(1)
     cluster.elect(1)
@@ -91,7 +91,7 @@ def test_a_condition_that_fails_at_a_single_node_holds_up_nothing_behind_it() ->
     assert [asked.appended for asked in behind] == [Appended(3, 1), Appended(4, 1)]
 
 
-def test_what_a_node_applies_answers_its_own_proposal(cluster: Cluster) -> None:
+def test_local_apply_resolves_proposal(cluster: Cluster) -> None:
     """The leader's responses are lost, but the node finds its entries in its own log.
 
     Then it sends the request that exceeded the limit.
@@ -116,7 +116,7 @@ def test_what_a_node_applies_answers_its_own_proposal(cluster: Cluster) -> None:
     cluster.check_outcomes()
 
 
-def test_requests_of_one_turn_travel_together(cluster: Cluster) -> None:
+def test_requests_in_one_iteration_are_batched(cluster: Cluster) -> None:
     """A follower and the leader send them as one Propose, one batch and one write."""
     cluster.sent.clear()
     asked = [cluster.append(2, b"%d" % n, flush=False) for n in range(50)]
@@ -126,7 +126,7 @@ def test_requests_of_one_turn_travel_together(cluster: Cluster) -> None:
     assert len([e for e in cluster.sent if isinstance(e.message, Propose)]) == 1
 
 
-def test_what_is_proposed_during_a_write_rides_in_the_next_one(cluster: Cluster) -> None:
+def test_proposals_during_write_join_next_write(cluster: Cluster) -> None:
     host = cluster.hosts[1]
     for n in range(5):
         cluster.append(1, b"%d" % n)
@@ -137,7 +137,7 @@ def test_what_is_proposed_during_a_write_rides_in_the_next_one(cluster: Cluster)
     assert len(host.writing) == 4
 
 
-def test_10_2_1_nothing_is_answered_before_the_write_it_rests_on(cluster: Cluster) -> None:
+def test_10_2_1_response_waits_for_its_write(cluster: Cluster) -> None:
     """A node acknowledges nothing while its disk is blocked, even if it is the leader. One disk is not a majority."""
     for held, released in (({2, 3}, {3}), ({1, 3}, {3}), ({1, 2}, {1})):
         cluster.held = held
@@ -152,7 +152,7 @@ def test_10_2_1_nothing_is_answered_before_the_write_it_rests_on(cluster: Cluste
         cluster.advance(100)
 
 
-def test_a_request_is_handed_on_as_soon_as_the_answer_it_waits_for_comes(cluster: Cluster) -> None:
+def test_blocked_request_is_sent_after_response(cluster: Cluster) -> None:
     """A follower receives two conditional appends.
 
     The second one waits for the outcome of the first, but not for the next tick.
@@ -164,7 +164,7 @@ def test_a_request_is_handed_on_as_soon_as_the_answer_it_waits_for_comes(cluster
     assert [a.appended.first_index for a in (one, two, three)] == [2, 3, 4]
 
 
-def test_a_full_window_moves_on_with_each_answer(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_response_advances_window(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(proposals, "PROPOSALS_IN_FLIGHT_MAX", 2)
     for id in (1, 2):
         asked = [cluster.append(id, b"%d of %d" % (n, id)) for n in range(10)]
@@ -175,7 +175,7 @@ def test_a_full_window_moves_on_with_each_answer(cluster: Cluster, monkeypatch: 
 # -- changes of the leader
 
 
-def test_a_leader_dies_while_requests_are_under_way(cluster: Cluster) -> None:
+def test_leader_dies_with_requests_in_flight(cluster: Cluster) -> None:
     """Some requests were replicated, some reached only the leader, and some were never sent.
 
     Each one is applied once and in order.
@@ -204,7 +204,7 @@ def test_a_leader_dies_while_requests_are_under_way(cluster: Cluster) -> None:
     cluster.check_outcomes()
 
 
-def test_a_deposed_leader_gives_its_own_requests_to_the_next_one(cluster: Cluster) -> None:
+def test_deposed_leader_forwards_own_requests(cluster: Cluster) -> None:
     """Entries that only the old leader has are overwritten. They are appended again with the same sequence numbers."""
     cluster.partition([1], [2, 3])
     asked = [cluster.append(1, b"%d" % n) for n in range(3)]
@@ -221,7 +221,7 @@ def test_a_deposed_leader_gives_its_own_requests_to_the_next_one(cluster: Cluste
     cluster.check_outcomes()
 
 
-def test_who_loses_the_office_says_that_it_does_not_know(cluster: Cluster) -> None:
+def test_lost_leadership_gives_unknown_outcome(cluster: Cluster) -> None:
     """Node 1 gets no responses and steps down.
 
     Requests of other nodes and clients may be in a log, so it refuses them with `appended` set. Its own requests keep
@@ -261,7 +261,7 @@ def test_a_link_that_breaks_loses_nothing(cluster: Cluster) -> None:
     cluster.check_outcomes()
 
 
-def test_a_refusal_by_a_node_that_no_longer_leads_is_tried_again(cluster: Cluster) -> None:
+def test_not_leader_refusal_is_retried(cluster: Cluster) -> None:
     """Node 3 does not know yet that node 1 was deposed."""
     cluster.partition([1, 3], [2])
     cluster.advance(50)
@@ -279,7 +279,7 @@ def test_a_refusal_by_a_node_that_no_longer_leads_is_tried_again(cluster: Cluste
     cluster.check_outcomes()
 
 
-def test_refused_reads_and_appends_are_asked_again_without_another_leader(cluster: Cluster) -> None:
+def test_refused_requests_are_retried_at_same_leader(cluster: Cluster) -> None:
     """The refusal is outdated. The node repeats the request after a pause, although the leader does not change."""
     asked, read = cluster.append(2, b"x"), cluster.read(2)
     calls = cluster.take(is_to(1, Propose)) + cluster.take(is_to(1, RequestRead))
@@ -301,7 +301,7 @@ def test_refused_reads_and_appends_are_asked_again_without_another_leader(cluste
 # -- duplicated and delayed messages
 
 
-def test_8_a_doubled_propose_is_appended_once(cluster: Cluster) -> None:
+def test_8_duplicate_proposal_is_appended_once(cluster: Cluster) -> None:
     """The duplicate arrives immediately, after the commit, and at a new leader."""
     asked = cluster.append(2, b"x")
     (call,) = cluster.take(is_to(1, Propose))
@@ -318,7 +318,7 @@ def test_8_a_doubled_propose_is_appended_once(cluster: Cluster) -> None:
     assert values(cluster) == [b"x"]
 
 
-def test_8_a_late_copy_after_the_sender_gave_up_is_appended_at_most_once(cluster: Cluster) -> None:
+def test_8_late_duplicate_is_appended_at_most_once(cluster: Cluster) -> None:
     """The sender reported an unknown outcome.
 
     The request may still take effect once, and only before later appends of the sender.
@@ -339,7 +339,7 @@ def test_8_a_late_copy_after_the_sender_gave_up_is_appended_at_most_once(cluster
     assert values(cluster) == [b"late", b"after"]
 
 
-def test_8_what_comes_after_a_later_append_of_its_sender_comes_too_late(cluster: Cluster) -> None:
+def test_8_overtaken_proposal_is_refused(cluster: Cluster) -> None:
     """The sender reported an unknown outcome and continued. The current leader and the next one refuse the delayed request."""
     gave_up = cluster.append(2, b"late", timeout_ms=100)
     (call,) = cluster.take(is_to(1, Propose))
@@ -361,7 +361,7 @@ def test_8_what_comes_after_a_later_append_of_its_sender_comes_too_late(cluster:
     assert values(cluster) == [b"after", b"next"]
 
 
-def test_8_a_copy_of_a_forgotten_session_is_refused(
+def test_8_duplicate_from_evicted_session_is_refused(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The session table has room for two sessions.
@@ -386,9 +386,7 @@ def test_8_a_copy_of_a_forgotten_session_is_refused(
     cluster.check_outcomes()
 
 
-def test_a_holder_that_knows_little_learns_enough_to_open_a_session(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stale_client_catches_up_to_open_session(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client was idle.
 
     Its known commit index is below the horizon, so its new sessions are refused until it learns a later one.
@@ -404,7 +402,7 @@ def test_a_holder_that_knows_little_learns_enough_to_open_a_session(
     assert [refusal.reason for refusal in idle.refusals] == ["expired"]
 
 
-def test_a_retry_that_is_expired_is_unknown(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_retry_has_unknown_outcome(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """The response was lost, and the session expired before the retry."""
     monkeypatch.setattr(summary, "SESSIONS_MAX", 1)
     asked = cluster.append(2, b"x")
@@ -420,7 +418,7 @@ def test_a_retry_that_is_expired_is_unknown(cluster: Cluster, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("lost", [(Propose,), (ProposeAccepted,), (RequestRead,), (ReadAccepted,)])
-def test_over_udp_what_is_lost_is_sent_again(lost: tuple[type[Propose], ...]) -> None:
+def test_udp_retransmits_lost_messages(lost: tuple[type[Propose], ...]) -> None:
     """A datagram is lost, but no link breaks and the leader does not change. Only the sender can detect this."""
     cluster = Cluster(settings=UDP)
     cluster.elect(1)
@@ -439,7 +437,7 @@ def test_over_udp_what_is_lost_is_sent_again(lost: tuple[type[Propose], ...]) ->
     cluster.check_outcomes()
 
 
-def test_over_udp_the_first_of_three_is_lost() -> None:
+def test_udp_loses_first_of_three_proposals() -> None:
     """The other two requests are refused because of the gap. The first one is sent again and appended before them."""
     cluster = Cluster(settings=UDP)
     cluster.elect(1)
@@ -453,7 +451,7 @@ def test_over_udp_the_first_of_three_is_lost() -> None:
 # -- clients
 
 
-def test_a_client_behind_any_node(cluster: Cluster) -> None:
+def test_client_through_any_node(cluster: Cluster) -> None:
     clients = [cluster.client(id) for id in (1, 2, 3)]
     asked = [
         cluster.append(client, b"%d of %d" % (n, c)) for n in range(3) for c, client in enumerate(clients)
@@ -476,7 +474,7 @@ def test_two_clients_with_the_same_numbers_get_their_own_answers(cluster: Cluste
     assert (first.appended.first_index, second.appended.first_index) == (2, 3)
 
 
-def test_a_client_behind_a_follower_while_the_leader_changes(cluster: Cluster) -> None:
+def test_client_through_follower_survives_leader_change(cluster: Cluster) -> None:
     """The node reports the change of the leader, and the client sends the request again.
 
     The next leader finds the entry in its log.
@@ -500,7 +498,7 @@ def test_a_client_behind_a_follower_while_the_leader_changes(cluster: Cluster) -
     cluster.check_outcomes()
 
 
-def test_a_client_moves_to_another_node_and_is_recognized(cluster: Cluster) -> None:
+def test_session_survives_client_failover(cluster: Cluster) -> None:
     """Both nodes forward the same requests."""
     client = cluster.client(2)
     asked = [cluster.append(client, b"%d" % n) for n in range(3)]
@@ -530,7 +528,7 @@ def test_relays_are_bounded(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -
     assert all(a.acknowledged for a in asked)
 
 
-def test_a_relay_that_is_never_answered_is_given_back(cluster: Cluster) -> None:
+def test_unanswered_relay_is_released(cluster: Cluster) -> None:
     """The node forgets a forwarded request after some time, and the client sends it again."""
     client = cluster.client(2)
     asked = cluster.append(client, b"x", timeout_ms=60_000)
@@ -542,7 +540,7 @@ def test_a_relay_that_is_never_answered_is_given_back(cluster: Cluster) -> None:
     assert asked.acknowledged
 
 
-def test_a_relayed_datagram_that_was_doubled_and_forgotten_is_unknown(
+def test_expired_relayed_duplicate_has_unknown_outcome(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The first copy was appended and its response lost. The refusal of the second copy proves nothing to the client."""
@@ -579,7 +577,7 @@ def test_a_relayed_datagram_that_was_doubled_and_forgotten_is_unknown(
         ({"prev_log_index": 1}, "an index and a term, or neither"),
     ],
 )
-def test_what_no_correct_sender_proposes_is_refused_where_it_enters(
+def test_invalid_proposal_is_refused_at_entry_node(
     cluster: Cluster, changes: dict[str, object], why: str
 ) -> None:
     """An unreadable batch would stop every node permanently.
@@ -595,7 +593,7 @@ def test_what_no_correct_sender_proposes_is_refused_where_it_enters(
     assert cluster.messages == []
 
 
-def test_spent_time_and_batches_that_are_too_large_are_refused(cluster: Cluster) -> None:
+def test_expired_and_oversized_proposals_are_refused(cluster: Cluster) -> None:
     """The sender gets the reason, and nothing is appended."""
     limit = cluster.settings.batch_limit_bytes
     body = join_payloads([bytes(limit - HEADER_BYTES - 3)])
@@ -614,7 +612,7 @@ def test_spent_time_and_batches_that_are_too_large_are_refused(cluster: Cluster)
 # -- reads
 
 
-def test_6_4_a_read_at_a_follower_waits_until_as_much_is_committed_there(cluster: Cluster) -> None:
+def test_6_4_follower_read_waits_for_local_commit(cluster: Cluster) -> None:
     """The leader committed x with node 3, and node 2 does not have it yet.
 
     As soon as node 2 has the entry, it answers the read without waiting for a heartbeat.
@@ -633,7 +631,7 @@ def test_6_4_a_read_at_a_follower_waits_until_as_much_is_committed_there(cluster
     assert read.outcome == 2
 
 
-def test_an_answer_of_the_leader_commits_what_was_asked_for_here_too(cluster: Cluster) -> None:
+def test_leader_response_advances_local_commit(cluster: Cluster) -> None:
     """No AppendEntries has reported the commit yet. A request at node 2 does not wait for one."""
     before = cluster.engine(2).raft.commit_index
     asked = cluster.append(2, b"x", b"y")
@@ -656,9 +654,7 @@ def test_6_4_a_deposed_leader_confirms_no_read(cluster: Cluster) -> None:
     assert "no quorum" in read.error.why
 
 
-def test_reads_beyond_the_leaders_bound_are_asked_again(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_reads_over_leader_limit_are_retried(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     from totora.core import reads as core_reads
 
     monkeypatch.setattr(core_reads, "READS_WAITING_MAX", 0)
@@ -671,7 +667,7 @@ def test_reads_beyond_the_leaders_bound_are_asked_again(
     assert (local.outcome, remote.outcome) == (1, 1)
 
 
-def test_a_client_gets_no_read_index_by_the_engine(cluster: Cluster) -> None:
+def test_unsolicited_responses_are_ignored(cluster: Cluster) -> None:
     """Only nodes ask the leader for a read index. Responses without a request are ignored."""
     cluster.engine(2).message(1, ReadAccepted(1, 1, 12345, 9))
     cluster.engine(2).message(1, ProposeAccepted(1, 1, 12345, 9, 1))
@@ -683,7 +679,7 @@ def test_a_client_gets_no_read_index_by_the_engine(cluster: Cluster) -> None:
 # -- deadlines
 
 
-def test_without_a_leader_requests_wait_and_are_unavailable_with_a_reason(cluster: Cluster) -> None:
+def test_requests_are_unavailable_without_leader(cluster: Cluster) -> None:
     cluster.crash(1)
     cluster.crash(3)
     asked, read = cluster.append(2, b"x", timeout_ms=4_000), cluster.read(2, timeout_ms=4_000)
@@ -699,7 +695,7 @@ def test_without_a_leader_requests_wait_and_are_unavailable_with_a_reason(cluste
     cluster.check_outcomes()
 
 
-def test_a_request_that_was_handed_over_and_not_answered_is_unknown() -> None:
+def test_unanswered_request_has_unknown_outcome() -> None:
     cluster = Cluster(settings=UDP)
     cluster.elect(1)
     cluster.partition([1], [2], [3])
@@ -744,14 +740,14 @@ def test_concurrent_conditionals_exactly_one_wins(cluster: Cluster) -> None:
     cluster.check_outcomes()
 
 
-def test_0_0_means_that_there_is_no_users_entry_yet(cluster: Cluster) -> None:
+def test_zero_condition_means_no_user_entry(cluster: Cluster) -> None:
     first = cluster.append(2, b"first", condition=(0, 0))
     second = cluster.append(3, b"second", condition=(0, 0))
     cluster.settle()
     assert {type(first.outcome), type(second.outcome)} == {Appended, LogMismatch}
 
 
-def test_a_mismatch_is_not_answered_from_what_may_yet_be_lost(cluster: Cluster) -> None:
+def test_mismatch_is_not_based_on_uncommitted_entry(cluster: Cluster) -> None:
     """The condition fails because of an entry that only the leader has.
 
     The entry is lost with the leader, and then the condition is true.
@@ -776,7 +772,7 @@ def test_a_mismatch_is_not_answered_from_what_may_yet_be_lost(cluster: Cluster) 
     assert values(cluster) == [b"conditional"]
 
 
-def test_a_mismatch_reuses_its_numbers_and_late_copies_of_it_do_nothing(cluster: Cluster) -> None:
+def test_mismatch_reuses_sequence_and_ignores_duplicates(cluster: Cluster) -> None:
     cluster.append(1, b"base")
     cluster.settle()
     failing = cluster.append(2, b"never", condition=(0, 0))
@@ -794,7 +790,7 @@ def test_a_mismatch_reuses_its_numbers_and_late_copies_of_it_do_nothing(cluster:
     assert values(cluster) == [b"base", b"following"]
 
 
-def test_a_condition_on_the_future_never_costs_another_request_its_entry(cluster: Cluster) -> None:
+def test_future_condition_does_not_displace_other_request(cluster: Cluster) -> None:
     """A delayed duplicate is appended after its last entry exists. Later requests are not mistaken for it."""
     failing = cluster.append(2, b"guess", condition=(2, 1))
     (call,) = cluster.take(is_to(1, Propose))
@@ -814,7 +810,7 @@ def test_a_condition_on_the_future_never_costs_another_request_its_entry(cluster
 # -- other effects
 
 
-def test_a_follower_that_was_away_is_served_from_storage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lagging_follower_is_served_from_storage(monkeypatch: pytest.MonkeyPatch) -> None:
     from totora.core import log as core_log
 
     monkeypatch.setattr(core_log, "TAIL_BYTES_MAX", 1)
@@ -830,7 +826,7 @@ def test_a_follower_that_was_away_is_served_from_storage(monkeypatch: pytest.Mon
     assert cluster.engine(3).raft.commit_index == 21
 
 
-def test_the_outlet_hears_of_roles_and_configurations() -> None:
+def test_handler_gets_role_and_configuration_changes() -> None:
     cluster = Cluster()
     cluster.elect(1)
     assert cluster.hosts[1].roles[-1] == ("leader", 1, 1)
@@ -847,7 +843,7 @@ def outcomes(asked: list[Asked]) -> list[type]:
     return [type(a.outcome) for a in asked]
 
 
-def test_stop_gives_everyone_an_outcome(cluster: Cluster) -> None:
+def test_stop_resolves_pending_requests(cluster: Cluster) -> None:
     """This includes a follower's own requests and those that it forwards for clients."""
     handed = cluster.append(2, b"handed")
     waiting = cluster.append(2, b"waiting", condition=(0, 0))
@@ -862,7 +858,7 @@ def test_stop_gives_everyone_an_outcome(cluster: Cluster) -> None:
     assert (answer.reason, answer.appended) == ("not_leader", True)
 
 
-def test_a_leader_that_stops_tells_others_that_it_is_not_known(cluster: Cluster) -> None:
+def test_stopping_leader_reports_unknown_outcome(cluster: Cluster) -> None:
     """Nodes and clients get the information that their entries may be in a log.
 
     The outcome of the leader's own requests is unknown.
@@ -890,7 +886,7 @@ def test_a_leader_that_stops_tells_others_that_it_is_not_known(cluster: Cluster)
     cluster.check_outcomes()
 
 
-def test_an_answer_for_a_former_life_of_the_node_is_dropped(cluster: Cluster) -> None:
+def test_response_for_earlier_incarnation_is_dropped(cluster: Cluster) -> None:
     """Each process begins with a random request id."""
     before = cluster.append(2, b"before")
     cluster.deliver(is_to(1, Propose))

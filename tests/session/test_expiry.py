@@ -10,12 +10,12 @@ from totora.session.reads import ReadIndexes
 from totora.types import FAR_NS
 
 
-def test_a_look_is_due_with_the_earliest() -> None:
+def test_scan_is_due_at_earliest_deadline() -> None:
     assert next_look_ns([], 5) == FAR_NS
     assert next_look_ns([10**9, 10**8], 5) == 10**8
 
 
-def test_many_are_not_looked_through_for_each_of_them() -> None:
+def test_scans_are_amortized() -> None:
     """The deadlines pass one after another. The total cost must not grow with the square of the number of waiting requests."""
     numbers, looks = count(1), 0
     reads = ReadIndexes(lambda: next(numbers))

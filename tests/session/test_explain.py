@@ -17,7 +17,7 @@ def why(cluster: Cluster, id: int) -> str | None:
     return explain(engine.raft, engine.linked, cluster.clock.now)
 
 
-def test_nothing_is_missing() -> None:
+def test_healthy_cluster() -> None:
     cluster = Cluster()
     cluster.elect(1)
     assert [why(cluster, id) for id in (1, 2, 3)] == [None, None, None]
@@ -31,7 +31,7 @@ def test_nothing_is_missing() -> None:
         (2, (2,), "no quorum: 1 of 2 voters reachable from node 1, node 2 is not"),
     ],
 )
-def test_no_quorum_names_who_is_missing(size: int, lost: tuple[int, ...], sentence: str) -> None:
+def test_no_quorum_lists_missing_nodes(size: int, lost: tuple[int, ...], sentence: str) -> None:
     cluster = Cluster(size)
     cluster.elect(1)
     for peer in lost:
@@ -39,7 +39,7 @@ def test_no_quorum_names_who_is_missing(size: int, lost: tuple[int, ...], senten
     assert why(cluster, 1) == sentence
 
 
-def test_no_quorum_while_the_voters_change_says_that_both_sets_must_agree() -> None:
+def test_no_joint_quorum_mentions_both_sets() -> None:
     """Otherwise two of three voters would be enough."""
     cluster = Cluster()
     cluster.elect(1)
@@ -74,7 +74,7 @@ def test_a_leader_that_was_just_elected() -> None:
     assert why(cluster, 1) == "node 1 was just elected and has not committed an entry of term 1 yet"
 
 
-def test_commit_that_waits_names_the_silent_node() -> None:
+def test_stalled_commit_names_silent_node() -> None:
     cluster = Cluster()
     cluster.elect(1)
     start = cluster.clock.now
@@ -90,7 +90,7 @@ def test_commit_that_waits_names_the_silent_node() -> None:
     cluster.take(is_kind(AppendEntries, AppendAccepted))
 
 
-def test_commit_that_waits_names_each_that_holds_it_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_commit_names_all_blocking_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "BEHIND", 1)
     cluster = Cluster()
     cluster.elect(1)
@@ -109,7 +109,7 @@ def test_commit_that_waits_names_each_that_holds_it_up(monkeypatch: pytest.Monke
     )
 
 
-def test_commit_that_waits_for_the_own_disk_alone() -> None:
+def test_commit_stalled_by_local_disk() -> None:
     cluster = Cluster(1)
     cluster.elect(1)
     cluster.held.add(1)
@@ -141,7 +141,7 @@ def test_a_leader_that_cannot_be_reached() -> None:
     assert why(cluster, 2) == "node 1 leads but cannot be reached from node 2"
 
 
-def test_who_keeps_a_later_version_from_being_in_force() -> None:
+def test_members_blocking_version_are_listed() -> None:
     cluster = Cluster()
     cluster.elect(1)
     engine = cluster.engine(1)

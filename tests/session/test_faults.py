@@ -293,9 +293,7 @@ class Chaos:
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 @pytest.mark.parametrize("seed", range(by_level(quick=5, ci=60)))
-def test_whatever_fails_every_request_has_one_outcome_and_it_is_true(
-    seed: int, transport: Literal["tcp", "udp"]
-) -> None:
+def test_every_request_has_one_correct_outcome(seed: int, transport: Literal["tcp", "udp"]) -> None:
     """The faults are lost, duplicated, delayed and reordered messages, slow disks, broken links, partitions,
     crashes and timeouts.
     """

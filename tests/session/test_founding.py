@@ -262,21 +262,21 @@ def walk(model: Model, seed: int, crashes: int, wipes: int) -> State:
     return state
 
 
-def test_no_order_of_what_can_happen_to_three_nodes_begins_two_clusters() -> None:
+def test_no_interleaving_bootstraps_two_clusters() -> None:
     """The test covers every order of responses, writes, crashes, restarts and one lost disk, and visits each state once."""
     states, begun = search_all(Model(), CRASHES, WIPES)
     assert states > 50_000
     assert begun, "some orders end with a cluster of all three"
 
 
-def test_runs_of_chance_begin_one_cluster_or_none() -> None:
+def test_random_runs_bootstrap_at_most_one_cluster() -> None:
     """These runs lose many disks."""
     model = Model()
     for seed in range(WALKS):
         walk(model, seed, crashes=12, wipes=6)
 
 
-def test_nodes_whose_disks_last_begin_in_the_end() -> None:
+def test_bootstrap_completes_without_disk_loss() -> None:
     """Nodes may crash any number of times. A promise never prevents them from founding the cluster."""
     model, begun = Model(), 0
     for seed in range(WALKS // 4):
@@ -324,7 +324,7 @@ class _PromisesAnew(Bootstrap):
         return self._agree(others) if isinstance(step, Wait) else step
 
 
-def test_safety_does_not_rest_on_comparing() -> None:
+def test_safety_holds_without_view_comparison() -> None:
     """The comparison before a promise only avoids promises that cannot be kept. Without it there is still at most one cluster."""
     search_all(Model(_ComparesNothing), 1, 0)
 
@@ -333,7 +333,7 @@ def test_safety_does_not_rest_on_comparing() -> None:
     ("wrong", "what"),
     [(_BeginsAlone, "two lists|in two lists"), (_PromisesAnew, "promises once")],
 )
-def test_the_search_finds_what_is_wrong(wrong: type[Bootstrap], what: str) -> None:
+def test_model_checker_finds_seeded_bugs(wrong: type[Bootstrap], what: str) -> None:
     with pytest.raises(AssertionError, match=what):
         search_all(Model(wrong), 1, 1)
 
@@ -376,7 +376,7 @@ def refused(founding: Bootstrap) -> str:
     return str(raised.value)
 
 
-def test_it_promises_once_all_see_the_same_and_begins_once_all_have_promised() -> None:
+def test_bootstrap_follows_agreement_and_promises() -> None:
     founding = all_here()
     assert founding.present(1, 2, b"").seen == digest_of(LIST)
     assert waits(founding) == "nodes 1, 2, 3 are here and compare what they see"
@@ -390,13 +390,13 @@ def test_it_promises_once_all_see_the_same_and_begins_once_all_have_promised() -
     assert founding.step() == Begin(LIST)
 
 
-def test_who_has_promised_and_was_away_begins_when_it_hears_that_the_others_have() -> None:
+def test_returning_node_completes_bootstrap() -> None:
     founding = me(LIST)
     founding.heard(place(3), present(3, expect=0, founders=digest_of(LIST), you="same"))
     assert founding.step() == Begin(LIST)
 
 
-def test_it_says_who_is_missing_and_why() -> None:
+def test_missing_nodes_are_explained() -> None:
     founding = me()
     founding.missed(place(2), "refused")
     founding.heard(place(3), present(3))
@@ -405,7 +405,7 @@ def test_it_says_who_is_missing_and_why() -> None:
     assert waits(founding) == "2 of 3 nodes are here (1, 3); more: no such name"
 
 
-def test_it_promises_nothing_while_an_address_is_silent() -> None:
+def test_silent_address_prevents_promise() -> None:
     """A node that does not respond may belong to a cluster."""
     founding = all_here(seen=digest_of(LIST))
     assert founding.step() == Promise(LIST)
@@ -415,27 +415,27 @@ def test_it_promises_nothing_while_an_address_is_silent() -> None:
     assert waits(founding) == "node 4 at host-4:7000 waits to be added to a cluster"
 
 
-def test_a_node_with_two_addresses_is_one() -> None:
+def test_node_with_two_addresses_counts_once() -> None:
     founding = all_here(seen=digest_of(LIST))
     founding.look_at([*(place(id) for id in (1, 2, 3)), ("::1", 7000)], {})
     founding.heard(("::1", 7000), present(3, seen=digest_of(LIST)))
     assert founding.step() == Promise(LIST)
 
 
-def test_other_addresses_are_another_list() -> None:
+def test_lists_with_different_addresses_differ() -> None:
     founding = all_here(seen=digest_of(LIST))
     founding.heard(place(3), replace(present(3, seen=digest_of(LIST)), host="elsewhere"))
     assert waits(founding) == "nodes 1, 2, 3 are here and compare what they see"
 
 
 @pytest.mark.parametrize("you", ["absent", "unmet", "same"])
-def test_who_hears_of_a_cluster_joins_it(you: Any) -> None:
+def test_node_joins_existing_cluster(you: Any) -> None:
     founding = me()
     founding.heard(place(2), present(2, expect=0, cluster_id=b"c" * 16, you=you))
     assert founding.step() == Join("node 2 at host-2:7000 belongs to a cluster")
 
 
-def test_who_comes_with_another_directory_than_the_cluster_knows_is_told_what_to_do() -> None:
+def test_replaced_directory_gets_hint() -> None:
     founding = me()
     founding.heard(place(2), present(2, expect=0, founders=b"f" * 16, you="another"))
     assert refused(founding) == (
@@ -444,7 +444,7 @@ def test_who_comes_with_another_directory_than_the_cluster_knows_is_told_what_to
     )
 
 
-def test_who_has_promised_does_not_join_another_cluster() -> None:
+def test_promised_node_does_not_join_other_cluster() -> None:
     founding = me(LIST)
     founding.heard(place(2), present(2, 1, expect=0, founders=b"f" * 16))
     assert "has agreed to start a cluster with nodes 1, 2, 3" in refused(founding)
@@ -454,7 +454,7 @@ def test_who_has_promised_does_not_join_another_cluster() -> None:
     )
 
 
-def test_what_only_a_person_can_mend_is_an_error() -> None:
+def test_permanent_problem_is_an_error() -> None:
     same_id = me()
     same_id.heard(place(2), present(1, 1))
     assert refused(same_id).startswith("host-2:7000 has the id 1 too, and another data directory")
@@ -471,7 +471,7 @@ def test_what_only_a_person_can_mend_is_an_error() -> None:
         me(places=PLACES_MAX + 1)
 
 
-def test_what_others_have_to_mend_is_waited_for() -> None:
+def test_node_waits_on_problems_of_peers() -> None:
     twins = me()
     twins.heard(place(2), present(2))
     twins.heard(place(3), present(2, 1))
@@ -490,7 +490,7 @@ def test_what_others_have_to_mend_is_waited_for() -> None:
     )
 
 
-def test_a_cluster_of_one_begins_alone() -> None:
+def test_single_node_bootstrap() -> None:
     founding = me(expect=1, places=1)
     assert founding.step() == Promise((member(1),))
     founding.promised_durably((member(1),))

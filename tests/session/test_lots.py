@@ -49,7 +49,7 @@ def groups() -> Groups:
     return Groups(Bench())
 
 
-def test_entries_of_a_lot_are_one_batch_and_each_has_its_place(groups: Groups) -> None:
+def test_group_is_one_batch_with_distinct_indexes(groups: Groups) -> None:
     group = groups.open(b"a", b"b")
     add(group, b"c")
     assert groups.bench.proposals.pending == 3
@@ -61,7 +61,7 @@ def test_entries_of_a_lot_are_one_batch_and_each_has_its_place(groups: Groups) -
     assert groups.bench.proposals.pending == 0
 
 
-def test_another_request_closes_the_lot_so_that_all_keep_their_order(groups: Groups) -> None:
+def test_other_request_closes_group(groups: Groups) -> None:
     first = groups.open(b"a")
     groups.bench.submit("between")
     assert first.room_bytes == 0
@@ -70,7 +70,7 @@ def test_another_request_closes_the_lot_so_that_all_keep_their_order(groups: Gro
     assert proposal.body == join_payloads([b"a", b"between", b"z"])
 
 
-def test_a_turn_that_ends_closes_the_lot_also_where_nothing_can_be_handed_over(groups: Groups) -> None:
+def test_iteration_end_closes_unsendable_group(groups: Groups) -> None:
     """Otherwise later requests would share the deadline of earlier ones."""
     group = groups.open(b"a", deadline_ns=50)
     groups.bench.proposals.close_group()
@@ -83,7 +83,7 @@ def test_a_turn_that_ends_closes_the_lot_also_where_nothing_can_be_handed_over(g
     assert groups.bench.proposals.pending == 0
 
 
-def test_a_lot_has_no_more_room_than_may_be_pending(groups: Groups, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_group_respects_pending_limit(groups: Groups, monkeypatch: pytest.MonkeyPatch) -> None:
     """With empty entries, the group reaches the limit exactly. A single entry of any size always fits."""
     monkeypatch.setattr(limits, "PENDING_PROPOSALS_MAX", 5)
     groups.bench.submit("one")
@@ -95,13 +95,13 @@ def test_a_lot_has_no_more_room_than_may_be_pending(groups: Groups, monkeypatch:
         groups.open(b"more")
 
 
-def test_a_lot_has_room_for_the_entry_that_opened_it(groups: Groups, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_first_entry_always_fits(groups: Groups, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PENDING_PROPOSALS_MAX", 2)
     groups.bench.submit("one")
     assert groups.open(need_bytes=1_000).room_bytes == 1_000
 
 
-def test_bytes_are_bounded_too(groups: Groups, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_group_bytes_are_bounded(groups: Groups, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PENDING_BYTES_MAX", 100)
     group = groups.open(b"x" * 60, need_bytes=64)
     assert group.room_bytes == 100 - 64
@@ -109,7 +109,7 @@ def test_bytes_are_bounded_too(groups: Groups, monkeypatch: pytest.MonkeyPatch) 
         groups.open(need_bytes=64)
 
 
-def test_a_lot_that_is_too_large_for_the_leader_goes_on_in_parts(groups: Groups) -> None:
+def test_oversized_group_is_split(groups: Groups) -> None:
     """An entry that exceeds the limit by itself is refused. The others are appended in order."""
     groups.bench.submit("before", b"1")
     groups.open(b"a" * 40, b"b" * 200, b"c" * 40, b"d" * 40)
@@ -131,7 +131,7 @@ def test_a_lot_that_is_too_large_for_the_leader_goes_on_in_parts(groups: Groups)
     assert groups.bench.proposals.pending == 0
 
 
-def test_what_may_have_been_appended_is_unknown_for_each(groups: Groups) -> None:
+def test_unknown_outcome_reaches_every_entry(groups: Groups) -> None:
     groups.open(b"a" * 80, b"b" * 80)
     (proposal,) = groups.bench.out()
     groups.bench.reject(proposal, "not_leader", appended=True)
@@ -141,7 +141,7 @@ def test_what_may_have_been_appended_is_unknown_for_each(groups: Groups) -> None
     assert groups.kinds() == {b"a" * 80: OutcomeUnknown, b"b" * 80: OutcomeUnknown}
 
 
-def test_a_node_that_stops_tells_every_entry(groups: Groups) -> None:
+def test_stop_resolves_every_entry(groups: Groups) -> None:
     """This includes the entries of a group that is still open."""
     groups.open(b"handed")
     groups.bench.out()

@@ -31,7 +31,7 @@ def numbers(proposals: list[Proposal]) -> list[tuple[int, int]]:
 # -- proposals
 
 
-def test_requests_that_wait_are_joined_into_one_unit() -> None:
+def test_queued_requests_are_merged() -> None:
     """The proposal is encoded once and its numbers count entries. Each request gets the index of its own entries."""
     bench = Bench()
     bench.submit("a", b"1", b"2")
@@ -50,7 +50,7 @@ def test_requests_that_wait_are_joined_into_one_unit() -> None:
     assert (later.sequence, later.session, later.opened_at) == (5, proposal.session, 7), "the session goes on"
 
 
-def test_a_unit_is_at_most_a_batch() -> None:
+def test_proposal_fits_in_one_batch() -> None:
     """Two entries of 10 bytes with their lengths fit exactly. The third is in another proposal, in the same order."""
     bench = Bench(batch_limit_bytes=HEADER_BYTES + 2 * (10 + 4))
     for name in "abc":
@@ -63,7 +63,7 @@ def test_a_unit_is_at_most_a_batch() -> None:
     assert numbers(bench.out()) == [(4, 1), (5, 1)], "one that fills a batch travels alone"
 
 
-def test_the_window_is_what_the_cluster_remembers_of_a_session(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_window_matches_session_history(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "PROPOSALS_IN_FLIGHT_MAX", 3)
     bench = Bench()
     proposals = [bench.one(name) for name in "abc"]
@@ -79,7 +79,7 @@ def test_the_window_is_what_the_cluster_remembers_of_a_session(monkeypatch: pyte
 # -- retries
 
 
-def test_a_retry_has_the_same_numbers_and_bytes_and_another_request_id() -> None:
+def test_retry_changes_only_request_id() -> None:
     bench = Bench()
     proposal = bench.one("a")
     before = (
@@ -105,7 +105,7 @@ def test_a_retry_has_the_same_numbers_and_bytes_and_another_request_id() -> None
     assert bench.outcomes == {"a": Appended(2, 1)}
 
 
-def test_after_a_change_of_leader_all_is_handed_over_again_in_order() -> None:
+def test_leader_change_resends_in_order() -> None:
     bench = Bench()
     proposals = [bench.one(name) for name in "abcd"]
     bench.accept(proposals[1], 3)
@@ -117,7 +117,7 @@ def test_after_a_change_of_leader_all_is_handed_over_again_in_order() -> None:
 
 
 @pytest.mark.parametrize("reason", ["not_leader", "overloaded", "late"])
-def test_what_is_refused_for_now_is_handed_over_again_a_little_later(reason: RefusalReason) -> None:
+def test_temporary_refusal_is_retried(reason: RefusalReason) -> None:
     bench = Bench()
     proposal = bench.one("a")
     assert bench.proposals.deadline() == FAR
@@ -134,7 +134,7 @@ def test_what_is_refused_for_now_is_handed_over_again_a_little_later(reason: Ref
     assert bench.outcomes == {"a": Appended(2, 1)}
 
 
-def test_what_follows_a_refused_unit_is_handed_over_again_behind_it() -> None:
+def test_proposals_after_refusal_are_resent_in_order() -> None:
     bench = Bench()
     one, two, three = (bench.one(name) for name in "abc")
     bench.reject(one, "overloaded")
@@ -144,7 +144,7 @@ def test_what_follows_a_refused_unit_is_handed_over_again_behind_it() -> None:
     assert bench.out() == [one, two, three]
 
 
-def test_a_gap_means_that_an_earlier_unit_was_lost() -> None:
+def test_gap_resends_earlier_proposal() -> None:
     """The first of three proposals was lost, over UDP or on a replaced link. It gets no response, and the others are refused.
 
     If the session repeated only the refused ones, they would always be refused again.
@@ -158,7 +158,7 @@ def test_a_gap_means_that_an_earlier_unit_was_lost() -> None:
     assert bench.outcomes == {"a": Appended(2, 1)}, "what the leader has is not handed over again"
 
 
-def test_answers_to_what_is_no_longer_under_way_change_nothing() -> None:
+def test_stale_responses_are_ignored() -> None:
     bench = Bench()
     proposal = bench.one("a")
     bench.accept(proposal, 2)
@@ -168,7 +168,7 @@ def test_answers_to_what_is_no_longer_under_way_change_nothing() -> None:
     assert bench.one("b").session == proposal.session
 
 
-def test_what_is_committed_here_is_an_answer() -> None:
+def test_local_commit_resolves_proposal() -> None:
     """The batch contains its session and sequence numbers. Later or repeated responses of the leader change nothing."""
     bench = Bench()
     first = bench.one("a")
@@ -191,7 +191,7 @@ def test_what_is_committed_here_is_an_answer() -> None:
     assert bench.proposals.pending == 0
 
 
-def test_what_is_committed_here_makes_room_in_the_window(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_local_commit_frees_window(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "PROPOSALS_IN_FLIGHT_MAX", 2)
     bench = Bench()
     first = bench.one("a")
@@ -202,7 +202,7 @@ def test_what_is_committed_here_makes_room_in_the_window(monkeypatch: pytest.Mon
     assert len(bench.out()) == 1
 
 
-def test_where_messages_may_be_lost_what_is_unanswered_is_handed_over_again() -> None:
+def test_lossy_transport_resends_unanswered_proposal() -> None:
     """If no leader can be reached, the deadline does not stay in the past."""
     bench = Bench(retransmit_ns=200)
     proposal = bench.one("a")
@@ -215,7 +215,7 @@ def test_where_messages_may_be_lost_what_is_unanswered_is_handed_over_again() ->
     assert bench.proposals.deadline() == 400
 
 
-def test_an_answer_to_any_copy_is_an_answer() -> None:
+def test_response_to_any_attempt_counts() -> None:
     """The round trip takes longer than the retry interval. The response to the first copy arrives after the third was sent."""
     bench = Bench(retransmit_ns=200)
     proposal = bench.one("a")
@@ -233,9 +233,7 @@ def test_an_answer_to_any_copy_is_an_answer() -> None:
 @pytest.mark.parametrize(
     ("reason", "kind"), [("not_leader", NotLeader), ("gap", NotLeader), ("overloaded", Overloaded)]
 )
-def test_what_was_refused_until_its_time_was_over_is_certainly_without_effect(
-    reason: RefusalReason, kind: type[RaftError]
-) -> None:
+def test_refusal_until_timeout_has_no_effect(reason: RefusalReason, kind: type[RaftError]) -> None:
     """Each attempt was refused, so the request certainly has no effect. It is never sent again."""
     bench = Bench()
     bench.submit("a", deadline_ns=3 * RETRY_NS)
@@ -257,7 +255,7 @@ def test_refusal_after_appending_is_unknown():
     assert isinstance(bench.outcomes["a"], OutcomeUnknown)
 
 
-def test_an_attempt_without_an_answer_leaves_it_unknown() -> None:
+def test_unanswered_attempt_makes_outcome_unknown() -> None:
     """The second attempt was refused, but a leader that crashed may have appended the first."""
     bench = Bench()
     bench.submit("a", deadline_ns=50)
@@ -269,7 +267,7 @@ def test_an_attempt_without_an_answer_leaves_it_unknown() -> None:
     assert bench.kind("a") is OutcomeUnknown
 
 
-def test_what_others_behind_it_need_is_unknown_for_it_goes_on() -> None:
+def test_timed_out_proposal_with_successors_is_unknown() -> None:
     """The request is sent again because later ones depend on it, so it may still take effect."""
     bench = Bench()
     bench.submit("a", deadline_ns=50)
@@ -283,7 +281,7 @@ def test_what_others_behind_it_need_is_unknown_for_it_goes_on() -> None:
     assert bench.out() == [one, two]
 
 
-def test_where_messages_may_be_doubled_a_refusal_proves_nothing() -> None:
+def test_refusal_is_inconclusive_with_duplication() -> None:
     """A duplicate of the refused attempt may still be accepted."""
     bench = Bench(retransmit_ns=10**9)
     bench.submit("a", deadline_ns=50)
@@ -296,7 +294,7 @@ def test_where_messages_may_be_doubled_a_refusal_proves_nothing() -> None:
 # -- expired sessions
 
 
-def test_an_only_attempt_that_is_expired_goes_in_a_new_session() -> None:
+def test_expired_first_attempt_uses_new_session() -> None:
     """The request certainly had no effect.
 
     The new session begins at the leader's commit index, otherwise it would be refused too.
@@ -317,7 +315,7 @@ def test_an_only_attempt_that_is_expired_goes_in_a_new_session() -> None:
     assert bench.outcomes["c"] == Appended(62, 1)
 
 
-def test_a_retry_that_is_expired_may_have_taken_effect_before() -> None:
+def test_expired_retry_has_unknown_outcome() -> None:
     """The previous leader never responded."""
     bench = Bench()
     bench.one("a")
@@ -334,7 +332,7 @@ def test_a_retry_that_is_expired_may_have_taken_effect_before() -> None:
 
 
 @pytest.mark.parametrize("late", [False, True], ids=["in time", "late"])
-def test_a_retry_that_is_expired_goes_in_a_new_session_if_every_attempt_was_refused(late: bool) -> None:
+def test_expired_retry_uses_new_session_if_all_attempts_refused(late: bool) -> None:
     """The request certainly had no effect.
 
     late: the previous leader responds after the request was sent to another one.
@@ -355,7 +353,7 @@ def test_a_retry_that_is_expired_goes_in_a_new_session_if_every_attempt_was_refu
     assert (again.session != proposal.session, again.body) == (True, proposal.body)
 
 
-def test_a_former_leader_that_had_appended_a_request_refutes_nothing() -> None:
+def test_refusal_by_former_leader_after_append_is_inconclusive() -> None:
     """The entry may still be committed."""
     bench = Bench()
     proposal = bench.one("a")
@@ -367,7 +365,7 @@ def test_a_former_leader_that_had_appended_a_request_refutes_nothing() -> None:
     assert bench.kind("a") is SessionExpired
 
 
-def test_a_session_without_appends_is_renewed_though_the_node_asks_for_other_things() -> None:
+def test_idle_session_is_renewed_despite_other_requests() -> None:
     """Each read also checks for requests to send. This must not count as use of the session."""
     bench = Bench()
     proposal = bench.one("a")
@@ -378,7 +376,7 @@ def test_a_session_without_appends_is_renewed_though_the_node_asks_for_other_thi
     assert bench.one("b").session != proposal.session
 
 
-def test_where_one_attempt_can_arrive_twice_expired_is_unknown() -> None:
+def test_expired_is_unknown_with_duplicating_transport() -> None:
     """A datagram may have been appended before the session expired, and then a duplicate is refused.
 
     The refusal proves nothing.
@@ -389,14 +387,14 @@ def test_where_one_attempt_can_arrive_twice_expired_is_unknown() -> None:
     assert bench.kind("a") is SessionExpired
 
 
-def test_where_a_relay_can_double_it_expired_is_unknown() -> None:
+def test_expired_is_unknown_with_duplicating_relay() -> None:
     bench = Bench()
     proposal = bench.one("a")
     bench.reject(proposal, "expired", 9, appended=True)
     assert bench.kind("a") is SessionExpired
 
 
-def test_an_expired_unit_does_not_bring_back_who_stopped_waiting() -> None:
+def test_new_session_omits_timed_out_requests() -> None:
     bench = Bench()
     bench.submit("a", deadline_ns=10)
     bench.submit("b")
@@ -412,7 +410,7 @@ def test_an_expired_unit_does_not_bring_back_who_stopped_waiting() -> None:
 # -- conditions
 
 
-def test_a_conditional_unit_travels_alone() -> None:
+def test_conditional_proposal_is_sent_alone() -> None:
     bench = Bench()
     bench.submit("a")
     bench.submit("if", condition=(2, 1))
@@ -430,7 +428,7 @@ def test_a_conditional_unit_travels_alone() -> None:
     assert (rest.sequence, rest.count) == (3, 2)
 
 
-def test_after_a_mismatch_its_numbers_are_used_again() -> None:
+def test_mismatch_reuses_sequence_numbers() -> None:
     """The refused entries will never be in the log. A gap in the numbers would block the session."""
     bench = Bench()
     bench.accept(bench.one("a"), 2)
@@ -445,7 +443,7 @@ def test_after_a_mismatch_its_numbers_are_used_again() -> None:
     assert (proposal.session, proposal.sequence) == (conditional.session, 2)
 
 
-def test_a_condition_that_names_the_future_leaves_no_numbers_behind() -> None:
+def test_future_condition_does_not_reuse_sequence_numbers() -> None:
     """A delayed duplicate may be appended after its last entry exists.
 
     Another request with the same numbers would be mistaken for it.
@@ -461,7 +459,7 @@ def test_a_condition_that_names_the_future_leaves_no_numbers_behind() -> None:
 # -- deadlines
 
 
-def test_only_what_was_never_handed_over_is_unavailable() -> None:
+def test_only_unsent_requests_are_unavailable() -> None:
     bench = Bench()
     bench.submit("handed", deadline_ns=50)
     (proposal,) = bench.out()
@@ -484,7 +482,7 @@ def test_only_what_was_never_handed_over_is_unavailable() -> None:
     assert bench.proposals.pending == 0
 
 
-def test_abandoned_units_are_resent_while_one_behind_them_has_somebody_waiting() -> None:
+def test_abandoned_proposals_are_resent_for_successors() -> None:
     """Without the abandoned proposals the session would have a gap."""
     bench = Bench()
     bench.submit("a", deadline_ns=50)
@@ -503,7 +501,7 @@ def test_abandoned_units_are_resent_while_one_behind_them_has_somebody_waiting()
     assert bench.one("c").session == one.session
 
 
-def test_when_nobody_waits_the_session_is_dropped() -> None:
+def test_session_is_dropped_without_waiters() -> None:
     bench = Bench()
     bench.submit("a", deadline_ns=50)
     bench.submit("b", deadline_ns=60)
@@ -520,7 +518,7 @@ def test_when_nobody_waits_the_session_is_dropped() -> None:
     assert bench.patience_ns == {FAR}
 
 
-def test_many_late_requests_among_patient_ones() -> None:
+def test_mixed_short_and_long_timeouts() -> None:
     bench = Bench()
     for number in range(100):
         bench.submit(f"{number}", deadline_ns=50 if number % 2 else FAR)
@@ -557,7 +555,7 @@ def test_pending_bytes_are_bounded_but_one_request_always_fits(monkeypatch: pyte
     bench.submit("d", bytes(2))
 
 
-def test_a_leader_that_takes_only_smaller_batches() -> None:
+def test_leader_with_smaller_batch_limit() -> None:
     """The settings of a client allow larger batches than those of the cluster.
 
     A large entry fails, and joined requests are sent in smaller batches.
@@ -591,7 +589,7 @@ def test_a_leader_that_takes_only_smaller_batches() -> None:
     assert bench.outcomes["waiting"] == Appended(6, 1)
 
 
-def test_too_large_for_this_leader_after_another_attempt_is_unknown() -> None:
+def test_too_large_after_earlier_attempt_is_unknown() -> None:
     """The previous leader may have appended the request and the ones after it."""
     bench = Bench()
     proposal, behind = bench.one("a"), bench.one("b")
@@ -606,7 +604,7 @@ def test_too_large_for_this_leader_after_another_attempt_is_unknown() -> None:
 # -- stopping
 
 
-def test_stop_gives_every_request_its_outcome() -> None:
+def test_stop_resolves_pending_requests() -> None:
     """This also applies if a callback submits another request during the stop."""
     bench = Bench()
     proposal = bench.one("handed")
@@ -621,7 +619,7 @@ def test_stop_gives_every_request_its_outcome() -> None:
     bench.accept(proposal, 2)
 
 
-def test_who_is_answered_may_ask_again_at_once() -> None:
+def test_callback_can_submit_again() -> None:
     """The callback `resolve` submits another request when the first one is accepted, refused permanently, or late."""
     bench = Bench()
 

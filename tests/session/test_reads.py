@@ -41,7 +41,7 @@ class Bench:
         self.reads.expire(now, lambda: "no leader")
 
 
-def test_6_4_all_who_wait_share_one_question() -> None:
+def test_6_4_pending_reads_share_one_request() -> None:
     bench = Bench()
     assert bench.out(0) == [], "nobody waits"
     bench.submit("a")
@@ -56,7 +56,7 @@ def test_6_4_all_who_wait_share_one_question() -> None:
     assert bench.outcomes["c"] == 6
 
 
-def test_a_confirmed_read_waits_until_as_much_is_committed_here() -> None:
+def test_confirmed_read_waits_for_local_commit() -> None:
     bench = Bench()
     for number, (name, index) in enumerate([("far", 9), ("near", 4), ("next", 5)], 1):
         bench.submit(name)
@@ -69,7 +69,7 @@ def test_a_confirmed_read_waits_until_as_much_is_committed_here() -> None:
     assert bench.outcomes["far"] == 9
 
 
-def test_a_refused_question_is_asked_again_a_little_later() -> None:
+def test_refused_read_is_retried() -> None:
     bench = Bench()
     bench.submit("a")
     assert bench.reads.deadline() == FAR
@@ -86,7 +86,7 @@ def test_a_refused_question_is_asked_again_a_little_later() -> None:
     assert bench.outcomes == {"a": 1}
 
 
-def test_answers_to_questions_that_are_no_longer_asked_change_nothing() -> None:
+def test_stale_responses_are_ignored() -> None:
     """The responses are duplicated, late, or from a deposed leader. An old confirmation proves nothing about the new leader."""
     bench = Bench()
     bench.submit("a")
@@ -101,7 +101,7 @@ def test_answers_to_questions_that_are_no_longer_asked_change_nothing() -> None:
     assert bench.outcomes == {"a": 7}
 
 
-def test_a_late_read_is_unavailable_wherever_it_waits() -> None:
+def test_read_times_out_in_every_phase() -> None:
     bench = Bench()
     for name in ("confirmed", "asked", "waiting"):
         bench.submit(name, deadline_ns=50)
@@ -124,7 +124,7 @@ def test_a_late_read_is_unavailable_wherever_it_waits() -> None:
     assert len(bench.outcomes) == 4
 
 
-def test_where_messages_may_be_lost_a_question_is_asked_again() -> None:
+def test_lossy_transport_resends_read() -> None:
     """Over UDP the request or the response may be lost. The deadline does not stay in the past."""
     bench = Bench(retransmit_ns=200)
     bench.submit("a")
@@ -160,7 +160,7 @@ def test_pending_reads_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     bench.submit("c")
 
 
-def test_stop_gives_every_read_its_outcome() -> None:
+def test_stop_resolves_pending_reads() -> None:
     bench = Bench()
     for name in ("confirmed", "asked"):
         bench.submit(name)
@@ -178,7 +178,7 @@ def test_stop_gives_every_read_its_outcome() -> None:
 # -- reads that accept older data
 
 
-def test_what_was_confirmed_counts_from_when_it_was_asked() -> None:
+def test_freshness_counts_from_request_time() -> None:
     """The time of the response does not matter: entries that were committed in between may be missing."""
     bench = Bench()
     reads = bench.reads
@@ -191,7 +191,7 @@ def test_what_was_confirmed_counts_from_when_it_was_asked() -> None:
     assert reads.proven(101) is None
 
 
-def test_an_answer_that_was_overtaken_takes_nothing_back() -> None:
+def test_reordered_response_keeps_freshness() -> None:
     """The later request has a newer confirmation."""
     bench = Bench()
     reads = bench.reads
@@ -205,7 +205,7 @@ def test_an_answer_that_was_overtaken_takes_nothing_back() -> None:
     assert reads.proven(201) is None
 
 
-def test_a_question_that_was_asked_again_counts_from_the_first_time() -> None:
+def test_retried_read_counts_from_first_attempt() -> None:
     """The response may belong to the first copy."""
     bench = Bench(retransmit_ns=50)
     reads = bench.reads
@@ -218,7 +218,7 @@ def test_a_question_that_was_asked_again_counts_from_the_first_time() -> None:
     assert reads.proven(101) is None
 
 
-def test_what_another_leader_was_asked_proves_nothing() -> None:
+def test_request_to_former_leader_gives_no_freshness() -> None:
     """The request to the previous leader has a number that is no longer used."""
     bench = Bench()
     reads = bench.reads
@@ -232,7 +232,7 @@ def test_what_another_leader_was_asked_proves_nothing() -> None:
 # -- leases
 
 
-def test_6_4_1_whom_a_lease_will_do_has_a_question_of_its_own() -> None:
+def test_6_4_1_lease_reads_use_separate_request() -> None:
     """Its response may arrive earlier. A repeated request has the same number."""
     bench = Bench(retransmit_ns=50)
     for name in "abcd":
@@ -250,7 +250,7 @@ def test_6_4_1_whom_a_lease_will_do_has_a_question_of_its_own() -> None:
     assert bench.sent == {strict: False, leased: True}
 
 
-def test_6_4_1_what_was_read_by_a_lease_proves_nothing_later() -> None:
+def test_6_4_1_lease_read_gives_no_freshness() -> None:
     """A read that accepts older data must depend only on the clock of this node."""
     bench = Bench()
     bench.submit("a", leased=True)
@@ -260,7 +260,7 @@ def test_6_4_1_what_was_read_by_a_lease_proves_nothing_later() -> None:
     assert bench.reads.proven(0) is None
 
 
-def test_proof_stays_until_the_next_is_committed():
+def test_freshness_is_kept_until_next_commit():
     """A node that is cut off between a response and its entries can still answer stale reads."""
     bench = Bench()
     for now, index in (100, 7), (200, 9):

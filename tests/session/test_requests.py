@@ -34,12 +34,12 @@ from totora.session.requests import AppendRequest, Err, IndexRange, Ok, append_r
         (lambda: AppendRequest(["a"], 1), "both"),
     ],
 )
-def test_what_cannot_be_meant_is_an_invalid_request(construct: Callable[[], Any], why: str) -> None:
+def test_invalid_requests_are_rejected(construct: Callable[[], Any], why: str) -> None:
     with pytest.raises(InvalidRequest, match=why):
         construct()
 
 
-def test_the_helpers_make_the_two_requests() -> None:
+def test_request_constructors() -> None:
     assert index_range(1, 1) == IndexRange(1, 1)
     plain = append_request(["a", "b"])
     assert plain == AppendRequest(["a", "b"])
@@ -48,7 +48,7 @@ def test_the_helpers_make_the_two_requests() -> None:
     assert append_request(("a",), prev_log_index=7, prev_log_term=2).condition == (7, 2)
 
 
-def test_a_result_is_unwrapped_to_its_value_or_raises_its_error() -> None:
+def test_unwrap_returns_or_raises() -> None:
     assert Ok([1]).unwrap() == [1]
     error = Overloaded(5)
     with pytest.raises(Overloaded) as raised:

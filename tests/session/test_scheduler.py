@@ -22,7 +22,7 @@ def tokens(group: list[Persist]) -> list[WriteToken]:
     return [persist.token for persist in group]
 
 
-def test_what_arrives_during_a_write_rides_in_the_next_one() -> None:
+def test_writes_during_write_are_grouped() -> None:
     """Three writes are requested during another one. They form one group."""
     scheduler = Scheduler()
     assert scheduler.idle
@@ -40,7 +40,7 @@ def test_what_arrives_during_a_write_rides_in_the_next_one() -> None:
     assert scheduler.next_group() == [], "there is nothing to write"
 
 
-def test_no_message_leaves_before_its_write() -> None:
+def test_message_waits_for_its_write() -> None:
     """Each message leaves after the group that contains its write, and not after an earlier one."""
     scheduler = Scheduler()
     scheduler.queued.append(write(1))
@@ -58,7 +58,7 @@ def test_no_message_leaves_before_its_write() -> None:
     assert not scheduler.may_leave(send(4)), "a write that is not even asked for yet"
 
 
-def test_10_2_1_what_rests_on_no_write_leaves_at_once() -> None:
+def test_10_2_1_independent_message_is_sent_immediately() -> None:
     """A leader's AppendEntries does not wait for its own disk or for waiting writes."""
     scheduler = Scheduler()
     scheduler.queued.append(write(1))
@@ -68,7 +68,7 @@ def test_10_2_1_what_rests_on_no_write_leaves_at_once() -> None:
 
 
 @given(st.lists(st.sampled_from(["persist", "send", "send now", "write", "written"]), max_size=60))
-def test_every_write_is_written_once_in_order_and_every_message_leaves_after_its_own(
+def test_writes_and_messages_keep_order(
     steps: list[str],
 ) -> None:
     scheduler = Scheduler()

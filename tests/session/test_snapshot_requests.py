@@ -39,7 +39,7 @@ class Taking:
         return snapshot
 
 
-def test_who_asks_gets_the_snapshot_that_is_taken() -> None:
+def test_request_returns_snapshot() -> None:
     """If nothing was committed since then, a second request immediately gets the same snapshot."""
     taking = Taking()
     taking.ask()
@@ -52,7 +52,7 @@ def test_who_asks_gets_the_snapshot_that_is_taken() -> None:
     assert (taking.outcomes, taking.due) == ([snapshot, snapshot], [at])
 
 
-def test_one_that_was_begun_before_is_not_enough() -> None:
+def test_earlier_snapshot_does_not_satisfy_request() -> None:
     """If the request arrives while an older snapshot is being taken, the node takes another one for all waiting requests."""
     taking = Taking()
     taking.ask()
@@ -67,7 +67,7 @@ def test_one_that_was_begun_before_is_not_enough() -> None:
     assert taking.compacted == [first.last_included_index]
 
 
-def test_why_there_is_none_is_told() -> None:
+def test_failure_reason_is_reported() -> None:
     """The snapshot could not be written, it took too long, the node stopped, or there were too many requests."""
     taking = Taking()
     taking.ask()
@@ -84,7 +84,7 @@ def test_why_there_is_none_is_told() -> None:
     assert "in time" in str(taking.outcomes[1])
 
 
-def test_where_nothing_is_committed_there_is_nothing_to_take() -> None:
+def test_no_snapshot_without_commits() -> None:
     taking = Taking()
     engine = Cluster().engine(1)
     engine.snapshot(1, taking.outcomes.append)

@@ -96,7 +96,7 @@ def summary() -> LogSummary:
 # -- receiving
 
 
-def test_a_few_pieces_are_asked_for_at_a_time() -> None:
+def test_chunk_requests_are_windowed() -> None:
     """Pieces that have arrived but are not written count, so memory is limited. Each completed write allows another request."""
     node = Node()
     node.carrier.fetch(2, FILE)
@@ -129,7 +129,7 @@ def whole(node: Node) -> Iterator[tuple[NodeId, RequestChunk]]:
         calls += node.outlet.calls()
 
 
-def test_a_file_is_written_in_order_and_told_once_it_is_whole() -> None:
+def test_file_is_written_in_order_and_reported_when_complete() -> None:
     """The core learns of the file only after it is complete and verified."""
     node = Node()
     node.carrier.fetch(2, FILE)
@@ -144,7 +144,7 @@ def test_a_file_is_written_in_order_and_told_once_it_is_whole() -> None:
     assert node.carrier.fetching is None
 
 
-def test_a_file_that_is_not_what_it_should_be_is_told_to_nobody() -> None:
+def test_invalid_file_is_not_installed() -> None:
     """The leader offers a snapshot again.
 
     Another one is requested immediately, the same one after some time and from the beginning.
@@ -165,7 +165,7 @@ def test_a_file_that_is_not_what_it_should_be_is_told_to_nobody() -> None:
     assert node.outlet.calls()[0][1].offset == 0
 
 
-def test_after_a_broken_link_it_goes_on_where_it_was() -> None:
+def test_transfer_resumes_after_reconnect() -> None:
     """The transfer continues with the same peer, or with another one that has the same file."""
     for other in (2, 3):
         node = Node()
@@ -188,7 +188,7 @@ def test_after_a_broken_link_it_goes_on_where_it_was() -> None:
 STUCK_NS: Final = STUCK_TIMEOUTS * Settings().election_max_ns
 
 
-def test_another_offer_does_not_disturb_what_comes() -> None:
+def test_new_offer_does_not_interrupt_transfer() -> None:
     """If no more pieces arrive, the new snapshot is requested from its beginning."""
     node = Node()
     node.carrier.fetch(2, FILE)
@@ -210,7 +210,7 @@ def test_another_offer_does_not_disturb_what_comes() -> None:
     assert node.carrier.fetching == (OTHER, 0), "what is written of the former one counts for nothing"
 
 
-def test_over_a_link_that_loses_nothing_a_chunk_is_asked_for_once() -> None:
+def test_reliable_link_requests_chunk_once() -> None:
     """Otherwise every chunk would be sent twice over a slow connection, which would stay overloaded."""
     node = Node()
     node.carrier.fetch(2, FILE)
@@ -225,7 +225,7 @@ def test_over_a_link_that_loses_nothing_a_chunk_is_asked_for_once() -> None:
     assert node.outlet.written == [(FILE, 0, CHUNK_BYTES)]
 
 
-def test_a_transfer_that_is_stuck_is_asked_for_once_more_under_the_same_numbers() -> None:
+def test_stalled_transfer_retries_with_same_ids() -> None:
     """A response to either request counts."""
     node = Node()
     node.carrier.fetch(2, FILE)
@@ -235,7 +235,7 @@ def test_a_transfer_that_is_stuck_is_asked_for_once_more_under_the_same_numbers(
     assert node.outlet.calls() == asked
 
 
-def test_what_does_not_come_is_asked_for_again() -> None:
+def test_missing_chunk_is_requested_again() -> None:
     """If messages can be lost, the request is soon repeated with the same number. A response of the wrong size is ignored."""
     settings = Settings(transport="udp")
     node = Node(settings)
@@ -251,7 +251,7 @@ def test_what_does_not_come_is_asked_for_again() -> None:
     assert [call for _, call in node.outlet.calls()] == [*(call for _, call in asked[2:]), again]
 
 
-def test_the_leader_learns_that_a_node_is_at_work_on_a_file() -> None:
+def test_leader_is_notified_of_verification() -> None:
     """The node reports this with each offer, also while the file is verified and no chunk is requested.
 
     It reports nothing if no more pieces arrive.
@@ -276,7 +276,7 @@ def test_the_leader_learns_that_a_node_is_at_work_on_a_file() -> None:
     assert not node.outlet.is_at_work(), "it is damaged there"
 
 
-def test_a_file_that_is_gone_there_is_given_up() -> None:
+def test_transfer_aborts_if_source_file_is_gone() -> None:
     """The leader offers another snapshot. A response to an old request changes nothing."""
     node = Node()
     node.carrier.fetch(2, FILE)
@@ -293,7 +293,7 @@ def test_a_file_that_is_gone_there_is_given_up() -> None:
 # -- sending
 
 
-def test_pieces_leave_no_faster_than_the_rate() -> None:
+def test_chunks_are_rate_limited() -> None:
     """The pieces are sent in the order of the requests, the first one immediately."""
     node = Node(Settings(snapshot_rate_bytes=10 * CHUNK_BYTES))
     calls = [RequestChunk(n, FILE, n * CHUNK_BYTES, CHUNK_BYTES) for n in range(4)]
@@ -310,7 +310,7 @@ def test_pieces_leave_no_faster_than_the_rate() -> None:
     assert len(node.outlet.read) == 5, "what was not used is not saved up, and not owed"
 
 
-def test_a_piece_is_answered_with_its_bytes_or_with_a_refusal() -> None:
+def test_chunk_request_gets_data_or_refusal() -> None:
     """The refusal means that the file does not exist."""
     node = Node()
     call = RequestChunk(7, FILE, 0, 5)
@@ -322,7 +322,7 @@ def test_a_piece_is_answered_with_its_bytes_or_with_a_refusal() -> None:
     ]
 
 
-def test_pieces_that_wait_are_bounded_and_go_with_their_link() -> None:
+def test_queued_chunks_are_bounded_and_dropped_with_link() -> None:
     """A peer that requests more pieces must repeat the request."""
     sending = Sending(CHUNK_BYTES)
     for n in range(CHUNKS_WAITING_MAX + 5):
@@ -336,7 +336,7 @@ def test_pieces_that_wait_are_bounded_and_go_with_their_link() -> None:
 # -- snapshots in the engine
 
 
-def test_pieces_reach_the_carrier_through_the_engine() -> None:
+def test_engine_routes_chunks() -> None:
     """The pieces go from the message of a peer to the file, and back."""
     cluster = Cluster(3)
     engine: Engine = cluster.engine(1)
@@ -358,7 +358,7 @@ def test_pieces_reach_the_carrier_through_the_engine() -> None:
     assert [peer for peer, _ in outlet.read] == [3]
 
 
-def test_a_piece_that_nobody_waits_for_is_dropped() -> None:
+def test_unsolicited_chunk_is_dropped() -> None:
     """An earlier process of the node requested it."""
     fetching = Fetching(lambda: 1, CHUNK_BYTES, S)
     fetching.accepted(1, b"x", 0)

@@ -17,7 +17,7 @@ def test_answers_come_in_the_order_of_the_log_once_committed() -> None:
     assert tracker.committed(99) == []
 
 
-def test_a_retry_of_what_was_appended_earlier_is_answered_in_its_place() -> None:
+def test_retry_is_answered_in_log_order() -> None:
     """The index of a retry is lower than the latest one.
 
     The response must not wait for the latest one, and both copies get a response.
@@ -31,7 +31,7 @@ def test_a_retry_of_what_was_appended_earlier_is_answered_in_its_place() -> None
     assert tracker.committed(9) == [("b", 4, 4, 1), ("late", 7, 9, 2)]
 
 
-def test_lost_leadership_takes_out_everything() -> None:
+def test_lost_leadership_clears_tracker() -> None:
     tracker: CommitTracker[str] = CommitTracker()
     assert tracker.abandon() == []
     tracker.appended("a", 2, 2, 1)

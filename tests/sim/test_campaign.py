@@ -119,7 +119,7 @@ def expected() -> Summary:
 
 
 @pytest.mark.ci
-def test_the_account_is_the_same_over_threads(expected: Summary) -> None:
+def test_summary_is_same_with_threads(expected: Summary) -> None:
     with ThreadPoolExecutor(2) as executor:
         assert played(executor) == expected
     assert expected.ok
@@ -129,25 +129,25 @@ def test_the_account_is_the_same_over_threads(expected: Summary) -> None:
 
 
 @pytest.mark.ci
-def test_the_account_is_the_same_over_a_pool_of_processes(expected: Summary) -> None:
+def test_summary_is_same_with_process_pool(expected: Summary) -> None:
     """The example of the guide, which runs at each level, also uses a pool of processes."""
     with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as executor:
         assert played(executor) == expected
 
 
-def test_the_account_is_the_same_over_workers(expected: Summary) -> None:
+def test_summary_is_same_with_workers(expected: Summary) -> None:
     with workers(2) as executor:
         assert played(executor) == expected
 
 
-def test_the_account_does_not_depend_on_the_order(expected: Summary) -> None:
+def test_summary_is_order_independent(expected: Summary) -> None:
     """The executor never has more tasks than the limit."""
     with Backwards(4) as executor:
         assert played(executor, in_flight=4) == expected
         assert 1 < executor.most <= 4
 
 
-def test_each_seed_is_played_with_each_plan() -> None:
+def test_each_seed_runs_with_each_plan() -> None:
     executor = Here()
     plans = [SHORT, Plan(seed=0, seconds=2, transport="udp")]
     results = list(Campaign(plans, range(3, 5), executor=executor).run())
@@ -160,7 +160,7 @@ def test_each_seed_is_played_with_each_plan() -> None:
     assert [result.plan for result in results] == executor.plans
 
 
-def test_it_ends_after_so_many_simulated_hours() -> None:
+def test_simulated_hours_limit() -> None:
     """No run begins after the runs that have begun cover this time."""
     executor = Here()
     campaign = Campaign(SHORT, range(1_000), executor=executor, hours=20 / 3_600, in_flight=2)
@@ -174,7 +174,7 @@ def test_an_unknown_kind_of_fault_is_refused() -> None:
         Campaign(Plan(seed=0, faults=("kill", "boredom")), range(1), executor=Here())
 
 
-def test_it_can_be_stopped(tmp_path: Path) -> None:
+def test_campaign_can_be_stopped(tmp_path: Path) -> None:
     """The ledger contains the completed runs. The others are not run."""
     with Ledger(tmp_path / "ledger") as ledger, ThreadPoolExecutor(1) as executor:
         campaign = Campaign(SHORT, range(1_000), executor=executor, ledger=ledger, in_flight=2)
@@ -185,7 +185,7 @@ def test_it_can_be_stopped(tmp_path: Path) -> None:
         assert len(list(ledger.played(campaign.plans))) == campaign.summary.played
 
 
-def test_the_example_plays_over_any_executor(tmp_path: Path, expected: Summary) -> None:
+def test_example_runs_on_any_executor(tmp_path: Path, expected: Summary) -> None:
     """The example can use a Dask cluster. Here it uses threads, and then continues from the same ledger with processes."""
     spec = importlib.util.spec_from_file_location(
         "campaign_on_dask", ROOT / "examples" / "campaign_on_dask.py"
@@ -210,7 +210,7 @@ def failures(results: list[Result]) -> dict[int, str]:
     return {r.plan.seed: r.outcome.why for r in results if isinstance(r.outcome, Failed)}
 
 
-def test_a_worker_that_is_killed_fails_its_own_seed_and_no_other() -> None:
+def test_killed_worker_fails_only_its_seed() -> None:
     """The worker is replaced, and the next seed runs."""
     with workers(1) as executor:
         campaign = Campaign(Plan(seed=0), range(2), executor=executor, in_flight=2)
@@ -239,7 +239,7 @@ def test_a_pool_that_breaks_ends_the_campaign() -> None:
     assert "terminated abruptly" in failures(results)[0]
 
 
-def test_what_another_version_played_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_results_of_other_version_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     def elsewhere(plan: Plan) -> Run:
         return Run(report=simulate(plan), source="0123", took_s=0)
 
@@ -270,7 +270,7 @@ def is_deaf() -> bool:
 
 
 @pytest.mark.ci
-def test_workers_do_not_hear_a_terminals_interrupt() -> None:
+def test_workers_ignore_sigint() -> None:
     """This applies to all workers from their start. The process that started them gets the interrupt."""
     with workers(2) as executor:
         assert all(future.result() for future in [executor.submit(is_deaf) for _ in range(4)])
@@ -297,7 +297,7 @@ def test_workers_end_when_they_are_shut_down() -> None:
 # -- ledgers
 
 
-def test_a_ledger_resumes_where_it_was(tmp_path: Path, expected: Summary) -> None:
+def test_ledger_resumes(tmp_path: Path, expected: Summary) -> None:
     """Only the missing seeds run. The summary is the same as without an interruption."""
     path = tmp_path / "ledger"
     with Ledger(path) as ledger:
@@ -313,7 +313,7 @@ def test_a_ledger_resumes_where_it_was(tmp_path: Path, expected: Summary) -> Non
         assert account(again.summary) == expected
 
 
-def test_a_torn_last_line_was_not_played(tmp_path: Path) -> None:
+def test_torn_ledger_line_is_ignored(tmp_path: Path) -> None:
     """The ledger may be truncated at any byte. It keeps the complete lines and continues."""
     path = tmp_path / "ledger"
     with Ledger(path) as ledger:
@@ -332,7 +332,7 @@ def test_a_torn_last_line_was_not_played(tmp_path: Path) -> None:
         ]
 
 
-def test_what_is_no_ledger_is_refused_and_left_alone(tmp_path: Path) -> None:
+def test_invalid_ledger_is_rejected_unchanged(tmp_path: Path) -> None:
     path = tmp_path / "ledger"
     with Ledger(path) as ledger:
         list(Campaign(SHORT, range(1), executor=Here(), ledger=ledger).run())
@@ -348,13 +348,13 @@ def test_what_is_no_ledger_is_refused_and_left_alone(tmp_path: Path) -> None:
         assert path.read_bytes() == content
 
 
-def test_one_campaign_at_a_time_writes(tmp_path: Path) -> None:
+def test_ledger_is_locked(tmp_path: Path) -> None:
     with Ledger(tmp_path / "ledger"), pytest.raises(BlockingIOError, match="another campaign writes to it"):
         Ledger(tmp_path / "ledger")
     Ledger(tmp_path / "ledger").close()
 
 
-def test_another_plan_or_version_or_seed_is_played(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_plan_version_or_seed_is_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The order of the fault names does not matter."""
     path = tmp_path / "ledger"
 
@@ -373,7 +373,7 @@ def test_another_plan_or_version_or_seed_is_played(tmp_path: Path, monkeypatch: 
     assert seeds_played(plan, range(2)) == [0, 1]
 
 
-def test_a_seed_that_failed_is_played_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_seed_is_rerun(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def breaks(plan: Plan) -> Run:
         raise OSError("no room")
 
@@ -388,7 +388,7 @@ def test_a_seed_that_failed_is_played_again(tmp_path: Path, monkeypatch: pytest.
     assert campaign.summary.ok
 
 
-def test_the_source_has_a_version_that_any_change_moves() -> None:
+def test_source_change_changes_version() -> None:
     assert source_hash() == source_hash()
     assert play(Plan(seed=0, seconds=1)).source == source_hash()
     assert len(source_hash()) == 16
@@ -397,7 +397,7 @@ def test_the_source_has_a_version_that_any_change_moves() -> None:
 # -- bugs that a campaign finds
 
 
-def test_a_planted_bug_is_found_and_remembered(tmp_path: Path) -> None:
+def test_seeded_bug_is_found_and_recorded(tmp_path: Path) -> None:
     """A campaign that continues with the ledger reports the violation again. A new run of its seed violates the same property."""
     seeds = range(BREAKS.seed - 1, BREAKS.seed + 2)
     with planted(), Ledger(tmp_path / "ledger") as ledger:
@@ -430,5 +430,5 @@ def test_a_planted_bug_is_found_and_remembered(tmp_path: Path) -> None:
         ("Endless", "Endless"),
     ],
 )
-def test_a_property_has_the_same_name_in_every_run_that_breaks_it(violation: str, broken: str) -> None:
+def test_property_names_are_stable(violation: str, broken: str) -> None:
     assert broken_property(violation) == broken

@@ -74,17 +74,17 @@ def script(seed: int = 7, *, look: bool = False) -> str:
         return cluster.trace_sha256
 
 
-def test_a_script_and_a_seed_are_one_run() -> None:
+def test_script_and_seed_determine_run() -> None:
     assert script() == script()
     assert script(8) != script()
 
 
-def test_looking_changes_nothing() -> None:
+def test_inspection_has_no_side_effects() -> None:
     assert script(look=True) == script()
 
 
 @pytest.mark.ci
-def test_it_is_the_same_run_in_another_process() -> None:
+def test_run_is_same_in_other_process() -> None:
     expected = script()
     for hash_seed in ("0", "4711"):
         ended = subprocess.run(
@@ -98,7 +98,7 @@ def test_it_is_the_same_run_in_another_process() -> None:
         assert ended.stdout.strip() == expected
 
 
-def test_time_that_passes_in_parts_is_the_same_time() -> None:
+def test_advancing_in_steps_is_equivalent() -> None:
     def run(*parts: float) -> str:
         with Cluster(3, seed=5) as cluster:
             cluster.start()
@@ -110,7 +110,7 @@ def test_time_that_passes_in_parts_is_the_same_time() -> None:
     assert run(2) == run(0.5, 1.5) == run(*[0.01] * 200)
 
 
-def test_the_trace_goes_to_whoever_wants_it() -> None:
+def test_trace_output() -> None:
     records: list[Record] = []
     with Cluster(1, record=records.append) as cluster:
         cluster.start().leader()
@@ -120,7 +120,7 @@ def test_the_trace_goes_to_whoever_wants_it() -> None:
 # -- scripts
 
 
-def test_a_leader_that_is_cut_off_gives_way_and_what_it_took_is_unknown() -> None:
+def test_isolated_leader_steps_down_with_unknown_outcomes() -> None:
     with Cluster(5, seed=2) as cluster:
         old = cluster.start().leader()
         cluster.partition({old}, cluster.others(old))
@@ -139,7 +139,7 @@ def test_a_leader_that_is_cut_off_gives_way_and_what_it_took_is_unknown() -> Non
         assert all(cluster.values(id) == ["kept"] for id in cluster.ids)
 
 
-def test_a_partition_leaves_those_that_are_not_named_among_themselves() -> None:
+def test_partition_groups_unlisted_nodes() -> None:
     with Cluster(5, seed=3) as cluster:
         cluster.start().leader()
         cluster.partition({1, 2})
@@ -150,7 +150,7 @@ def test_a_partition_leaves_those_that_are_not_named_among_themselves() -> None:
         assert "cut: 1 x 2, 2 x 3" in str(cluster)
 
 
-def test_a_cut_may_go_one_way() -> None:
+def test_one_way_cut() -> None:
     with Cluster(3, seed=3) as cluster:
         leader = cluster.start().leader()
         other = min(cluster.others(leader))
@@ -176,7 +176,7 @@ def test_slow_links_cost_time_and_heal() -> None:
         assert takes(cluster) < 0.1
 
 
-def test_nodes_go_down_and_come_back_with_what_they_had() -> None:
+def test_restart_preserves_state() -> None:
     with Cluster(3, seed=4) as cluster:
         leader = cluster.start().leader()
         cluster.propose("a", at=leader)
@@ -199,7 +199,7 @@ def test_nodes_go_down_and_come_back_with_what_they_had() -> None:
         assert cluster.running == {1, 2, 3}
 
 
-def test_a_paused_node_takes_up_what_waited_when_it_is_resumed() -> None:
+def test_resumed_node_processes_backlog() -> None:
     with Cluster(3, seed=4) as cluster:
         leader = cluster.start().leader()
         paused = min(cluster.others(leader))
@@ -214,7 +214,7 @@ def test_a_paused_node_takes_up_what_waited_when_it_is_resumed() -> None:
         assert cluster.settle().values(paused) == ["early", "late"]
 
 
-def test_what_a_node_that_dies_was_asked_is_unknown_or_never_began() -> None:
+def test_crash_resolves_pending_requests() -> None:
     with Cluster(3, seed=4) as cluster:
         leader = cluster.start().leader()
         asked = cluster.spawn(lambda node: node.propose("x"), at=leader)
@@ -234,7 +234,7 @@ def test_what_a_node_that_dies_was_asked_is_unknown_or_never_began() -> None:
             stopping.result()
 
 
-def test_a_script_may_ask_a_node_anything() -> None:
+def test_script_can_call_any_node_method() -> None:
     with Cluster(3, seed=4) as cluster:
         cluster.start()
         both = cluster.call(lambda node: node.append(["a", "b"]), at=3)
@@ -242,7 +242,7 @@ def test_a_script_may_ask_a_node_anything() -> None:
         assert cluster.log(cluster.leader()) == list(both)
 
 
-def test_a_log_that_memory_no_longer_holds_is_read_from_the_disk() -> None:
+def test_evicted_log_is_read_from_disk() -> None:
     with Cluster(1, seed=4) as cluster:
         cluster.start()
         entries = [f"{n} " + "x" * 3_000 for n in range(100)]
@@ -257,7 +257,7 @@ def test_a_log_that_memory_no_longer_holds_is_read_from_the_disk() -> None:
 # -- state machines
 
 
-def test_a_machine_is_applied_asked_and_looked_at() -> None:
+def test_apply_query_and_inspect_machine() -> None:
     with kv() as cluster:
         assert cluster.apply(Put("x", 1)) is None
         assert cluster.apply(CompareAndSet("x", 1, 2), at=2) == 1
@@ -266,7 +266,7 @@ def test_a_machine_is_applied_asked_and_looked_at() -> None:
         assert [cluster.machine(id).values for id in cluster.ids] == [{"x": 2}] * 3
 
 
-def test_what_a_machine_raises_is_the_callers_and_the_log_goes_on() -> None:
+def test_machine_error_reaches_caller() -> None:
     class Picky(KeyValue):
         def apply(self, command: Command) -> Any:
             if command.key == "":
@@ -280,7 +280,7 @@ def test_what_a_machine_raises_is_the_callers_and_the_log_goes_on() -> None:
         cluster.settle()
 
 
-def test_results_that_differ_between_replicas_are_named() -> None:
+def test_divergent_results_are_reported() -> None:
     """The third replica returns a different result, the number of existing machines."""
     born = itertools.count()
 
@@ -300,7 +300,7 @@ def test_results_that_differ_between_replicas_are_named() -> None:
     diverges(Numbered, script, r"of command 2, Put\(key='n', value=0\): they differ at result: \d and \d: ")
 
 
-def test_states_that_differ_between_replicas_are_found_in_peace() -> None:
+def test_divergent_states_are_detected_on_settle() -> None:
     """No command returned the difference, but the state of one machine contains it."""
 
     class Curious(KeyValue):
@@ -320,7 +320,7 @@ def test_states_that_differ_between_replicas_are_found_in_peace() -> None:
     diverges(Curious, script, r"after the same 1 commands .* differ at \.asked: ")
 
 
-def test_they_are_found_at_the_end_of_a_script_too() -> None:
+def test_divergent_states_are_detected_on_exit() -> None:
     def script(cluster: Cluster) -> None:
         cluster.apply(Put("x", 0))
         cluster.advance(1)
@@ -329,7 +329,7 @@ def test_they_are_found_at_the_end_of_a_script_too() -> None:
     diverges(KeyValue, script, r"differ at \.values\['x'\]: 0 and 5")
 
 
-def test_a_replica_that_starts_again_is_compared_with_its_former_life() -> None:
+def test_restarted_replica_is_compared_with_earlier_run() -> None:
     """All three replicas agree, but the restarted one computes another result, because its class counts its instances."""
     applied: dict[int, int] = {}
 
@@ -347,7 +347,7 @@ def test_a_replica_that_starts_again_is_compared_with_its_former_life() -> None:
     diverges(Counting, script, "come to different results of command 1, ")
 
 
-def test_other_commands_than_those_of_others_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_divergent_commands_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: one node applies a command twice."""
     from totora.aio.server.applier import Applier
 
@@ -393,7 +393,7 @@ class Shape:
         (Decimal("1.5"), Decimal("2.5"), ".state[0][0]: '1.5' and '2.5'"),
     ],
 )
-def test_a_difference_is_a_place(one: object, other: object, where: str) -> None:
+def test_difference_reports_path(one: object, other: object, where: str) -> None:
     assert difference(plain(one), plain(other)) == where
 
 
@@ -412,7 +412,7 @@ def test_a_difference_is_a_place(one: object, other: object, where: str) -> None
         frozenset([(1, 2)]),
     ],
 )
-def test_equal_contents_are_no_difference(value: object) -> None:
+def test_equal_contents_have_no_difference(value: object) -> None:
     import copy
 
     assert difference(plain(value), plain(copy.deepcopy(value))) is None
@@ -420,13 +420,13 @@ def test_equal_contents_are_no_difference(value: object) -> None:
     assert difference(plain(value), plain(backwards)) is None
 
 
-def test_generators_with_other_states_are_other_states() -> None:
+def test_generator_states_are_compared() -> None:
     drawn = random.Random(3)
     drawn.random()
     assert str(difference(plain(random.Random(3)), plain(drawn))).startswith(".state")
 
 
-def test_a_state_that_holds_itself_has_an_end() -> None:
+def test_cyclic_state_comparison_terminates() -> None:
     loop: list[object] = []
     loop.append(loop)
     assert plain(loop) == ["itself"]
@@ -452,7 +452,7 @@ def test_an_expectation_that_fails_shows_the_cluster() -> None:
         assert cluster.expect(lambda: cluster.now, "it goes on") == cluster.now
 
 
-def test_what_always_holds_is_watched_for_a_while() -> None:
+def test_invariant_is_checked_over_time() -> None:
     with Cluster(3, seed=1) as cluster:
         leader = cluster.start().leader()
         assert cluster.always(lambda: cluster.role(leader) == "leader", "it leads", during=2) is cluster
@@ -461,7 +461,7 @@ def test_what_always_holds_is_watched_for_a_while() -> None:
             cluster.always(lambda: cluster.role(leader) == "leader", "it leads", during=5)
 
 
-def test_a_step_that_the_specification_does_not_allow_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_specification_violation_ends_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: a node votes for every candidate, even if its log lacks committed entries."""
     monkeypatch.setattr(election, "_is_up_to_date", lambda *_: True)
 
@@ -535,7 +535,7 @@ MISUSE: dict[str, tuple[Callable[[Cluster], object], str]] = {
 
 
 @pytest.mark.parametrize("name", MISUSE)
-def test_misuse_is_named(name: str) -> None:
+def test_misuse_is_reported(name: str) -> None:
     what, message = MISUSE[name]
     with Cluster(3, seed=1) as cluster:
         cluster.start().leader()
@@ -543,7 +543,7 @@ def test_misuse_is_named(name: str) -> None:
             what(cluster)
 
 
-def test_a_callback_cannot_let_time_pass() -> None:
+def test_callback_cannot_advance_time() -> None:
     async def inside(cluster: Cluster) -> None:
         cluster.advance(1)
 
@@ -556,7 +556,7 @@ def test_a_callback_cannot_let_time_pass() -> None:
 # -- random faults
 
 
-def test_chaos_tells_what_happened_and_ends_in_peace() -> None:
+def test_chaos_reports_faults_and_heals() -> None:
     done: list[str] = []
 
     def work() -> None:
@@ -572,7 +572,7 @@ def test_chaos_tells_what_happened_and_ends_in_peace() -> None:
         assert cluster.chaos(5, faults=()) == {}
 
 
-def test_a_storm_goes_on_while_the_script_does() -> None:
+def test_faults_run_concurrently_with_script() -> None:
     with Cluster(3, seed=6) as cluster:
         cluster.start().storm(30, ("kill",)).leader()
         cluster.expect(lambda: len(cluster.running) < 3, "someone is killed", within=30)
@@ -608,7 +608,7 @@ def test_nothing_is_left_pending() -> None:
     cluster.close()
 
 
-def test_it_runs_where_a_loop_runs_already() -> None:
+def test_works_inside_running_loop() -> None:
     """In a notebook, for example, the running event loop and task are suspended and continue afterwards."""
 
     async def cell() -> str:
@@ -627,7 +627,7 @@ def test_it_runs_where_a_loop_runs_already() -> None:
     assert asyncio.run(cell()) == plainly()
 
 
-def test_two_clusters_take_turns() -> None:
+def test_two_clusters_interleave() -> None:
     with Cluster(1, seed=1) as one, Cluster(3, seed=2) as other:
         assert one.start().propose("a").value == "a"
         assert other.start().propose("b").value == "b"
@@ -639,7 +639,7 @@ def test_two_clusters_take_turns() -> None:
 
 
 @pytest.mark.parametrize("name", totora.sim.__all__)
-def test_every_public_name_is_there_and_documented(name: str) -> None:
+def test_public_names_exist_and_are_documented(name: str) -> None:
     thing = getattr(totora.sim, name)
     assert name == "FAULTS" or (thing.__doc__ or "").strip()
 
@@ -653,7 +653,7 @@ def test_public_methods_of_a_cluster_are_documented() -> None:
     assert undocumented == []
 
 
-def test_dir_lists_what_is_public_and_only_what_is_used_is_loaded() -> None:
+def test_public_names_are_listed_and_lazy() -> None:
     assert dir(totora.sim) == sorted(totora.sim.__all__)
     with pytest.raises(AttributeError, match="no attribute 'Clusters'"):
         _ = totora.sim.Clusters

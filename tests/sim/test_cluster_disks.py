@@ -27,7 +27,7 @@ def test_power_is_lost_at_an_operation_of_the_disk(after: int, answered: bool, k
         assert cluster.restart(1).settle().values(1) == kept
 
 
-def test_a_restart_and_peace_call_it_off() -> None:
+def test_restart_and_settle_cancel_power_loss() -> None:
     with Cluster(3, seed=2) as cluster:
         cluster.start().leader()
         cluster.lose_power(1, after=5).restart(1)
@@ -38,7 +38,7 @@ def test_a_restart_and_peace_call_it_off() -> None:
 
 
 @pytest.mark.parametrize("running", [True, False])
-def test_a_wiped_node_is_a_stranger(running: bool) -> None:
+def test_wiped_node_is_refused(running: bool) -> None:
     """The node returns with an empty disk and is refused with a reason. The cluster does not wait for it."""
     with Cluster(3, seed=2) as cluster:
         leader = cluster.start().leader()
@@ -59,7 +59,7 @@ def test_a_wiped_node_is_a_stranger(running: bool) -> None:
         assert cluster.values(other) == ["x", "y"]
 
 
-def test_of_a_wiped_machine_that_is_down_nothing_is_started() -> None:
+def test_settle_does_not_start_wiped_node() -> None:
     with Cluster(3, seed=2) as cluster:
         cluster.start().leader()
         cluster.wipe(3).settle()

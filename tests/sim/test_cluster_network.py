@@ -34,7 +34,7 @@ class Received:
 
 
 @both_transports
-def test_what_is_held_arrives_at_the_release(settings: Settings) -> None:
+def test_held_messages_arrive_on_release(settings: Settings) -> None:
     """The heartbeats of a minute are held. The follower then receives all of them and has the state of the last one."""
     received = Received()
     with Cluster(3, seed=5, settings=settings, record=received) as cluster:
@@ -56,7 +56,7 @@ def test_what_is_held_arrives_at_the_release(settings: Settings) -> None:
 
 
 @both_transports
-def test_a_leader_whose_words_are_held_is_replaced(settings: Settings) -> None:
+def test_leader_with_held_messages_is_replaced(settings: Settings) -> None:
     """Messages in both directions to both other nodes are held.
 
     The leader is isolated, and learns of the new leader when the responses arrive.
@@ -86,7 +86,7 @@ def test_healing_releases_and_a_partition_does_not() -> None:
         assert cluster.release(1, 2).leader() in cluster.ids
 
 
-def test_a_datagram_that_is_cut_off_while_it_is_held_is_lost() -> None:
+def test_cut_drops_held_datagram() -> None:
     received = Received()
     with Cluster(3, seed=5, settings=UDP, record=received) as cluster:
         leader = cluster.start().leader()
@@ -114,6 +114,6 @@ def test_datagrams_arrive_twice() -> None:
     assert counts["tcp", 1.0] < 1.1 * counts["tcp", 0.0]
 
 
-def test_a_link_has_two_ends() -> None:
+def test_link_requires_two_nodes() -> None:
     with Cluster(3, seed=5) as cluster, pytest.raises(ScriptError, match="no link from node 1 to itself"):
         cluster.start().hold(1, 1)

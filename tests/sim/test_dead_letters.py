@@ -63,7 +63,7 @@ def test_a_job_of_another_type_is_delivered_as_its_bytes(cluster: Cluster) -> No
     call(cluster, work)
 
 
-def test_a_job_that_ends_its_worker_for_its_type_goes_to_the_dead_letters(cluster: Cluster) -> None:
+def test_undecodable_job_is_dead_lettered(cluster: Cluster) -> None:
     """The restarted worker gets the next job. The dead letter can be returned to the queue for a worker that can decode it."""
     texts, numbers = cluster.attach(Queue(str)), cluster.attach(Queue(int, "Queue"))
 
@@ -87,7 +87,7 @@ def test_a_job_that_ends_its_worker_for_its_type_goes_to_the_dead_letters(cluste
     call(cluster, work)
 
 
-def test_a_job_that_was_delivered_too_often_is_set_aside(cluster: Cluster) -> None:
+def test_job_over_delivery_limit_is_dead_lettered(cluster: Cluster) -> None:
     """The worker may raise an error, crash or return the job. Jobs that can be decoded count the same as others."""
     jobs = cluster.attach(Queue(str, ttl_s=2, deliveries_max=3))
     dies = min(cluster.others(cluster.leader()))
@@ -139,7 +139,7 @@ def test_dead_letters_survive_snapshots_and_restarts(cluster: Cluster) -> None:
     assert call(cluster, jobs.dead_letters.count) == 49
 
 
-def test_a_limit_is_a_number_of_deliveries() -> None:
+def test_delivery_limit_is_validated() -> None:
     with pytest.raises(InvalidRequest, match="1 or more"):
         Queue(str, deliveries_max=0)
 
@@ -150,7 +150,7 @@ def required(cluster: Cluster) -> set[int]:
     return {library_of(node._started()._engine.raft.log.summary.settled_version) for node in nodes}
 
 
-def test_an_upgrade_node_by_node(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_rolling_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
     """Until the last node supports dead letters, queues work as before and a node can be downgraded.
 
     After the first dead letter it cannot.

@@ -80,7 +80,7 @@ async def values(host: Host) -> list[str]:
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
-def test_nodes_with_one_name_begin_one_cluster(size: int) -> None:
+def test_shared_name_bootstraps_one_cluster(size: int) -> None:
     """All nodes begin with the same list of members, which contains their data directories. Then they accept requests."""
 
     async def scenario(named: Named) -> None:
@@ -101,7 +101,7 @@ def test_nodes_with_one_name_begin_one_cluster(size: int) -> None:
     play(scenario, size=size, expect=size)
 
 
-def test_nothing_begins_before_the_last_one_is_there() -> None:
+def test_bootstrap_waits_for_all_nodes() -> None:
     async def scenario(named: Named) -> None:
         world = named.world
         named.known = False
@@ -123,7 +123,7 @@ def test_nothing_begins_before_the_last_one_is_there() -> None:
     play(scenario)
 
 
-def test_all_start_again_and_go_on() -> None:
+def test_full_restart() -> None:
     """The name no longer resolves. Nodes that have founded a cluster do not need it."""
 
     async def scenario(named: Named) -> None:
@@ -159,7 +159,7 @@ def test_a_fourth_node_waits_to_be_added() -> None:
     play(scenario, size=4)
 
 
-def test_a_node_that_lost_its_disk_is_refused_until_it_is_removed_and_added_anew() -> None:
+def test_wiped_node_is_refused_until_readded() -> None:
     async def scenario(named: Named) -> None:
         world = named.world
         await done(named.start(1, 2, 3))
@@ -197,7 +197,7 @@ async def refusals(named: Named, tasks: dict[int, asyncio.Task[Any]]) -> dict[in
     return {id: str(error) for id, error in errors.items()}
 
 
-def test_more_nodes_than_are_expected_begin_nothing() -> None:
+def test_extra_nodes_prevent_bootstrap() -> None:
     async def scenario(named: Named) -> None:
         found = await refusals(named, named.start(1, 2, 3, 4))
         assert found
@@ -209,7 +209,7 @@ def test_more_nodes_than_are_expected_begin_nothing() -> None:
     play(scenario, size=4)
 
 
-def test_nodes_that_expect_other_numbers_begin_nothing() -> None:
+def test_size_mismatch_prevents_bootstrap() -> None:
     async def scenario(named: Named) -> None:
         other = named.world.hosts[3]
         assert other.discovery is not None
@@ -220,7 +220,7 @@ def test_nodes_that_expect_other_numbers_begin_nothing() -> None:
     play(scenario)
 
 
-def test_two_nodes_with_one_id_begin_nothing() -> None:
+def test_duplicate_id_prevents_bootstrap() -> None:
     async def scenario(named: Named) -> None:
         world = named.world
         twin = Node(
@@ -237,7 +237,7 @@ def test_two_nodes_with_one_id_begin_nothing() -> None:
     play(scenario)
 
 
-def test_a_node_can_be_stopped_while_it_looks_for_others() -> None:
+def test_stop_during_discovery() -> None:
     async def scenario(named: Named) -> None:
         world = named.world
         tasks = named.start(1)
@@ -255,7 +255,7 @@ def test_a_node_can_be_stopped_while_it_looks_for_others() -> None:
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=10, ci=60)))
-def test_whatever_happens_while_they_look_there_is_one_cluster(seed: int) -> None:
+def test_one_cluster_under_faults(seed: int) -> None:
     """Nodes crash, lose power and lose links at any moment, but keep their disks. In the end there is one cluster."""
 
     async def scenario(named: Named) -> None:
@@ -294,7 +294,7 @@ def test_whatever_happens_while_they_look_there_is_one_cluster(seed: int) -> Non
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=10, ci=60)))
-def test_whatever_disks_are_lost_meanwhile_there_is_no_second_cluster(seed: int) -> None:
+def test_disk_loss_creates_no_second_cluster(seed: int) -> None:
     """Some runs end without a cluster and report the reason. None ends with two."""
 
     async def scenario(named: Named) -> None:

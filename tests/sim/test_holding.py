@@ -64,7 +64,7 @@ def acquired(cluster: Cluster, *, at: int | None = None) -> Held:
 # -- waiting
 
 
-def test_a_lock_is_held_by_one_after_the_other(cluster: Cluster) -> None:
+def test_lock_is_mutually_exclusive(cluster: Cluster) -> None:
     """Clients get the lock in the order of their requests, through any node.
 
     They hold it for much longer than the duration of a lease.
@@ -80,7 +80,7 @@ def test_a_lock_is_held_by_one_after_the_other(cluster: Cluster) -> None:
     assert room(cluster) == (0, 0)
 
 
-def test_who_waits_for_long_keeps_the_place(cluster: Cluster) -> None:
+def test_long_wait_keeps_queue_position(cluster: Cluster) -> None:
     first = hold(cluster, 3 * TTL_S)
     cluster.advance(0.1)
     second = hold(cluster, 0)
@@ -89,7 +89,7 @@ def test_who_waits_for_long_keeps_the_place(cluster: Cluster) -> None:
     assert [each.result()[0] for each in (first, second, third)] == [1, 2, 3]
 
 
-def test_who_has_no_time_left_loses_the_place(cluster: Cluster) -> None:
+def test_timed_out_waiter_leaves_queue(cluster: Cluster) -> None:
     working = hold(cluster, 5)
     cluster.advance(0.1)
     lock = cluster.attach(Locks()).lock("x")
@@ -104,7 +104,7 @@ def test_who_has_no_time_left_loses_the_place(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("others", [0, 1])
 @pytest.mark.parametrize("after_s", [0.0, 0.0001, 0.0003])
-def test_who_is_cancelled_gives_back(cluster: Cluster, others: int, after_s: float) -> None:
+def test_cancellation_releases_lock(cluster: Cluster, others: int, after_s: float) -> None:
     """The lock or the place in the queue is released, even if the client had not received it yet."""
     if others:
         acquired(cluster)
@@ -122,7 +122,7 @@ def test_who_is_cancelled_gives_back(cluster: Cluster, others: int, after_s: flo
     assert room(cluster) == (others, 0)
 
 
-def test_who_is_cancelled_while_it_waits_gives_the_place_back(cluster: Cluster) -> None:
+def test_cancelled_waiter_leaves_queue(cluster: Cluster) -> None:
     acquired(cluster)
     lock = cluster.attach(Locks()).lock("x", ttl_s=1_000)
 
@@ -143,7 +143,7 @@ def test_who_is_cancelled_while_it_waits_gives_the_place_back(cluster: Cluster) 
     assert room(cluster) == (1, 0)
 
 
-def test_who_would_have_to_wait_can_do_something_else(cluster: Cluster) -> None:
+def test_nonblocking_acquire(cluster: Cluster) -> None:
     lock = cluster.attach(Locks()).lock("x")
     held = cluster.call(lambda _: lock.try_acquire())
     assert held is not None
@@ -153,7 +153,7 @@ def test_who_would_have_to_wait_can_do_something_else(cluster: Cluster) -> None:
     assert cluster.call(lambda _: lock.try_acquire()) is not None
 
 
-def test_who_asks_while_there_is_no_leader_waits(cluster: Cluster) -> None:
+def test_acquire_waits_for_leader(cluster: Cluster) -> None:
     """The client waits longer than the timeout of a single request."""
     leader = cluster.leader()
     others = cluster.others(leader)
@@ -183,7 +183,7 @@ def test_a_semaphore_may_be_entered_twice_by_one_task(cluster: Cluster) -> None:
 # -- lost locks
 
 
-def test_what_is_done_under_a_lock_ends_with_it(cluster: Cluster) -> None:
+def test_lost_lock_cancels_body(cluster: Cluster) -> None:
     """The body is cancelled when the lock is lost and before another client gets it. LeaseLost contains the reason."""
     holder = min(cluster.others(cluster.leader()))
     locks = cluster.attach(Locks())
@@ -226,7 +226,7 @@ def test_lease_counts_from_the_request(cluster):
     assert not held.is_held
 
 
-def test_a_body_that_does_not_let_go_learns_of_it_in_the_end(cluster: Cluster) -> None:
+def test_body_ignoring_cancellation_gets_error_on_exit(cluster: Cluster) -> None:
     """The process was blocked, so its timers could not cancel the body. The error is raised at the end of the body."""
     holder = min(cluster.others(cluster.leader()))
     working = hold(cluster, 2 * TTL_S, at=holder)
@@ -237,7 +237,7 @@ def test_a_body_that_does_not_let_go_learns_of_it_in_the_end(cluster: Cluster) -
 
 
 @pytest.mark.parametrize("why", ["cancelled", "raised"])
-def test_who_is_ended_by_others_gives_back(cluster: Cluster, why: str) -> None:
+def test_exception_or_cancellation_releases_lock(cluster: Cluster, why: str) -> None:
     """The exception or cancellation continues unchanged."""
     locks = cluster.attach(Locks())
 
@@ -258,7 +258,7 @@ def test_who_is_ended_by_others_gives_back(cluster: Cluster, why: str) -> None:
     assert room(cluster) == (0, 0)
 
 
-def test_who_came_late_is_refused_by_its_token(cluster: Cluster) -> None:
+def test_stale_fencing_token_is_refused(cluster: Cluster) -> None:
     """A paused process believes that it still has the lock. The token lets the systems to which it writes detect this."""
     holder = min(cluster.others(cluster.leader()))
     late = acquired(cluster, at=holder)
@@ -291,7 +291,7 @@ def test_a_change_of_the_leader_never_shortens_a_lease(leaders: int) -> None:
         assert killed + TTL_S - SLACK_S <= began <= killed + TTL_S + lost_s + SLACK_S
 
 
-def test_one_command_keeps_all_alive(cluster: Cluster) -> None:
+def test_one_command_renews_all_leases(cluster: Cluster) -> None:
     locks = cluster.attach(Locks())
 
     async def take(_: object) -> list[Held]:
@@ -329,7 +329,7 @@ def test_a_short_lease_beside_a_long_one_is_kept(cluster: Cluster) -> None:
 # -- elections
 
 
-def test_an_office_is_observed(cluster: Cluster) -> None:
+def test_election_is_observed(cluster: Cluster) -> None:
     seen: list[tuple[str | None, float]] = []
     watching = cluster.attach(Locks()).election("x")
 
@@ -378,7 +378,7 @@ def in_queue(cluster: Cluster, ask: Callable[[Queue[str]], Awaitable[Any]]) -> A
     return cluster.call(lambda _: ask(jobs))
 
 
-def test_a_job_of_a_worker_that_dies_goes_to_the_next(queues: Cluster) -> None:
+def test_job_of_dead_worker_is_redelivered(queues: Cluster) -> None:
     dies = min(queues.others(queues.leader()))
     in_queue(queues, lambda jobs: jobs.put("mail"))
     jobs = worker(queues)
@@ -393,7 +393,7 @@ def test_a_job_of_a_worker_that_dies_goes_to_the_next(queues: Cluster) -> None:
     assert 0.5 * TTL_S <= queues.now - killed <= TTL_S + SLACK_S
 
 
-def test_a_job_ends_with_its_body(queues: Cluster) -> None:
+def test_job_completes_on_block_exit(queues: Cluster) -> None:
     """After an error another worker gets the job. A job that the body completed explicitly stays completed."""
     jobs = worker(queues)
 
@@ -419,7 +419,7 @@ def test_a_job_ends_with_its_body(queues: Cluster) -> None:
     assert queues.call(work) == [("good", 1), ("bad", 1), ("bad", 2), ("by hand", 1)]
 
 
-def test_who_is_done_too_late_is_told(queues: Cluster) -> None:
+def test_late_completion_raises(queues: Cluster) -> None:
     late = min(queues.others(queues.leader()))
     in_queue(queues, lambda jobs: jobs.put("mail"))
     jobs = worker(queues)
@@ -448,7 +448,7 @@ def test_a_worker_waits_through_a_failure(queues: Cluster) -> None:
 # -- barriers
 
 
-def test_nobody_passes_a_barrier_before_all_are_there() -> None:
+def test_barrier_waits_for_all_parties() -> None:
     with Cluster(3, machine=Barriers) as cluster:
         cluster.start().leader()
         arrived: list[Pending[None]] = []

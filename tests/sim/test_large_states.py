@@ -60,7 +60,7 @@ def slow_lines(world: World, new: Host, delay_s: float, bytes_per_s: float) -> N
             world.network.set_distance(*way, round(delay_s * 1e9), round(bytes_per_s))
 
 
-def test_a_node_joins_over_a_slow_line() -> None:
+def test_node_joins_over_slow_link() -> None:
     """The time is that of one transfer over the connection. No part of the snapshot is sent twice."""
     elapsed_s = seconds_to_join(lambda world, new: slow_lines(world, new, 0.05, STATE_BYTES / 25))
     assert 20 <= elapsed_s <= 40

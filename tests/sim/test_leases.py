@@ -35,7 +35,7 @@ async def leased(world: World) -> tuple[Host, Host]:
     return leader, next(host for host in world.hosts.values() if host is not leader)
 
 
-def test_a_leader_with_a_lease_asks_nobody() -> None:
+def test_leader_lease_read_is_local() -> None:
     """A read takes no time. Without `read=Leased()`, the leader confirms it with the other nodes."""
 
     async def scenario(world: World) -> None:
@@ -54,7 +54,7 @@ def test_a_leader_with_a_lease_asks_nobody() -> None:
     play(scenario, machine=KeyValue, entry_type=Command)
 
 
-def test_a_follower_asks_the_leader_alone() -> None:
+def test_follower_lease_read_contacts_only_leader() -> None:
     """All other nodes are stopped, and the leader answers until its lease ends."""
 
     async def scenario(world: World) -> None:
@@ -74,7 +74,7 @@ def test_a_follower_asks_the_leader_alone() -> None:
     play(scenario)
 
 
-def test_a_client_reads_by_the_lease_and_switches_it() -> None:
+def test_client_uses_and_configures_lease() -> None:
     """The client can be connected to any node."""
 
     async def scenario(world: World) -> None:
@@ -116,7 +116,7 @@ def test_a_leader_that_dies_is_replaced_once_its_lease_is_over(lease_s: float) -
     play(scenario)
 
 
-def test_all_start_anew_and_the_lease_is_still_there() -> None:
+def test_lease_setting_survives_restart() -> None:
     async def scenario(world: World) -> None:
         await leased(world)
         await world.stop_all()
@@ -132,7 +132,7 @@ def test_all_start_anew_and_the_lease_is_still_there() -> None:
     play(scenario)
 
 
-def test_a_lease_that_makes_no_sense_is_refused() -> None:
+def test_invalid_lease_is_refused() -> None:
     async def scenario(world: World) -> None:
         await world.start_all()
         leader = await world.elected()

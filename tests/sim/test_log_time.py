@@ -83,7 +83,7 @@ def ends_at(cluster: Cluster) -> tuple[float, float]:
     return first, cluster.now
 
 
-def test_a_lease_ends_in_time_though_nobody_writes() -> None:
+def test_lease_expires_without_writes() -> None:
     with locks() as cluster:
         cluster.leader()
         began = cluster.now
@@ -98,7 +98,7 @@ def test_a_lease_ends_in_time_though_nobody_writes() -> None:
         cluster.settle()
 
 
-def test_who_waits_for_an_end_is_told_when_it_comes() -> None:
+def test_expiry_wakes_waiter() -> None:
     """The query can be sent to any node, and no command follows."""
 
     with locks() as cluster:
@@ -113,7 +113,7 @@ def test_who_waits_for_an_end_is_told_when_it_comes() -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_nobody_loses_a_lease_too_soon_whatever_goes_wrong(seed: int) -> None:
+def test_lease_never_expires_early_under_faults(seed: int) -> None:
     """The time between two holders is at least the duration for which the lock was acquired.
 
     Only a clock that runs too fast could violate this.
@@ -154,7 +154,7 @@ def test_a_lease_outlives_its_leader_by_an_election_at_most(seed: int) -> None:
         assert len({cluster.machine(id).age_ns for id in cluster.ids}) == 1
 
 
-def test_a_replica_from_a_snapshot_sees_the_same_end() -> None:
+def test_restored_replica_has_same_expiry() -> None:
     """The replica was stopped when the lock was acquired, and that part of the log is compacted."""
     settings = Settings(snapshot_bytes=4_096, segment_bytes=16 << 10)
     with locks(settings=settings) as cluster:
@@ -172,7 +172,7 @@ def test_a_replica_from_a_snapshot_sees_the_same_end() -> None:
         assert last - first <= SLACK_S
 
 
-def test_a_log_in_which_nothing_is_to_end_stays_as_it_is() -> None:
+def test_no_time_entries_without_deadlines() -> None:
     with locks() as cluster:
         leader = cluster.leader()
         cluster.apply(Take("x", "ann", 0.5))
@@ -182,7 +182,7 @@ def test_a_log_in_which_nothing_is_to_end_stays_as_it_is() -> None:
         assert cluster.status(leader).last_index == last_index
 
 
-def test_while_others_write_no_entry_is_made_for_the_time() -> None:
+def test_no_time_entries_during_writes() -> None:
     with locks() as cluster:
         leader = cluster.leader()
         cluster.apply(Take("x", "ann", 60))
@@ -193,7 +193,7 @@ def test_while_others_write_no_entry_is_made_for_the_time() -> None:
         assert cluster.status(leader).last_index == before + 20
 
 
-def test_who_asks_for_a_time_that_is_over_gets_no_storm() -> None:
+def test_past_deadline_is_rate_limited() -> None:
     """The next deadline of the machine is always in the past. It causes at most a hundred entries per second."""
 
     class Hasty(Locks):
@@ -207,7 +207,7 @@ def test_who_asks_for_a_time_that_is_over_gets_no_storm() -> None:
         assert 5 < cluster.status(leader).last_index - before <= 5 * S // APART_NS
 
 
-def test_a_machine_that_fails_at_its_time_stops_nobody() -> None:
+def test_pass_time_error_stops_no_node() -> None:
     """The machine fails on every node in the same way."""
 
     class Broken(Locks):
@@ -225,7 +225,7 @@ def test_a_machine_that_fails_at_its_time_stops_nobody() -> None:
         assert len(failed) <= 2 * len(cluster.ids)
 
 
-def test_the_age_is_kept_more_often_the_nearer_an_end_is() -> None:
+def test_time_entries_get_denser_near_deadline() -> None:
     """A lease of a day does not cause an entry every second."""
     assert wait_ns(DAY_NS) == DAY_NS // 16
     assert wait_ns(10 * S) == wait_ns(S) == S

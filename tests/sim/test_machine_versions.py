@@ -82,7 +82,7 @@ def test_a_command_is_refused_until_all_members_know_it() -> None:
         cluster.settle()
 
 
-def test_the_specification_names_a_version_that_not_all_know(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_specification_detects_premature_activation(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(versions, "common_version", lambda state: state.machine_versions[state.id])
     program = Program()
     with Cluster(3, seed=1, machine=program) as cluster:
@@ -94,7 +94,7 @@ def test_the_specification_names_a_version_that_not_all_know(monkeypatch: pytest
             cluster.restart(1, 2).settle()
 
 
-def test_a_command_that_comes_too_early_is_none_for_anybody() -> None:
+def test_premature_command_is_invalid_on_all_nodes() -> None:
     """The client does not check the version first. New programs ignore the command, as old ones do."""
     program = Program()
     with Cluster(3, seed=4, machine=program) as cluster:
@@ -113,13 +113,13 @@ def test_a_command_that_comes_too_early_is_none_for_anybody() -> None:
         assert {cluster.machine(id).objects["Till"].cents["ann"] for id in cluster.ids} == {5}
 
 
-def test_a_new_cluster_takes_all_that_it_knows_at_once() -> None:
+def test_new_cluster_starts_at_latest_version() -> None:
     with Cluster(3, seed=2, machine=NewTill) as cluster:
         till = cluster.start().attach(NewTill())
         assert till.take.wait("ann", 1) == -1
 
 
-def test_an_older_program_stops_and_says_what_to_do() -> None:
+def test_outdated_program_stops_with_hint() -> None:
     program = Program()
     program.newer = True
     with Cluster(3, seed=3, machine=program) as cluster:
@@ -133,7 +133,7 @@ def test_an_older_program_stops_and_says_what_to_do() -> None:
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
-def test_members_are_upgraded_one_by_one_among_faults(seed: int) -> None:
+def test_rolling_upgrade_under_faults(seed: int) -> None:
     """Nodes are upgraded at random times, and snapshots are transferred between both versions.
 
     Results and states are compared continuously.

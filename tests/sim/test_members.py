@@ -69,7 +69,7 @@ class Appends:
 
 
 @BOTH
-def test_from_one_to_five_to_others_to_three_while_appending(settings: Settings) -> None:
+def test_grow_replace_and_shrink_under_load(settings: Settings) -> None:
     """Every original member is replaced. No acknowledged entry is lost, and appends are never interrupted for long."""
 
     async def scenario(world: World) -> None:
@@ -123,7 +123,7 @@ def test_a_node_that_was_added_serves_and_counts(settings: Settings) -> None:
 
 
 @BOTH
-def test_a_removed_node_says_so_and_disturbs_nobody(settings: Settings) -> None:
+def test_removed_node_reports_removal_and_does_not_disrupt(settings: Settings) -> None:
     """This also applies after a restart. The node can be added again."""
 
     async def scenario(world: World) -> None:
@@ -152,7 +152,7 @@ def test_a_removed_node_says_so_and_disturbs_nobody(settings: Settings) -> None:
 
 @pytest.mark.parametrize("leads", [False, True])
 @pytest.mark.parametrize("dies", [False, True])
-def test_a_removed_node_dials_nobody(leads: bool, dies: bool) -> None:
+def test_removed_node_opens_no_connections(leads: bool, dies: bool) -> None:
     """This applies to every role and also after `kill -9`, because the node has stored that it was removed."""
 
     async def scenario(world: World) -> None:
@@ -178,7 +178,7 @@ def test_a_removed_node_dials_nobody(leads: bool, dies: bool) -> None:
     play(scenario)
 
 
-def test_a_member_that_was_away_meets_a_cluster_of_strangers() -> None:
+def test_returning_member_accepts_unknown_leader() -> None:
     """All other members were replaced in the meantime.
 
     The node accepts the log from a leader that it does not know (thesis 4.1).
@@ -203,7 +203,7 @@ def test_a_member_that_was_away_meets_a_cluster_of_strangers() -> None:
     play(scenario, joiners=3)
 
 
-def test_a_node_that_lost_its_disk_is_removed_and_added_anew() -> None:
+def test_wiped_node_is_removed_and_readded() -> None:
     """While the id is a member, it is refused with another data directory. After its removal it can be added as a new node."""
 
     async def scenario(world: World) -> None:
@@ -245,7 +245,7 @@ def test_a_member_moves_to_another_address(settings: Settings) -> None:
     play(scenario, settings=settings)
 
 
-def test_a_node_is_found_where_it_says_that_it_is() -> None:
+def test_advertised_address_is_used() -> None:
     """The other nodes do not know its new address. With TCP, the node reports its address when it connects."""
 
     async def scenario(world: World) -> None:
@@ -261,7 +261,7 @@ def test_a_node_is_found_where_it_says_that_it_is() -> None:
     play(scenario)
 
 
-def test_a_list_that_differs_is_an_error_only_before_there_is_a_cluster() -> None:
+def test_list_mismatch_fails_only_before_bootstrap() -> None:
     """Afterwards the list only provides addresses, and the log defines the members."""
 
     async def scenario(world: World) -> None:
@@ -285,7 +285,7 @@ def test_a_list_that_differs_is_an_error_only_before_there_is_a_cluster() -> Non
     play(scenario)
 
 
-def test_what_is_asked_for_wrongly_says_so() -> None:
+def test_invalid_change_is_reported() -> None:
     """Each invalid request gets its own error, and the members do not change."""
 
     async def scenario(world: World) -> None:
@@ -317,7 +317,7 @@ def test_what_is_asked_for_wrongly_says_so() -> None:
     play(scenario)
 
 
-def test_a_node_that_never_comes_stays_a_learner() -> None:
+def test_absent_node_stays_learner() -> None:
     """The error contains the reason and the remedy. The node can be promoted when it is running."""
 
     async def scenario(world: World) -> None:
@@ -339,7 +339,7 @@ def test_a_node_that_never_comes_stays_a_learner() -> None:
     play(scenario, joiners=1)
 
 
-def test_to_remove_a_node_that_never_comes_cancels_its_change() -> None:
+def test_removing_absent_node_cancels_change() -> None:
     """Any node accepts the removal. The client that added the node gets an error, and the next change need not wait."""
 
     async def scenario(world: World) -> None:
@@ -379,7 +379,7 @@ def test_a_removal_that_waits_for_the_next_leader_does_not_destroy_the_quorum(se
     play(scenario, seed)
 
 
-def test_a_change_survives_the_leader_that_was_asked() -> None:
+def test_change_survives_leader_failure() -> None:
     """The leader crashes while the new node catches up. The client gets the response from the next leader."""
 
     async def scenario(world: World) -> None:
@@ -419,7 +419,7 @@ def test_a_client_changes_the_members_through_any_node() -> None:
     play(scenario, joiners=1)
 
 
-def test_where_a_node_says_that_it_is_and_is_not_it_is_not_sought_for_ever() -> None:
+def test_wrong_advertised_address_falls_back() -> None:
     """The list of the node contains a wrong address for itself. The other nodes return to the address in their own list."""
 
     async def scenario(world: World) -> None:

@@ -39,7 +39,7 @@ class Inventory(Replicated):
         return self.stock.get(sku, 0)
 
 
-def test_calls_go_through_the_cluster_whoever_leads() -> None:
+def test_calls_survive_leader_change() -> None:
     with Cluster(3, seed=1, machine=Inventory) as cluster:
         inventory = cluster.start().attach(Inventory())
         assert inventory.add.wait("pear", 2) == 2
@@ -53,7 +53,7 @@ def test_calls_go_through_the_cluster_whoever_leads() -> None:
         assert {cluster.machine(id).objects["Inventory"].stock["pear"] for id in cluster.ids} == {0}
 
 
-def test_the_order_of_a_set_is_found_in_a_method() -> None:
+def test_set_order_dependency_is_detected() -> None:
     with Cluster(1, machine=Inventory) as cluster:
         inventory = cluster.start().attach(Inventory())
         inventory.add.wait("pear")

@@ -71,7 +71,7 @@ def test_every_property_holds(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", by_level(quick=ONCE_VIOLATED[:1], ci=ONCE_VIOLATED))
-def test_what_a_seed_found_is_mended(seed: int) -> None:
+def test_regression_seeds(seed: int) -> None:
     play(seed=seed)
 
 
@@ -80,13 +80,13 @@ def test_what_a_seed_found_is_mended(seed: int) -> None:
     by_level(quick=FOUND_ELSEWHERE[:1], ci=FOUND_ELSEWHERE),
     ids=lambda plan: f"{plan.seed}-{plan.workload}",
 )
-def test_what_another_plan_found_is_mended(plan: Plan) -> None:
+def test_regression_plans(plan: Plan) -> None:
     report = simulate(plan)
     assert report.violation is None, told(report)
 
 
 @pytest.mark.ci
-def test_a_plan_says_all_of_a_run() -> None:
+def test_plan_determines_run() -> None:
     """Another run of the same plan gives the same report."""
     first, again = (msgspec.to_builtins(simulate(Plan(seed=5, seconds=10))) for _ in range(2))
     assert first == again

@@ -41,7 +41,7 @@ def outage_s(distances_s: dict[tuple[NodeId, NodeId], float], seed: int) -> floa
     [even(3, 0.075), even(5, 0.075), DISTANCES_S],
     ids=["three nodes 75 ms apart", "five nodes 75 ms apart", "three continents"],
 )
-def test_a_dead_leader_is_replaced_in_seconds_however_far_the_others_are(
+def test_failover_with_high_latency(
     distances_s: dict[tuple[NodeId, NodeId], float],
 ) -> None:
     outages_s = [outage_s(distances_s, seed) for seed in range(by_level(quick=4, ci=40))]
@@ -49,7 +49,7 @@ def test_a_dead_leader_is_replaced_in_seconds_however_far_the_others_are(
     assert max(outages_s) <= WORST_S
 
 
-def test_a_cluster_of_far_nodes_has_a_leader_seconds_after_its_start() -> None:
+def test_first_election_with_high_latency() -> None:
     with Cluster(3) as cluster:
         for (one, other), delay_s in even(3, 0.075).items():
             cluster.distance(one, other, delay_s)

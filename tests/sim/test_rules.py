@@ -143,7 +143,7 @@ def test_a_call_within_a_command_fails_once_all_members_know_the_rule(
         assert "diverged" not in events
 
 
-def test_a_dictionary_or_a_lock_that_a_command_uses_is_refused_by_the_same_rule(
+def test_nested_dict_or_lock_call_is_refused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """In 55eaf35 the call created a coroutine that was never awaited, and the command succeeded."""
@@ -169,7 +169,7 @@ def test_a_dictionary_or_a_lock_that_a_command_uses_is_refused_by_the_same_rule(
         assert "diverged" not in events
 
 
-def test_a_result_of_another_type_than_the_method_says_is_told_by_the_same_rule(
+def test_wrong_result_type_is_reported(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Replicas compare results. With 55eaf35 the result was an error of msgspec."""
@@ -184,7 +184,7 @@ def test_a_result_of_another_type_than_the_method_says_is_told_by_the_same_rule(
             sloppy.add.wait()
 
 
-def test_a_number_that_began_with_that_of_the_program_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_legacy_version_attribute_is_preserved(monkeypatch: pytest.MonkeyPatch) -> None:
     """55eaf35 stored the version of the program in an attribute with this name."""
     monkeypatch.setattr(versions, "RULES", 0)
     with Cluster(1, machine=Document) as cluster:

@@ -45,7 +45,7 @@ def test_snapshots_that_fit_on_no_disk_stop_no_node() -> None:
     play(scenario, SETTINGS)
 
 
-def test_a_node_says_once_that_its_disk_is_full_and_goes_on_until_a_write_needs_room() -> None:
+def test_full_disk_warns_once_and_runs_until_write_fails() -> None:
     async def scenario(world: World) -> None:
         host = world.hosts[1]
         await host.start()

@@ -27,7 +27,7 @@ def snapshots_of(host: Host) -> list[str]:
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-def test_logs_stay_short_and_a_node_that_was_away_comes_back(transport: Any) -> None:
+def test_lagging_node_catches_up_after_compaction(transport: Any) -> None:
     """The node gets the leader's snapshot and the entries after it.
 
     In the end all machines and all snapshot files are the same.
@@ -97,7 +97,7 @@ def test_a_restart_begins_with_the_snapshot() -> None:
     play(scenario, size=1, machine=machine)
 
 
-def test_a_transfer_goes_on_where_it_was_cut() -> None:
+def test_interrupted_transfer_resumes() -> None:
     """The link breaks repeatedly. Hardly any piece is sent more than once."""
     chunks: list[int] = []
 
@@ -139,7 +139,7 @@ def test_a_transfer_goes_on_where_it_was_cut() -> None:
     play(scenario, Settings(segment_bytes=64 << 10, snapshot_bytes=1 << 20, snapshot_rate_bytes=4 << 20))
 
 
-def test_a_transfer_goes_on_with_the_next_leader() -> None:
+def test_transfer_resumes_with_new_leader() -> None:
     """The next leader has the same file, because the marks for snapshots are in the log."""
 
     async def scenario(world: World) -> None:
@@ -199,7 +199,7 @@ def test_the_older_snapshot_serves_if_the_newest_is_damaged() -> None:
     play(scenario)
 
 
-def test_a_disk_without_room_for_a_snapshot_stops_nobody() -> None:
+def test_no_space_for_snapshot_stops_no_node() -> None:
     """The log continues to work, and at the next mark there may be enough space."""
 
     async def scenario(world: World) -> None:
@@ -251,7 +251,7 @@ def test_a_machine_that_gives_no_snapshots_keeps_its_log() -> None:
     play(scenario, size=1, machine=Plain)
 
 
-def test_a_generator_function_tells_of_one_moment() -> None:
+def test_generator_snapshot_is_point_in_time() -> None:
     """A generator function does not run when it is called.
 
     The node runs it to its end immediately, because otherwise it would return later data.
@@ -299,7 +299,7 @@ def test_a_generator_function_tells_of_one_moment() -> None:
     play(scenario, size=1, machine=Lazy)
 
 
-def test_a_machine_that_cannot_be_written_down_is_told_of() -> None:
+def test_unserializable_machine_is_reported() -> None:
     """An error in `snapshot` only prevents this snapshot. An error in `restore` stops the node."""
 
     class Broken(KeyValue):
@@ -317,7 +317,7 @@ def test_a_machine_that_cannot_be_written_down_is_told_of() -> None:
     play(scenario, size=1, machine=Broken)
 
 
-def test_a_log_without_a_machine_is_compacted_if_that_is_wanted() -> None:
+def test_plain_log_is_optionally_compacted() -> None:
     """The log keeps at least the requested amount.
 
     A read of earlier entries raises a specific error, and all kept entries can be read.

@@ -27,7 +27,7 @@ def follower(world: World) -> Host:
     return next(host for host in world.hosts.values() if host.role == "follower")
 
 
-def test_a_node_that_is_cut_off_answers_for_as_long_as_was_asked_for() -> None:
+def test_isolated_node_serves_within_staleness_bound() -> None:
     """After this time it returns an error. It never answers a linearizable read."""
 
     async def scenario(world: World) -> None:
@@ -57,7 +57,7 @@ def test_a_node_that_is_cut_off_answers_for_as_long_as_was_asked_for() -> None:
     play(scenario)
 
 
-def test_a_query_may_be_of_some_age() -> None:
+def test_stale_query() -> None:
     """The node asks the leader once, and then not again until the result is too old."""
 
     async def scenario(world: World) -> None:
@@ -79,7 +79,7 @@ def test_a_query_may_be_of_some_age() -> None:
     play(scenario, machine=KeyValue, entry_type=Command)
 
 
-def test_a_client_may_ask_for_what_is_of_some_age() -> None:
+def test_stale_read_from_client() -> None:
     """The client is connected to a node that had contact to a leader recently but no longer has."""
 
     async def scenario(world: World) -> None:
@@ -101,7 +101,7 @@ def test_a_client_may_ask_for_what_is_of_some_age() -> None:
     play(scenario)
 
 
-def test_what_is_no_age_says_so() -> None:
+def test_invalid_staleness_is_rejected() -> None:
     """Both kinds of reads return the error as their outcome."""
 
     async def scenario(world: World) -> None:
@@ -116,6 +116,6 @@ def test_what_is_no_age_says_so() -> None:
 
 
 @pytest.mark.parametrize("age", [0, -1, float("nan"), float("inf"), True, "1", None])
-def test_an_age_is_a_positive_time(age: object) -> None:
+def test_staleness_must_be_positive(age: object) -> None:
     with pytest.raises(InvalidRequest, match="max_age_s is a positive number of seconds"):
         Stale(age)  # type: ignore[arg-type]

@@ -105,8 +105,8 @@ def turns_red() -> bool:
     try:
         test_backup.test_a_backup_is_on_stable_storage()
         test_checkpoint_files.test_removed_checkpoint_stays_removed()
-        test_identity.test_a_promise_is_durable_before_it_is_told()
-        test_lost_power.test_a_mark_reaches_the_disk_after_what_it_vouches_for()
+        test_identity.test_promise_is_durable_before_it_is_sent()
+        test_lost_power.test_sync_mark_is_written_after_its_data()
         test_reserve.test_a_file_whose_size_was_never_synced_is_not_kept_in_reserve()
         live(KNOWN_LIVES)
         for seed in range(3):
@@ -137,6 +137,6 @@ def test_the_syncs_are_found() -> None:
 
 
 @pytest.mark.parametrize("sync", syncs(), ids=str)
-def test_without_this_sync_a_run_turns_red(sync: Sync, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_sync_is_detected(sync: Sync, monkeypatch: pytest.MonkeyPatch) -> None:
     without(sync, monkeypatch)
     assert turns_red(), f"{sync} is missed by nobody: is it needed?"

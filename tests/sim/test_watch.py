@@ -63,7 +63,7 @@ def more_than(count: int, seen: list[Entry[str]]) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
-def test_whoever_watches_sees_every_entry_once_in_order(seed: int) -> None:
+def test_watch_yields_each_entry_once_in_order(seed: int) -> None:
     """Each node has a watcher that continues after a crash.
 
     A client has one that runs without a restart. Leaders change all the time.
@@ -107,7 +107,7 @@ def test_whoever_watches_sees_every_entry_once_in_order(seed: int) -> None:
         cluster.advance(1)
 
 
-def test_a_client_leaves_a_node_that_hears_of_nothing() -> None:
+def test_client_fails_over_from_isolated_node() -> None:
     """The node is disconnected from the other nodes but not from the client. It would never send another entry."""
 
     async def scenario(world: World) -> None:
@@ -134,7 +134,7 @@ def test_a_client_leaves_a_node_that_hears_of_nothing() -> None:
     play(scenario)
 
 
-def test_a_node_that_is_cut_off_goes_on_where_it_was() -> None:
+def test_watch_resumes_after_partition() -> None:
     """The watch has no timeout. It ends when the node stops."""
 
     async def scenario(world: World) -> None:
@@ -160,7 +160,7 @@ def test_a_node_that_is_cut_off_goes_on_where_it_was() -> None:
     play(scenario)
 
 
-def test_without_an_index_it_begins_with_what_comes_after() -> None:
+def test_watch_defaults_to_new_entries() -> None:
     """The start is linearizable: entries that were acknowledged before are not returned, even if this node does
     not know them yet.
     """
@@ -186,7 +186,7 @@ def test_without_an_index_it_begins_with_what_comes_after() -> None:
     play(scenario)
 
 
-def test_a_machines_commands_are_entries_too() -> None:
+def test_watch_includes_commands() -> None:
     """This includes refused commands, because they are in the log too."""
     commands = [Put("pear", "1"), CompareAndSet("pear", "2", "3"), Put("plum", "4")]
 
@@ -207,7 +207,7 @@ def test_a_machines_commands_are_entries_too() -> None:
 
 
 @pytest.mark.parametrize("at_client", [False, True], ids=["at a node", "at a client"])
-def test_who_is_too_slow_is_told_where_the_log_begins(at_client: bool) -> None:
+def test_slow_watcher_gets_first_retained_index(at_client: bool) -> None:
     """The watcher first gets the entries that were already read. Then it can continue from the first entry that is kept."""
 
     async def scenario(world: World) -> None:
@@ -236,7 +236,7 @@ def test_who_is_too_slow_is_told_where_the_log_begins(at_client: bool) -> None:
     play(scenario, settings=SHORT_LOGS)
 
 
-def test_a_snapshot_that_is_installed_ends_a_watch_that_lacks_what_it_stands_for() -> None:
+def test_installed_snapshot_ends_lagging_watch() -> None:
     """The node was stopped for so long that the next entries are compacted everywhere.
 
     The watch raises an error and does not skip entries.
@@ -270,7 +270,7 @@ def waiting_at(host: Host) -> int:
     return len(host.running._started()._watchers.waiting)
 
 
-def test_who_gives_up_leaves_nothing_behind() -> None:
+def test_abandoned_watch_is_cleaned_up() -> None:
     """The node releases the resources immediately.
 
     A client does so too, and its node releases them after the timeout of the request.

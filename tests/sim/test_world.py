@@ -61,7 +61,7 @@ def founded(host: Host) -> bytes | None:
 
 @pytest.mark.parametrize("settings", [TCP, UDP], ids=["tcp", "udp"])
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_cluster_that_was_founded_twice_is_one(settings: Settings, restarted: bool) -> None:
+def test_double_bootstrap_gives_one_cluster(settings: Settings, restarted: bool) -> None:
     """The first leader creates the cluster and is disconnected before the others know.
 
     The next leader creates it again, and all nodes can join.
@@ -135,7 +135,7 @@ def test_a_leader_whose_machine_is_gone_is_replaced_within_two_timeouts() -> Non
         play(scenario, seed)
 
 
-def test_a_cluster_that_lost_all_power_goes_on_where_it_was() -> None:
+def test_cluster_survives_total_power_loss() -> None:
     """All acknowledged entries are there, the term rises, and a new entry can be appended."""
 
     async def scenario(world: World) -> None:
@@ -156,7 +156,7 @@ def test_a_cluster_that_lost_all_power_goes_on_where_it_was() -> None:
         play(scenario, seed)
 
 
-def test_a_leader_that_is_cut_off_gives_way_and_its_writes_are_unknown() -> None:
+def test_isolated_leader_steps_down_with_unknown_outcomes() -> None:
     """The majority elects a new leader.
 
     Entries that the old leader accepted in the meantime are reported as unknown and never appear.
@@ -198,7 +198,7 @@ def test_without_a_majority_requests_wait_and_are_unavailable() -> None:
     play(scenario)
 
 
-def test_requests_of_two_turns_have_each_their_own_patience() -> None:
+def test_separate_iterations_have_separate_timeouts() -> None:
     """This also applies if neither request can be sent. The later one does not fail at the deadline of the earlier one."""
 
     async def scenario(world: World) -> None:
@@ -266,7 +266,7 @@ def test_a_failed_sync_stops_the_node_and_no_other() -> None:
     play(scenario)
 
 
-def test_a_wiped_node_is_refused_and_says_so() -> None:
+def test_wiped_node_is_refused() -> None:
     """The node returns with its old id and an empty disk (`wiped_node_returns`). Its vote does not count."""
 
     async def scenario(world: World) -> None:

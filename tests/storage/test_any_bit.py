@@ -61,7 +61,7 @@ def any_bit(chance: random.Random, files: dict[str, bytes]) -> tuple[str, int, i
 
 
 @pytest.mark.parametrize("part", range(by_level(quick=4, ci=20)))
-def test_any_flip_after_a_clean_end_is_harmless_or_found(part: int) -> None:
+def test_flip_after_clean_close_is_harmless_or_detected(part: int) -> None:
     """The mark of a clean shutdown proves that all data before it is on stable storage.
 
     Therefore no flipped bit looks like a torn tail.
@@ -95,7 +95,7 @@ def crashed_directory() -> tuple[dict[str, bytes], Model, list[Model]]:
 
 
 @pytest.mark.parametrize("part", range(by_level(quick=4, ci=20)))
-def test_any_flip_after_a_crash_is_harmless_or_found_but_in_the_last_group(part: int) -> None:
+def test_flip_after_crash_is_detected_except_in_last_group(part: int) -> None:
     """Damage in the last group of writes looks like a torn tail, because no record proves yet that the group was synced.
 
     In this case the log keeps the part of the group before the damage and all writes before the group. Damage anywhere else
@@ -126,7 +126,7 @@ def test_any_flip_after_a_crash_is_harmless_or_found_but_in_the_last_group(part:
 CRASHED = crashed_directory()
 
 
-def test_the_exception_ends_with_the_next_write() -> None:
+def test_next_write_protects_last_group() -> None:
     """Every record after the group proves that the group was synced."""
     files, _, _ = CRASHED
     group = [place for place in places(files[NEWEST]) if place.synced == places(files[NEWEST])[-1].synced]
@@ -144,7 +144,7 @@ def test_the_exception_ends_with_the_next_write() -> None:
         assert f"/disk/{NEWEST} at offset {group[1].offset:,}: damaged" in outcome
 
 
-def test_a_torn_record_vouches_for_what_was_synced_before_it() -> None:
+def test_torn_record_proves_earlier_sync() -> None:
     """The body of the newest batch is torn but its header is intact. The header proves which data was synced before it."""
     disk = MemoryDisk()
     opened = open_node(disk)

@@ -98,7 +98,7 @@ def at(request: pytest.FixtureRequest) -> int:
 # -- the file --------------------------------------------------------------------------------------
 
 
-def test_what_was_written_is_read_back(at: int) -> None:
+def test_backup_round_trip(at: int) -> None:
     disk = WatchedDisk()
     account = write(disk, at)
     assert (disk.list(), disk.open_files) == (["backup"], [])
@@ -129,7 +129,7 @@ def test_a_backup_is_on_stable_storage() -> None:
         assert backup.verify().size_bytes == written.size_bytes
 
 
-def test_a_file_that_is_there_stays_unless_it_may_be_replaced() -> None:
+def test_overwrite_is_opt_in() -> None:
     disk = MemoryDisk()
     write(disk)
     before = files_of(disk)
@@ -142,7 +142,7 @@ def test_a_file_that_is_there_stays_unless_it_may_be_replaced() -> None:
 
 
 @pytest.mark.parametrize("last_moment", [False, True])
-def test_one_that_appears_meanwhile_is_not_replaced(last_moment: bool) -> None:
+def test_concurrently_created_file_is_not_replaced(last_moment: bool) -> None:
     disk = MemoryDisk()
     writer = BackupWriter(disk, "backup", details_of(None))
     for batch in log():
@@ -162,7 +162,7 @@ def test_one_that_appears_meanwhile_is_not_replaced(last_moment: bool) -> None:
     assert files_of(disk) == {"backup": b"mine"}
 
 
-def test_what_is_abandoned_leaves_nothing() -> None:
+def test_abandoned_backup_leaves_no_files() -> None:
     disk = WatchedDisk()
     writer = BackupWriter(disk, "backup", details_of(None))
     writer.write_batch(log()[0])
@@ -173,7 +173,7 @@ def test_what_is_abandoned_leaves_nothing() -> None:
 
 
 @pytest.mark.parametrize("second_ends", ["first", "last", "never"])
-def test_backups_that_overlap_do_not_touch_each_other(second_ends: str) -> None:
+def test_concurrent_backups_are_independent(second_ends: str) -> None:
     """Two jobs write to the same name at the same time. The file with this name is always a complete backup of one of them."""
     disk = WatchedDisk()
     write(disk, 4)
@@ -196,7 +196,7 @@ def test_backups_that_overlap_do_not_touch_each_other(second_ends: str) -> None:
     assert (disk.list(), disk.open_files) == (["backup"], [])
 
 
-def test_what_a_killed_process_left_is_removed_by_the_next_backup() -> None:
+def test_next_backup_removes_leftovers() -> None:
     """Other files with similar names stay, and so does a backup that is still being written."""
     disk = WatchedDisk()
     BackupWriter(disk, "backup", details_of(None)).write_batch(log()[0])
@@ -267,7 +267,7 @@ def test_a_backup_is_read_back_from_the_disk(tmp_path: Path, monkeypatch: pytest
     assert "read" in asked
 
 
-def test_what_is_not_sound_gets_no_name() -> None:
+def test_corrupt_backup_is_not_published() -> None:
     """A batch is missing, or the log ends too early. The backup is verified before it gets its name."""
     for missing in (3, LENGTH):
         disk = WatchedDisk()
@@ -280,7 +280,7 @@ def test_what_is_not_sound_gets_no_name() -> None:
         assert (disk.list(), disk.open_files) == ([], [])
 
 
-def test_a_full_disk_is_said_and_leaves_nothing() -> None:
+def test_full_disk_raises_and_leaves_no_files() -> None:
     disk = WatchedDisk()
     writer = BackupWriter(disk, "backup", details_of(None))
     disk.capacity_bytes = disk.used_bytes
@@ -293,7 +293,7 @@ def test_a_full_disk_is_said_and_leaves_nothing() -> None:
 # -- damage ----------------------------------------------------------------------------------------
 
 
-def test_any_flipped_bit_is_found(at: int) -> None:
+def test_bit_flips_are_detected(at: int) -> None:
     """The error contains the file and the position."""
     disk = MemoryDisk()
     write(disk, at)
@@ -307,7 +307,7 @@ def test_any_flipped_bit_is_found(at: int) -> None:
         assert "/disk/backup" in str(raised.value)
 
 
-def test_any_cut_is_found(at: int) -> None:
+def test_truncation_is_detected(at: int) -> None:
     disk = MemoryDisk()
     write(disk, at)
     data = files_of(disk)["backup"]
@@ -319,7 +319,7 @@ def test_any_cut_is_found(at: int) -> None:
         _verify(data + b"\0")
 
 
-def test_a_newer_format_is_not_taken_for_damage() -> None:
+def test_newer_format_is_not_reported_as_corruption() -> None:
     disk = MemoryDisk()
     write(disk)
     data = bytearray(files_of(disk)["backup"])
@@ -328,7 +328,7 @@ def test_a_newer_format_is_not_taken_for_damage() -> None:
         _verify(bytes(data))
 
 
-def test_a_log_of_another_cluster_is_found() -> None:
+def test_log_of_other_cluster_is_detected() -> None:
     disk = MemoryDisk()
     writer = BackupWriter(disk, "backup", Details(2, b"x" * 16, FINGERPRINT, LENGTH, 3, None, 0))
     for batch in log():
@@ -355,7 +355,7 @@ def _restored(at: int, node_id: int = 1, target: MemoryDisk | None = None) -> Me
 
 
 @pytest.mark.parametrize("node_id", [1, 9])
-def test_a_new_cluster_of_one_has_all_of_it(at: int, node_id: int) -> None:
+def test_restore_keeps_entries_sessions_and_state(at: int, node_id: int) -> None:
     """The cluster has the user entries, the sessions and the state of the state machine, but no data about the
     old cluster or its members.
     """
@@ -404,7 +404,7 @@ def test_a_new_cluster_of_one_has_all_of_it(at: int, node_id: int) -> None:
         assert files.summary(snapshot).configuration == configuration
 
 
-def test_everything_is_on_stable_storage() -> None:
+def test_restore_is_durable() -> None:
     """After a power failure at the end of the restore, the directory is complete."""
     disk = _restored(4)
     before = files_of(disk)
@@ -414,7 +414,7 @@ def test_everything_is_on_stable_storage() -> None:
     assert set(disk.durable_names) >= set(before) - {"reserve"}
 
 
-def test_a_directory_that_is_not_empty_is_left_alone() -> None:
+def test_nonempty_directory_is_untouched() -> None:
     disk = disk_of({"mine": b"precious"})
     with pytest.raises(ConfigurationError, match="not empty"):
         _restored(4, target=disk)

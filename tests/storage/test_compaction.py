@@ -74,7 +74,7 @@ def first_of(disk: MemoryDisk, name: str) -> int:
 
 
 @pytest.mark.parametrize("index", range(1, 16))
-def test_whole_segments_in_front_are_dropped(index: int) -> None:
+def test_leading_segments_are_dropped(index: int) -> None:
     """Compaction up to any index removes the segments that end at or before it. Later segments and the newest one stay."""
     told = Past(WatchedDisk(), Compacted(disk := WatchedDisk(), chance()))
     for _ in range(5):
@@ -98,7 +98,7 @@ def test_whole_segments_in_front_are_dropped(index: int) -> None:
     assert node.recovered.snapshot.last_included_index == index
 
 
-def test_a_log_that_was_compacted_goes_on() -> None:
+def test_append_after_compaction() -> None:
     """The test writes, truncates to the start of the log, closes, opens and compacts again."""
     told = past()
     disk = told.disk
@@ -119,7 +119,7 @@ def test_a_log_that_was_compacted_goes_on() -> None:
     started(disk).check(again.history)
 
 
-def test_everything_behind_the_snapshot_may_be_truncated() -> None:
+def test_truncate_back_to_snapshot() -> None:
     """After a truncation to the entry before its first one, the log is empty and still begins at the same index."""
     disk = WatchedDisk()
     told = Past(disk, Compacted(disk, chance()))
@@ -136,7 +136,7 @@ def test_everything_behind_the_snapshot_may_be_truncated() -> None:
     assert node.recovered.hard_state == HardState(9, 1)
 
 
-def test_compacting_nothing_is_nothing() -> None:
+def test_empty_compaction_is_noop() -> None:
     """The index is before the end of the first segment, or was compacted before."""
     told = past()
     before = files_of(told.disk)
@@ -147,7 +147,7 @@ def test_compacting_nothing_is_nothing() -> None:
     assert told.disk.operations == []
 
 
-def test_the_space_of_removed_segments_is_given_back() -> None:
+def test_compaction_frees_space() -> None:
     """The removals need no sync, because files that reappear after a power failure do no harm."""
     disk = WatchedDisk()
     told = Past(disk, Compacted(disk, chance()))
@@ -184,7 +184,7 @@ def test_a_log_that_is_broken_is_not_compacted() -> None:
     started(told.disk).check(told.history)
 
 
-def test_what_was_compacted_is_not_there() -> None:
+def test_compacted_entries_are_unreadable() -> None:
     """A read of compacted entries returns nothing, also if it begins at the start of a batch."""
     told = past()
     base = started(told.disk).recovered.base_index
@@ -216,7 +216,7 @@ def of_five_segments() -> tuple[Past, dict[str, bytes]]:
     return told, files_of(disk)
 
 
-def test_a_segment_of_before_that_cannot_begin_a_log_does_not() -> None:
+def test_legacy_segment_cannot_start_log() -> None:
     """Headers of an older version lack the previous entry.
 
     The log opens, and these segments stay until a later segment can be the first one.
@@ -237,7 +237,7 @@ def test_a_segment_of_before_that_cannot_begin_a_log_does_not() -> None:
     started(disk).check(told.history)
 
 
-def test_a_segment_of_before_is_passed_over_if_it_comes_back() -> None:
+def test_reappearing_legacy_segment_is_ignored() -> None:
     """The first segment is missing, so the old segments after it cannot begin the log.
 
     The log begins at the first segment that can.
@@ -255,7 +255,7 @@ def test_a_segment_of_before_is_passed_over_if_it_comes_back() -> None:
     assert segments_of(disk) == names[3:]
 
 
-def test_a_log_of_before_that_lost_a_segment_is_refused() -> None:
+def test_legacy_log_with_missing_segment_is_refused() -> None:
     """No snapshot can replace the missing segment."""
     _, files = of_five_segments()
     names = segments_of(files)
@@ -265,7 +265,7 @@ def test_a_log_of_before_that_lost_a_segment_is_refused() -> None:
 
 
 @pytest.mark.parametrize("left", [(0,), (1,), (0, 2), (1, 2), (0, 1, 2)])
-def test_what_comes_back_of_a_prefix_is_not_used(left: tuple[int, ...]) -> None:
+def test_reappearing_prefix_is_ignored(left: tuple[int, ...]) -> None:
     """The removal was not durable: some of the first segments still exist, with gaps between them."""
     disk = WatchedDisk()
     told = Past(disk, Compacted(disk, chance()))
@@ -294,7 +294,7 @@ def contents_of(node: Compacted) -> list[Batch]:
 # -- where the summary begins
 
 
-def test_opening_folds_on_from_the_snapshot() -> None:
+def test_open_replays_from_snapshot() -> None:
     """It continues from the snapshot, or from a footer that covers more entries, and counts no batch twice.
 
     Earlier records are not read.
@@ -317,7 +317,7 @@ def test_opening_folds_on_from_the_snapshot() -> None:
         node.check(told.history)
 
 
-def test_a_truncation_of_what_the_snapshot_holds_already_is_not_folded_again() -> None:
+def test_truncation_covered_by_snapshot_is_not_replayed() -> None:
     """Entries were truncated and rewritten in the newest segment before the snapshot was taken. Their records are still there."""
     disk = WatchedDisk()
     told = Past(disk, Compacted(disk, chance()))
@@ -332,7 +332,7 @@ def test_a_truncation_of_what_the_snapshot_holds_already_is_not_folded_again() -
         assert node.recovered.commit_index == index
 
 
-def test_a_footer_that_is_damaged_is_written_anew_without_what_is_not_known() -> None:
+def test_damaged_footer_is_rebuilt_without_summary() -> None:
     """The snapshot covers more than the segment. The summary at the end of the segment is unknown and not needed."""
     disk = WatchedDisk()
     told = Past(disk, Compacted(disk, chance()))
@@ -379,7 +379,7 @@ def other_history(last: int, term: int = 5) -> list[Batch]:
 
 
 @pytest.mark.parametrize("last", [9, 17, 40])
-def test_a_log_begins_anew_behind_a_snapshot(last: int) -> None:
+def test_log_resets_after_snapshot(last: int) -> None:
     """Only the hard state remains. Later changes to the core's summary do not affect the log."""
     told = past()
     history = other_history(last)
@@ -397,7 +397,7 @@ def test_a_log_begins_anew_behind_a_snapshot(last: int) -> None:
     assert len(segments_of(told.disk)) == 3
 
 
-def test_what_comes_with_the_base_is_carried_out_behind_it() -> None:
+def test_writes_grouped_with_reset_follow_it() -> None:
     """The group also contains an earlier write, of which only the hard state remains."""
     told = past()
     history = other_history(30)
@@ -417,7 +417,7 @@ def test_what_comes_with_the_base_is_carried_out_behind_it() -> None:
 
 
 @pytest.mark.parametrize("behind", [3, 20])
-def test_a_log_that_its_snapshot_is_ahead_of_begins_anew_at_the_start(behind: int) -> None:
+def test_open_resets_log_older_than_snapshot(behind: int) -> None:
     """The crash happened after the snapshot was renamed and before the log restarted. The log ends before the snapshot."""
     told = past()
     last = told.history.last_index + behind
@@ -437,7 +437,7 @@ def test_a_log_that_its_snapshot_is_ahead_of_begins_anew_at_the_start(behind: in
     assert contents_of(started(disk)) == [batch(last + 1, 5, size=20)]
 
 
-def test_a_log_that_went_another_way_begins_anew_at_the_start() -> None:
+def test_open_resets_conflicting_log() -> None:
     """The log has an entry of another term at the end of the snapshot. This entry and all later ones are removed."""
     told = past()
     base = told.history.batches[:12]
@@ -449,7 +449,7 @@ def test_a_log_that_went_another_way_begins_anew_at_the_start() -> None:
     assert node.recovered.base_index == node.recovered.last_index == 15
 
 
-def test_a_snapshot_that_contradicts_what_is_committed_is_refused() -> None:
+def test_snapshot_conflicting_with_commit_is_refused() -> None:
     """The snapshot or the log belongs to another cluster."""
     told = past()
     told.write(10, term=2, commit_index=16)
@@ -475,7 +475,7 @@ def test_an_older_snapshot_never_truncates() -> None:
         assert segments_of(disk) == before
 
 
-def test_without_a_single_segment_a_snapshot_is_no_log() -> None:
+def test_snapshot_without_segments_is_refused() -> None:
     """The votes are lost."""
     told = past()
     disk = disk_of({name: data for name, data in files_of(told.disk).items() if not name.endswith(".log")})
@@ -508,7 +508,7 @@ def test_a_compacted_log_whose_only_snapshot_is_damaged_is_refused(offset: int) 
     )
 
 
-def test_a_log_that_begins_behind_its_snapshot_is_refused() -> None:
+def test_gap_after_snapshot_is_refused() -> None:
     """The newest snapshot is damaged and an older one ends before the log begins, or segments are missing between them."""
     told = past()
     older = bytes_of(told.history.batches[:3])[1]
@@ -520,7 +520,7 @@ def test_a_log_that_begins_behind_its_snapshot_is_refused() -> None:
     assert "missing, " in refused(disk)
 
 
-def test_a_log_that_began_anew_without_its_snapshot_is_refused() -> None:
+def test_reset_log_without_snapshot_is_refused() -> None:
     """There never was an earlier segment, so only the snapshot can be missing."""
     told = past()
     history = other_history(30)
@@ -533,7 +533,7 @@ def test_a_log_that_began_anew_without_its_snapshot_is_refused() -> None:
     assert "or a later snapshot" in why
 
 
-def test_a_damaged_snapshot_is_survived_by_an_older_one() -> None:
+def test_damaged_snapshot_falls_back_to_older() -> None:
     """The log must still contain the entries after the older snapshot."""
     told = past()
     told.snapshot(15)
@@ -547,7 +547,7 @@ def test_a_damaged_snapshot_is_survived_by_an_older_one() -> None:
     assert f"/disk/{snapshot_name(15)} at offset" in node.damages[0]
 
 
-def test_a_damaged_snapshot_is_survived_by_a_whole_log() -> None:
+def test_damaged_snapshot_falls_back_to_full_log() -> None:
     """A complete log needs no snapshot."""
     disk = WatchedDisk()
     told = Past(disk, Compacted(disk, chance()))
@@ -560,7 +560,7 @@ def test_a_damaged_snapshot_is_survived_by_a_whole_log() -> None:
 
 
 @pytest.mark.parametrize("at", range(3))
-def test_a_segment_that_is_missing_behind_the_snapshot_is_noticed(at: int) -> None:
+def test_missing_segment_after_snapshot_is_detected(at: int) -> None:
     """Missing segments are detected in a compacted log too."""
     disk = WatchedDisk()
     told = Past(disk, Compacted(disk, chance()))
@@ -574,7 +574,7 @@ def test_a_segment_that_is_missing_behind_the_snapshot_is_noticed(at: int) -> No
 
 
 @pytest.mark.parametrize("part", range(by_level(quick=4, ci=10)))
-def test_any_bit_of_a_compacted_directory_is_harmless_or_found(part: int) -> None:
+def test_bit_flip_is_harmless_or_detected(part: int) -> None:
     """After a clean shutdown the node returns all data that it keeps, or an error names the file."""
     told = past()
     told.snapshot(15)
@@ -621,7 +621,7 @@ def reset_to_snapshot(told: Past) -> None:
 
 @pytest.mark.parametrize("change", [drop, reset_to_snapshot])
 @pytest.mark.parametrize("first", [1, 9, 17])
-def test_a_reader_is_in_a_segment_that_is_dropped(first: int, change: Callable[[Past], None]) -> None:
+def test_segment_is_dropped_during_read(first: int, change: Callable[[Past], None]) -> None:
     """The segment is removed during any call of the read, and other entries are written immediately.
 
     The read returns complete batches of the old log, possibly fewer.
@@ -660,7 +660,7 @@ def started_check(told: Past) -> None:
     node.check(told.history)
 
 
-def test_a_compaction_is_not_taken_for_damage() -> None:
+def test_compaction_is_not_reported_as_corruption() -> None:
     """A segment is removed after `verify` has started and before it reads this segment."""
     told = large_log()
 
@@ -674,7 +674,7 @@ def test_a_compaction_is_not_taken_for_damage() -> None:
     assert name_of(1) not in segments_of(told.disk)
 
 
-def test_readers_on_another_thread_see_what_is_there() -> None:
+def test_concurrent_reads_are_consistent() -> None:
     """The threads read at any index during compactions. They get the rest of the log, a part of it, or nothing."""
     disk = WatchedDisk()
     told = Past(disk, Compacted(disk, chance()))
@@ -739,7 +739,7 @@ def test_configurations_below_the_snapshot_come_from_it() -> None:
     assert node.recovered.summary.cluster_id == b"c" * 16
 
 
-def test_footers_of_a_compacted_log_sum_up_all_of_it() -> None:
+def test_footers_summarize_compacted_prefix() -> None:
     """This includes the entries before the snapshot."""
     told = past()
     for n in range(16, 40, 3):

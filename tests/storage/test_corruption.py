@@ -79,7 +79,7 @@ def test_midlog_corruption() -> None:
 
 
 @pytest.mark.parametrize("at", range(108))
-def test_a_flip_in_a_header_is_found_when_the_log_is_opened(at: int) -> None:
+def test_header_flip_is_detected_on_open(at: int) -> None:
     """The test covers each used byte of the header block, in a sealed segment and in the newest one."""
     for name in (SEALED, NEWEST):
         error = ConfigurationError if at in (9, 10, 11) else StorageError
@@ -90,9 +90,7 @@ def test_a_flip_in_a_header_is_found_when_the_log_is_opened(at: int) -> None:
 
 @pytest.mark.parametrize("region", ["salt", "checksum", "length", "synced", "commit", "type", "payload"])
 @pytest.mark.parametrize("kind", [RecordType.BATCH, RecordType.HARD_STATE, RecordType.TRUNCATION])
-def test_a_flip_in_a_record_of_the_newest_segment_is_found_when_the_log_is_opened(
-    kind: RecordType, region: str
-) -> None:
+def test_newest_segment_flip_is_detected_on_open(kind: RecordType, region: str) -> None:
     """The test covers each field of each kind of record. A later record proves that the damaged one was synced."""
     where = {"salt": 1, "checksum": 5, "length": 9, "synced": 13, "commit": 17, "type": 24, "payload": 32}
     place = first(NEWEST, kind)
@@ -102,20 +100,20 @@ def test_a_flip_in_a_record_of_the_newest_segment_is_found_when_the_log_is_opene
 
 
 @pytest.mark.parametrize("bit", range(8))
-def test_a_flip_in_the_body_of_a_batch_is_found_when_the_log_is_opened(bit: int) -> None:
+def test_batch_body_flip_is_detected_on_open(bit: int) -> None:
     """The checksum of the record does not cover the body, but the checksum of the batch does."""
     place = first(NEWEST, RecordType.BATCH)
     why = refused(flipped(FILES, NEWEST, place.end - 1, bit))
     assert f"/disk/{NEWEST} at offset {place.offset:,}: damaged" in why
 
 
-def test_a_flip_in_the_first_record_leaves_nothing_to_hide_behind() -> None:
+def test_first_record_flip_is_detected() -> None:
     """There is no valid record before the damaged one."""
     why = refused(flipped(FILES, NEWEST, FIRST_RECORD + 40))
     assert f"/disk/{NEWEST} at offset {FIRST_RECORD:,}" in why
 
 
-def test_a_flip_in_a_sealed_segment_is_found_when_it_is_read() -> None:
+def test_sealed_segment_flip_is_detected_on_read() -> None:
     """Opening reads only the footer of the segment. A read and `verify` check the records."""
     at = 3
     place = [place for place in places(FILES[SEALED]) if place.type == RecordType.BATCH][at]
@@ -138,7 +136,7 @@ def test_a_flip_in_a_sealed_segment_is_found_when_it_is_read() -> None:
         assert places(files_of(disk)[NEWEST]) == places(FILES[NEWEST]), "no mark of a clean end"
 
 
-def test_a_flip_in_a_sealed_segment_that_may_still_change_is_found_when_the_log_is_opened() -> None:
+def test_mutable_sealed_segment_flip_is_detected_on_open() -> None:
     """Entries that may be uncommitted are read at the start, so that they can be truncated later."""
     name = SEGMENTS[3]
     place = places(FILES[name])[1]
@@ -148,7 +146,7 @@ def test_a_flip_in_a_sealed_segment_that_may_still_change_is_found_when_the_log_
 
 
 @pytest.mark.parametrize("name", SEGMENTS[:-1])
-def test_a_damaged_footer_costs_time_not_data(name: str) -> None:
+def test_damaged_footer_loses_no_data(name: str) -> None:
     """The records contain the same information. The segment is read instead of its footer, and `verify` reports the footer."""
     footer = places(FILES[name])[-1]
     size = len(FILES[name])
@@ -164,7 +162,7 @@ def test_a_damaged_footer_costs_time_not_data(name: str) -> None:
         opened.close()
 
 
-def test_a_footer_that_is_damaged_later_is_found_when_it_is_needed() -> None:
+def test_later_footer_damage_is_detected_on_use() -> None:
     """The index of a sealed segment is read from its footer when it is needed, not when the log is opened."""
     disk = disk_of(FILES)
     opened = open_node(disk)
@@ -177,7 +175,7 @@ def test_a_footer_that_is_damaged_later_is_found_when_it_is_needed() -> None:
         opened.log.read(1, 2, 1 << 20)
 
 
-def test_what_stands_behind_the_end_means_nothing() -> None:
+def test_bytes_after_end_are_ignored() -> None:
     """The zeros after the records, the rest of the header block and the reserve file contain no data."""
     size = len(FILES[NEWEST])
     end = places(FILES[NEWEST])[-1].end
@@ -205,7 +203,7 @@ def test_a_batch_that_began_a_segment_is_protected_by_the_mark() -> None:
         open_node(disk)
 
 
-def test_verify_looks_at_everything() -> None:
+def test_verify_checks_all_data() -> None:
     """This includes data other than entries: hard states, truncations, truncated entries and the rest of the header block."""
     kinds = (RecordType.HARD_STATE, RecordType.TRUNCATION)
     records = [place for place in places(FILES[NEWEST]) if place.type in kinds]

@@ -16,7 +16,7 @@ from totora.sim.env.disk import MemoryDisk
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=40, ci=200)))
-def test_what_was_acknowledged_survives_power_failures(seed: int) -> None:
+def test_acknowledged_writes_survive_power_loss(seed: int) -> None:
     """The same disk is restarted many times."""
     live_through_power_failures(seed)
 

@@ -135,7 +135,7 @@ def test_a_changed_command_is_named(now: EntryCodec[Any], said: str) -> None:
     assert files_of(disk) == before
 
 
-def test_a_command_that_a_later_version_adds_is_welcome() -> None:
+def test_command_added_by_later_version_is_accepted() -> None:
     """The previous program can also return, until the new version is active."""
     disk = directory()
     opened(disk, codec(Take, Add, Drop, version=2)).close()
@@ -143,7 +143,7 @@ def test_a_command_that_a_later_version_adds_is_welcome() -> None:
     opened(disk, SHOP).close()
 
 
-def test_a_command_of_a_later_version_may_not_change_once_that_is_in_force() -> None:
+def test_activated_command_cannot_change() -> None:
     disk = directory(codec(Take, Add, Drop, version=2), [Drop("pear")], machine_version=2)
     assert refused(disk, codec(Take, Add, DropAll, version=2)) == (
         "Shop.drop: `all` is new: give it a constant default, and write @evolved(added={'all': 3}) above DropAll"

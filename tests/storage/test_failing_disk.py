@@ -146,7 +146,7 @@ def each_failure(code: int, kinds: tuple[str, ...], *, for_good: bool) -> list[L
 
 @pytest.mark.parametrize("what", KINDS)
 @pytest.mark.parametrize("for_good", [False, True], ids=["once", "for good"])
-def test_an_error_of_any_operation_ends_the_store(what: str, *, for_good: bool) -> None:
+def test_any_io_error_fails_store(what: str, *, for_good: bool) -> None:
     """The test raises EIO in each call of each kind, from the first start to the mark of a clean shutdown.
 
     The store does not trust the disk afterwards.
@@ -163,7 +163,7 @@ def test_an_error_of_any_operation_ends_the_store(what: str, *, for_good: bool) 
         life.check_next()
 
 
-def test_a_full_disk_is_said_so_at_any_operation() -> None:
+def test_full_disk_is_reported_at_any_operation() -> None:
     """An operation that needs space reports the path and the required size.
 
     After space was freed, all acknowledged data is there.
@@ -185,7 +185,7 @@ def test_a_full_disk_is_said_so_at_any_operation() -> None:
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT])
-def test_a_quota_is_a_full_disk(code: int) -> None:
+def test_quota_error_counts_as_full_disk(code: int) -> None:
     """For the operator, an exceeded quota is the same as a full disk."""
     life = fail_at(24, code, ALLOCATING, for_good=True)
     assert life is not None
@@ -198,7 +198,7 @@ def need_of(error: StorageError) -> int:
     return int(found[1].replace(",", ""))
 
 
-def test_the_space_that_is_asked_for_is_enough() -> None:
+def test_requested_space_is_sufficient() -> None:
     """The test uses disks of all sizes and frees the space that the error requests. Then a start and a write succeed.
 
     Opening the identity does not know the size of segments. After its request, the log may request more space.
@@ -224,7 +224,7 @@ def test_the_space_that_is_asked_for_is_enough() -> None:
     assert {"/disk/IDENTITY", "/disk/reserve"} <= met
 
 
-def test_a_full_disk_is_known_before_an_append_meets_it() -> None:
+def test_full_disk_is_detected_before_append() -> None:
     """Space for the next segment is allocated in advance: `reserve` fails while there is still space for writes."""
     disk = disk_of(FILES)
     opened = open_node(disk)
@@ -282,7 +282,7 @@ def test_fsync_eio() -> None:
     assert opened.contents().batches == [*MODEL.batches, entry], "what was believed once is durable"
 
 
-def test_a_failure_of_a_read_ends_the_store() -> None:
+def test_read_error_fails_store() -> None:
     """The read is of a segment's records or of its footer.
 
     The error names the file that failed, not the one in which the read began.
@@ -311,7 +311,7 @@ def test_a_failure_of_a_read_ends_the_store() -> None:
         assert disk.open_files == []
 
 
-def test_a_log_that_is_closed_says_so() -> None:
+def test_closed_log_raises() -> None:
     """Other objects may use the files now, so the closed log neither writes nor reads.
 
     It can be closed again without an effect.
@@ -346,7 +346,7 @@ def short_of(code: int, *whats: str) -> Callable[[str, str], None]:
 
 
 @pytest.mark.parametrize("code", SHORTAGES)
-def test_a_log_goes_on_without_a_reserve_until_a_write_needs_it(code: int) -> None:
+def test_log_works_without_reserve_until_needed(code: int) -> None:
     """The log abandons the reserve file and may create it later. If a write needs the space, its failure closes the log."""
     disk = disk_of(FILES)
     opened = open_node(disk)
@@ -377,7 +377,7 @@ def test_a_log_goes_on_without_a_reserve_until_a_write_needs_it(code: int) -> No
     assert open_node(disk).contents() in writer.possible
 
 
-def test_a_reserve_that_was_begun_gives_its_room_back() -> None:
+def test_partial_reserve_is_freed() -> None:
     """Other files may need the space more, for example a snapshot that allows the log to be compacted."""
     disk = WatchedDisk()
     opened = open_node(disk, segment_bytes=2 << 20)
@@ -393,7 +393,7 @@ def test_a_reserve_that_was_begun_gives_its_room_back() -> None:
 
 
 @pytest.mark.parametrize("code", SHORTAGES)
-def test_a_node_starts_though_there_is_no_room_for_a_reserve(code: int) -> None:
+def test_node_starts_without_space_for_reserve(code: int) -> None:
     """The newest segment has enough space."""
     disk = disk_of({name: data for name, data in FILES.items() if name != "reserve"})
     disk.fault = short_of(code, "allocate")
@@ -406,7 +406,7 @@ def test_a_node_starts_though_there_is_no_room_for_a_reserve(code: int) -> None:
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENFILE])
-def test_a_read_without_a_file_descriptor_may_be_made_again(code: int) -> None:
+def test_read_is_retryable_after_descriptor_exhaustion(code: int) -> None:
     disk = disk_of(FILES)
     opened = open_node(disk)
     disk.fault = short_of(code, "open")
@@ -419,7 +419,7 @@ def test_a_read_without_a_file_descriptor_may_be_made_again(code: int) -> None:
 
 
 @pytest.mark.parametrize("code", SHORTAGES)
-def test_segments_that_cannot_be_removed_for_want_of_room_are_removed_later(code: int) -> None:
+def test_segment_removal_is_retried_after_full_disk(code: int) -> None:
     """Some file systems need space to remove a file."""
     disk = WatchedDisk()
     opened = open_node(disk)
@@ -441,7 +441,7 @@ def test_segments_that_cannot_be_removed_for_want_of_room_are_removed_later(code
     assert "reserve" not in disk.names or len(disk.names["reserve"].data) >= SEGMENT_BYTES
 
 
-def test_damage_is_told_though_another_segment_is_removed_meanwhile() -> None:
+def test_corruption_is_reported_during_compaction() -> None:
     """Errors in a segment that was removed during the read are ignored. Errors in all other segments are reported."""
     disk = disk_of(FILES)
     opened = open_node(disk)

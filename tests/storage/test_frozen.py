@@ -37,7 +37,7 @@ def chance() -> random.Random:
     return random.Random(1)
 
 
-def test_it_holds_what_a_start_would_find() -> None:
+def test_content_matches_normal_open() -> None:
     with frozen(disk_of(FILES), chance()) as found:
         started = open_node(disk_of(FILES))
         assert found.identity.node_id == 1
@@ -67,7 +67,7 @@ def test_nothing_changes_and_nothing_stays_open() -> None:
     }
 
 
-def test_a_torn_tail_stays_as_it_is() -> None:
+def test_torn_tail_is_not_repaired() -> None:
     """A start would truncate it."""
     disk = WatchedDisk()
     opened = open_node(disk)
@@ -83,7 +83,7 @@ def test_a_torn_tail_stays_as_it_is() -> None:
     assert files_of(again) == files
 
 
-def test_damage_in_a_segment_that_a_start_does_not_read_is_named() -> None:
+def test_corruption_in_old_segment_is_reported() -> None:
     """The segment is damaged at two positions. The first one is reported, and no entries are returned from there on."""
     files = dict(FILES)
     name = segments_of(files)[0]
@@ -110,7 +110,7 @@ def compacted() -> tuple[dict[str, bytes], Past]:
     return files_of(disk), told
 
 
-def test_a_compacted_log_is_read_from_where_it_begins() -> None:
+def test_compacted_log_is_read() -> None:
     """The directory does not change."""
     files, told = compacted()
     disk = disk_of(files)
@@ -126,7 +126,7 @@ def test_a_compacted_log_is_read_from_where_it_begins() -> None:
     assert disk.open_files == []
 
 
-def test_unfinished_snapshots_stay_where_they_are() -> None:
+def test_unfinished_snapshots_are_kept() -> None:
     """A start would remove them."""
     files = {**FILES, "snapshot.tmp": b"x", "incoming.tmp": b"y"}
     disk = disk_of(files)
@@ -153,7 +153,7 @@ def test_damage_in_a_snapshot_is_named(index: int, place: float) -> None:
         assert damage.offset is not None
 
 
-def test_a_log_that_will_begin_anew_is_told_as_it_will_be() -> None:
+def test_pending_reset_is_reflected() -> None:
     """The log ends before its snapshot, so a start would restart it there. The result is that of the restarted log."""
     files, told = compacted()
     history = [*told.history.batches, *(batch(index, 5) for index in range(18, 30))]
@@ -167,7 +167,7 @@ def test_a_log_that_will_begin_anew_is_told_as_it_will_be() -> None:
     assert files_of(disk) == before
 
 
-def test_what_is_no_data_directory_says_so() -> None:
+def test_invalid_directory_is_reported() -> None:
     with (
         pytest.raises(ConfigurationError, match="/disk is no data directory: it has no IDENTITY"),
         frozen(WatchedDisk(), chance()),
@@ -175,7 +175,7 @@ def test_what_is_no_data_directory_says_so() -> None:
         pass
 
 
-def test_a_damaged_end_is_told_as_a_start_tells_it() -> None:
+def test_corrupt_tail_error_matches_normal_open() -> None:
     files = dict(FILES)
     name = segments_of(files)[-1]
     spoilt = bytearray(files[name])
@@ -187,7 +187,7 @@ def test_a_damaged_end_is_told_as_a_start_tells_it() -> None:
     assert disk.open_files == []
 
 
-def test_a_directory_in_use_is_left_alone() -> None:
+def test_directory_in_use_is_untouched() -> None:
     disk = WatchedDisk()
     opened = open_node(disk)
     with (
@@ -204,7 +204,7 @@ def test_a_directory_in_use_is_left_alone() -> None:
 
 
 @pytest.mark.parametrize("why", [errno.EROFS, errno.EACCES, errno.EPERM])
-def test_what_cannot_be_locked_is_read_all_the_same(why: int) -> None:
+def test_unlockable_directory_is_read(why: int) -> None:
     """The directory is a copy on a read-only disk, so no node can run there."""
     disk = disk_of({**FILES, "LOCK": b""})
     disk.fault = lambda what, name: refuse(why) if what == "lock" else None
@@ -212,7 +212,7 @@ def test_what_cannot_be_locked_is_read_all_the_same(why: int) -> None:
         assert list(found.batches(1, 1 << 40)) == MODEL.batches
 
 
-def test_any_other_failure_of_the_lock_is_one() -> None:
+def test_other_lock_errors_propagate() -> None:
     disk = disk_of({**FILES, "LOCK": b""})
     disk.fault = lambda what, name: refuse(errno.EIO) if what == "lock" else None
     with pytest.raises(OSError, match="Input/output error"), frozen(disk, chance()):
@@ -235,7 +235,7 @@ def test_a_directory_whose_node_has_not_started_yet_holds_an_empty_log(configura
 
 
 @pytest.mark.parametrize("crash", ["lost", "kept", "torn", "killed"])
-def test_a_crash_in_the_first_start_is_no_damage(crash: Crash) -> None:
+def test_crash_in_first_start_is_not_corruption(crash: Crash) -> None:
     """The test crashes before each disk operation."""
     number = 0
     while True:
@@ -255,7 +255,7 @@ def test_a_crash_in_the_first_start_is_no_damage(crash: Crash) -> None:
     assert number > 15
 
 
-def test_a_directory_that_a_first_start_left_empty_says_so() -> None:
+def test_empty_directory_after_first_start_is_reported() -> None:
     """The process was killed before it wrote the identity file."""
     disk = disk_of({"LOCK": b"", "IDENTITY.tmp": b"{"})
     with pytest.raises(ConfigurationError, match="holds nothing yet"), frozen(disk, chance()):

@@ -70,7 +70,7 @@ def identity_of(disk: MemoryDisk) -> dict[str, Any]:
 # -- first and later starts
 
 
-def test_the_first_start_says_whose_directory_it_is() -> None:
+def test_first_start_writes_identity() -> None:
     """The identity file has one readable line and a unique store id."""
     disk = WatchedDisk()
     opened = open_node(disk, seed=1)
@@ -110,7 +110,7 @@ def test_addresses_may_change() -> None:
     assert opened.contents() == MODEL
 
 
-def test_a_start_that_never_got_a_log_begins_again() -> None:
+def test_interrupted_first_start_is_repeated() -> None:
     """The directory has an identity but no counted start, so the node has not voted or acknowledged anything yet."""
     disk = WatchedDisk()
     directory = open_directory(disk, random.Random(1), 1, CONFIGURATION, TYPES)
@@ -184,13 +184,13 @@ def test_segments_without_an_identity_are_refused() -> None:
     )
 
 
-def test_a_directory_with_something_else_in_it_is_refused() -> None:
+def test_directory_with_foreign_files_is_refused() -> None:
     """The directory may be a home directory, for example."""
     why = refused(disk_of({"thesis.tex": b"\\begin{document}"}))
     assert "/disk holds thesis.tex but no IDENTITY" in why
 
 
-def test_what_a_crash_in_the_first_start_left_is_no_stranger() -> None:
+def test_leftovers_of_first_start_are_accepted() -> None:
     """The files are the lock file and an unfinished identity file."""
     disk = disk_of({"IDENTITY.tmp": b"{"})
     disk.lock("LOCK").release()
@@ -203,7 +203,7 @@ def test_what_a_crash_in_the_first_start_left_is_no_stranger() -> None:
 
 
 @pytest.mark.parametrize("bit", range(8))
-def test_a_flip_at_any_byte_of_the_identity_is_found_or_means_nothing(bit: int) -> None:
+def test_identity_flip_is_harmless_or_detected(bit: int) -> None:
     """The result is never another node, another store or another number of starts."""
     expected = open_node(disk_of(FILES)).directory.identity
     harmless: list[int] = []
@@ -222,7 +222,7 @@ def test_a_flip_at_any_byte_of_the_identity_is_found_or_means_nothing(bit: int) 
     assert harmless in ([], [len(FILES["IDENTITY"]) - 1]), "only the last line's end means nothing"
 
 
-def test_an_identity_that_is_cut_off_anywhere_is_refused() -> None:
+def test_truncated_identity_is_refused() -> None:
     """This includes an empty file."""
     for size in range(len(FILES["IDENTITY"]) - 1):
         disk = disk_of(FILES)
@@ -234,7 +234,7 @@ def test_an_identity_that_is_cut_off_anywhere_is_refused() -> None:
 @pytest.mark.parametrize(
     "line", [b"{}", b"[]", b"7", b'"a"', b"{", b"\xff", b'{"format": "x"}', b'{"format": 1}', b""]
 )
-def test_an_identity_that_is_none_is_refused(line: bytes) -> None:
+def test_invalid_identity_is_refused(line: bytes) -> None:
     """The file is complete, but of another program or with other fields."""
     why = refused(disk_of(FILES | {"IDENTITY": signed(line)}))
     assert why.startswith("/disk/IDENTITY is ")
@@ -255,7 +255,7 @@ def test_a_directory_in_use_is_refused() -> None:
     open_node(disk).close()
 
 
-def test_a_refused_start_gives_the_lock_back() -> None:
+def test_refused_start_releases_lock() -> None:
     """The right node can start immediately afterwards."""
     disk = disk_of(FILES)
     refused(disk, node_id=2)
@@ -280,7 +280,7 @@ def failing(what: str, code: int) -> Callable[[str, str], None]:
 
 @pytest.mark.parametrize("what", ["prepare", "lock", "list", "create"])
 @pytest.mark.parametrize("code", [errno.EACCES, errno.EROFS, errno.ENOTDIR])
-def test_a_directory_that_cannot_be_used_is_said_so(what: str, code: int) -> None:
+def test_unusable_directory_is_reported(what: str, code: int) -> None:
     """The directory cannot be created, locked, listed or written. The cause is the settings or permissions, not the disk."""
     disk = WatchedDisk()
     disk.fault = failing(what, code)
@@ -294,7 +294,7 @@ def test_a_directory_that_cannot_be_used_is_said_so(what: str, code: int) -> Non
 @pytest.mark.parametrize(
     "what", ["prepare", "lock", "list", "create", "pwrite", "sync", "rename", "sync_dir"]
 )
-def test_a_disk_that_fails_in_the_first_start_is_said_so(what: str) -> None:
+def test_disk_error_in_first_start_is_reported(what: str) -> None:
     """A disk error is not reported as an error of the settings."""
     disk = WatchedDisk()
     disk.fault = failing(what, errno.EIO)
@@ -308,7 +308,7 @@ def test_a_disk_that_fails_in_the_first_start_is_said_so(what: str) -> None:
 
 
 @pytest.mark.parametrize("what", ["open", "pread"])
-def test_a_disk_on_which_the_identity_cannot_be_read_is_said_so(what: str) -> None:
+def test_unreadable_identity_is_reported(what: str) -> None:
     """EIO is an error of the disk. Missing permissions are not."""
     for code, error in ((errno.EIO, StorageError), (errno.EACCES, ConfigurationError)):
         disk = disk_of(FILES)
@@ -318,7 +318,7 @@ def test_a_disk_on_which_the_identity_cannot_be_read_is_said_so(what: str) -> No
 
 @pytest.mark.parametrize("what", ["list", "create", "pwrite", "sync", "rename", "sync_dir"])
 @pytest.mark.parametrize("code", [errno.EIO, errno.ENOSPC])
-def test_a_start_that_cannot_be_counted_is_none(what: str, code: int) -> None:
+def test_start_fails_if_incarnation_cannot_be_saved(what: str, code: int) -> None:
     """The start raises StorageError. The number of starts stays the same in memory and never falls on disk."""
     disk = disk_of(FILES)
     directory = open_directory(disk, random.Random(1), 1, CONFIGURATION, TYPES)
@@ -341,7 +341,7 @@ def test_a_start_that_cannot_be_counted_is_none(what: str, code: int) -> None:
 # -- a real disk
 
 
-def test_a_file_in_the_way_is_said_so(tmp_path: Path) -> None:
+def test_conflicting_file_is_reported(tmp_path: Path) -> None:
     """The file has the name of the directory or of one of its parents."""
     path = tmp_path / "file"
     path.write_text("mine")
@@ -353,14 +353,14 @@ def test_a_file_in_the_way_is_said_so(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["IDENTITY", "LOCK"])
-def test_a_folder_in_the_way_is_said_so(tmp_path: Path, name: str) -> None:
+def test_conflicting_directory_is_reported(tmp_path: Path, name: str) -> None:
     """The directory has the name of a file that totora needs."""
     (tmp_path / name).mkdir()
     with pytest.raises(ConfigurationError, match=f"{tmp_path} cannot be used as a data directory"):
         open_directory(RealDisk(str(tmp_path)), random.Random(1), 1, CONFIGURATION, TYPES)
 
 
-def test_a_place_that_takes_no_directories_is_said_so() -> None:
+def test_mkdir_failure_is_reported() -> None:
     """This also applies to the root user."""
     with pytest.raises(ConfigurationError, match="/proc/totora/data cannot be used as a data directory"):
         open_directory(RealDisk("/proc/totora/data"), random.Random(1), 1, CONFIGURATION, TYPES)
@@ -378,7 +378,7 @@ def test_a_real_directory_is_locked_while_it_is_open(tmp_path: Path) -> None:
     again.release()
 
 
-def test_removing_the_lock_file_lets_nobody_in(tmp_path: Path) -> None:
+def test_lock_survives_removal_of_lock_file(tmp_path: Path) -> None:
     """This applies to each attempt."""
     disk = RealDisk(str(tmp_path))
     directory = open_directory(disk, random.Random(1), 1, CONFIGURATION, TYPES)
@@ -416,7 +416,7 @@ def unbegun() -> MemoryDisk:
     return disk
 
 
-def test_a_promise_and_then_the_list_last() -> None:
+def test_promise_and_member_list_are_durable() -> None:
     """The final list contains the data directories of all members from the first entry on."""
     disk = unbegun()
     opened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
@@ -437,7 +437,7 @@ def test_a_promise_and_then_the_list_last() -> None:
     assert identity.configuration == Configuration(met(1, 2, 3), frozenset((1, 2, 3)))
 
 
-def test_a_promise_is_durable_before_it_is_told() -> None:
+def test_promise_is_durable_before_it_is_sent() -> None:
     """The process was killed before the renamed file was synced.
 
     The next start makes the promise durable before it reports it.
@@ -460,7 +460,7 @@ def test_a_promise_is_durable_before_it_is_told() -> None:
     assert read_identity(disk).promise == told
 
 
-def test_a_list_that_is_given_counts_where_nothing_was_agreed_on() -> None:
+def test_explicit_list_is_accepted_only_without_promise() -> None:
     """A node that has tried discovery can start with a list of nodes, but not after it has promised to found a
     cluster with other nodes.
     """
@@ -478,7 +478,7 @@ def test_a_list_that_is_given_counts_where_nothing_was_agreed_on() -> None:
         open_directory(disk, random.Random(1), 1, configuration(1, 2, 3), TYPES)
 
 
-def test_a_directory_that_has_been_started_begins_no_other_cluster() -> None:
+def test_used_directory_cannot_bootstrap_again() -> None:
     disk = unbegun()
     opened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
     opened.begin()
@@ -488,7 +488,7 @@ def test_a_directory_that_has_been_started_begins_no_other_cluster() -> None:
     opened.release()
 
 
-def test_a_list_without_directories_is_written_as_ever() -> None:
+def test_list_without_store_ids_keeps_old_format() -> None:
     """The previous release can read it."""
     disk = MemoryDisk()
     opened = open_directory(disk, random.Random(1), 1, configuration(1, 2), TYPES)

@@ -85,7 +85,7 @@ def test_lost_unsynced_writes() -> None:
 
 
 @pytest.mark.parametrize("fate", FATES)
-def test_the_first_start_ever_may_fail_anywhere(fate: Fate) -> None:
+def test_power_loss_anywhere_in_first_start(fate: Fate) -> None:
     """The next start succeeds with an empty log, and the store keeps the identity that it reported."""
     number = 0
     while True:
@@ -106,7 +106,7 @@ def test_the_first_start_ever_may_fail_anywhere(fate: Fate) -> None:
 
 
 @pytest.mark.parametrize("fate", FATES)
-def test_a_count_of_starts_never_goes_back(fate: Fate) -> None:
+def test_incarnation_never_decreases(fate: Fate) -> None:
     """The power fails at any change of a start.
 
     A number of starts that was reported is never used again, and the directory stays usable.
@@ -149,7 +149,7 @@ def torn_directory(seed: int) -> tuple[WatchedDisk, list[Model]]:
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=12, ci=80)))
-def test_a_repair_may_fail_again_and_again(seed: int) -> None:
+def test_repeated_power_loss_during_repair(seed: int) -> None:
     """The power fails at every change of the start that repairs the log, one after the other on one disk.
 
     The result is always the same.
@@ -175,7 +175,7 @@ def test_a_repair_may_fail_again_and_again(seed: int) -> None:
     assert open_node(disk).contents() == writer.model
 
 
-def test_what_a_killed_process_wrote_counts_only_once_it_is_durable() -> None:
+def test_open_syncs_writes_of_killed_process() -> None:
     """The kernel still has a group that was never synced. The start uses it, so it syncs it first."""
     disk = MemoryDisk()
     opened = open_node(disk)
@@ -191,7 +191,7 @@ def test_what_a_killed_process_wrote_counts_only_once_it_is_durable() -> None:
 
 
 @pytest.mark.parametrize("fate", ["lost", "killed"])
-def test_what_a_start_has_repaired_is_vouched_for(fate: Fate | Literal["killed"]) -> None:
+def test_repaired_data_is_marked_as_synced(fate: Fate | Literal["killed"]) -> None:
     """The start synced the end of the log, and no write follows. Later damage there must not be truncated as a torn tail."""
     disk = WatchedDisk()
     writer = Writer(open_node(disk).log)
@@ -210,7 +210,7 @@ def test_what_a_start_has_repaired_is_vouched_for(fate: Fate | Literal["killed"]
         open_node(disk)
 
 
-def test_a_mark_reaches_the_disk_after_what_it_vouches_for() -> None:
+def test_sync_mark_is_written_after_its_data() -> None:
     """The power fails while a start writes its mark. If only the mark was on disk, a torn tail would be reported as damage."""
     for seed in range(12):
         disk = MemoryDisk()
@@ -250,7 +250,7 @@ def test_starts_after_crashes_do_not_fill_the_log() -> None:
     assert sizes == [2, 2, 2]
 
 
-def test_what_was_never_synced_is_not_taken_for_damage() -> None:
+def test_unsynced_data_is_not_reported_as_corruption() -> None:
     """A start uses the data of a killed process and continues to write.
 
     Then the power fails, and only the newer write is on disk.
@@ -271,7 +271,7 @@ def test_what_was_never_synced_is_not_taken_for_damage() -> None:
     assert [one.first_index for one in open_node(disk).contents().batches] == [1, 2]
 
 
-def test_a_segment_whose_name_only_the_kernel_knew_stays() -> None:
+def test_open_syncs_segment_name() -> None:
     """The process was killed between the rename and its sync.
 
     After a start, a write and a power failure, no written data is lost.
@@ -299,7 +299,7 @@ def test_a_segment_whose_name_only_the_kernel_knew_stays() -> None:
     assert contents(log, recovered) == writer.model
 
 
-def test_a_footer_that_only_the_kernel_knew_stays() -> None:
+def test_open_syncs_footer() -> None:
     """The process was killed between the footer and its sync.
 
     After a start, a write and a power failure, the footer must be there, because opening reads only footers.
@@ -330,7 +330,7 @@ def test_a_footer_that_only_the_kernel_knew_stays() -> None:
     assert open_node(disk).contents() == writer.model
 
 
-def test_a_torn_tail_is_erased_before_anything_is_written_behind_it() -> None:
+def test_torn_tail_is_erased_before_next_write() -> None:
     """The start erases all data that could be read as a record later: complete records after a torn one, and
     bytes that look like the start of a record.
     """

@@ -75,7 +75,7 @@ def test_a_read_stops_before_its_limit() -> None:
     assert opened.log.read(5, 5, 1 << 20) == MODEL.batches[4:5]
 
 
-def test_nothing_behind_the_last_index_is_touched() -> None:
+def test_read_stops_at_last_index() -> None:
     """Damage after the last index, in the same segment or the next one, does not affect the read."""
     disk = disk_of(FILES)
     opened = open_node(disk)
@@ -87,7 +87,7 @@ def test_nothing_behind_the_last_index_is_touched() -> None:
     assert {name for name, _ in preads(disk)} == {segments_of(FILES)[0]}
 
 
-def test_a_read_finds_its_place_by_the_sparse_index() -> None:
+def test_read_seeks_by_sparse_index() -> None:
     """In a segment of 4 MiB, sealed or not, the read begins near the requested index."""
     disk = WatchedDisk()
     opened = open_node(disk, segment_bytes=4 << 20)
@@ -107,7 +107,7 @@ def test_a_read_finds_its_place_by_the_sparse_index() -> None:
     assert SPARSE_BYTES < READ_BYTES
 
 
-def test_batches_larger_than_a_call_are_read() -> None:
+def test_batch_larger_than_read_size() -> None:
     """The large batches are between small ones, at the end of the data of one call, and alone."""
     disk = WatchedDisk()
     opened = open_node(disk, segment_bytes=2 << 20)
@@ -120,7 +120,7 @@ def test_batches_larger_than_a_call_are_read() -> None:
 
 
 @pytest.mark.parametrize("size", range(950, 1_082, 11))
-def test_a_record_may_begin_anywhere_near_the_end_of_a_call(size: int) -> None:
+def test_record_spans_read_boundary(size: int) -> None:
     """The header or the payload of the record is split between two calls."""
     disk = WatchedDisk()
     opened = open_node(disk, segment_bytes=1 << 20)
@@ -156,7 +156,7 @@ def test_few_indexes_are_kept_in_memory() -> None:
     assert opened.contents() == writer.model
 
 
-def test_the_newest_batches_are_handed_over_at_the_start() -> None:
+def test_open_returns_newest_batches() -> None:
     """Followers that are nearly up to date then need no disk reads.
 
     The size is limited, and nothing is returned if the last batch exceeds the limit.
@@ -179,7 +179,7 @@ def test_the_newest_batches_are_handed_over_at_the_start() -> None:
         assert opened.recovered.largest_batch_bytes == max(len(one.data) for one in writer.model.batches)
 
 
-def test_what_is_handed_over_has_no_hole() -> None:
+def test_recovered_tail_is_contiguous() -> None:
     """A segment with a damaged footer is read to restore its data.
 
     Its batches are not directly before those of the newest segment.

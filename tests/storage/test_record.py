@@ -56,7 +56,7 @@ def test_the_layout_is_fixed() -> None:
     assert RECORD_HEADER_BYTES == 32
 
 
-def test_a_record_is_read_as_it_was_written() -> None:
+def test_record_round_trip() -> None:
     """The record is at the start of the data or between other bytes."""
     for before in (b"", b"abc"):
         data = memoryview(before + GOLDEN + b"behind")
@@ -74,7 +74,7 @@ def test_a_record_is_read_as_it_was_written() -> None:
     synced=st.integers(0, 2**32 - 1),
     commit_index=st.integers(0, NUMBER_MAX),
 )
-def test_any_numbers_are_read_as_they_were_written(
+def test_random_fields_round_trip(
     term: int, voted_for: int | None, index: int, synced: int, commit_index: int
 ) -> None:
     """The test covers hard states and truncations, up to the largest possible numbers."""
@@ -93,7 +93,7 @@ def test_any_numbers_are_read_as_they_were_written(
             assert record.truncate_after() == index
 
 
-def test_no_flipped_record_reads_as_one() -> None:
+def test_flipped_record_is_rejected() -> None:
     """The test flips every single bit of the header and of the payload."""
     for bit in range(8 * len(GOLDEN)):
         data = bytearray(GOLDEN)
@@ -101,7 +101,7 @@ def test_no_flipped_record_reads_as_one() -> None:
         assert read_record(memoryview(data), 0, SALT, SEGMENT, OFFSET) is None, f"bit {bit}"
 
 
-def test_a_flipped_batch_is_found_by_one_of_both_checksums() -> None:
+def test_flipped_batch_fails_a_checksum() -> None:
     """The checksum of the record covers its header and that of the batch.
 
     The checksum of the batch covers its body. No byte is covered twice.
@@ -118,7 +118,7 @@ def test_a_flipped_batch_is_found_by_one_of_both_checksums() -> None:
                 record.batch()
 
 
-def test_a_record_reads_only_where_it_was_written() -> None:
+def test_record_is_valid_only_at_its_position() -> None:
     """A record is invalid at another offset, in another segment and in a later use of the file, because the
     checksum depends on all of these.
     """
@@ -129,19 +129,19 @@ def test_a_record_reads_only_where_it_was_written() -> None:
     assert read_record(data, 0, SALT + 2, SEGMENT, OFFSET) is None
 
 
-def test_a_record_that_is_not_all_there_is_none() -> None:
+def test_truncated_record_is_rejected() -> None:
     """The record ends at any byte."""
     for size in range(len(GOLDEN)):
         assert read_record(memoryview(GOLDEN)[:size], 0, SALT, SEGMENT, OFFSET) is None
 
 
-def test_a_record_of_an_unknown_type_is_none() -> None:
+def test_unknown_record_type_is_rejected() -> None:
     """The record is valid, but a later version wrote it."""
     data = encode_record(SALT, SEGMENT, OFFSET, 99, b"x", OFFSET, 0) + b"x"  # type: ignore[arg-type]
     assert read_record(memoryview(data), 0, SALT, SEGMENT, OFFSET) is None
 
 
-def test_what_stands_behind_damage_is_found() -> None:
+def test_record_after_corruption_is_found() -> None:
     """The search finds a record at any offset and skips bytes that only look like the start of a record."""
     salt = SALT.to_bytes(4, "little")
     garbage = b"\x01" * 100 + salt + b"\x02" * 50 + salt
@@ -155,7 +155,7 @@ def test_what_stands_behind_damage_is_found() -> None:
     assert find_record(bytes(500), 0, SALT, SEGMENT, OFFSET) is None
 
 
-def test_a_torn_batch_counts_as_what_stands_behind_damage() -> None:
+def test_torn_batch_after_corruption_is_found() -> None:
     """Its header is complete and contains correct information about synced data."""
     torn = bytearray(encoded(RecordType.BATCH, batch(5, size=600).data, synced=4_900))
     torn[-1] ^= 1
@@ -166,7 +166,7 @@ def test_a_torn_batch_counts_as_what_stands_behind_damage() -> None:
 
 @pytest.mark.parametrize("zeros", [0, 1, len(_ZEROS) - 1, len(_ZEROS), 3 * len(_ZEROS) + 7])
 @pytest.mark.parametrize("salt", [0x01020304, 0x00020304, 0x00000001])
-def test_a_trace_before_nothing_but_zeros_is_found_whole(zeros: int, salt: int) -> None:
+def test_salt_before_trailing_zeros_is_found(zeros: int, salt: int) -> None:
     """The salt may end with zeros, so that it is not clear where the following zeros begin."""
     header = SegmentHeader(salt, bytes(16), 1, 0, 0, 1, 0, 0, HardState(), 1 << 20)
     data = b"\7" * 100 + salt.to_bytes(4, "little") + bytes(zeros)

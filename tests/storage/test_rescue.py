@@ -26,7 +26,7 @@ SEGMENT_BYTES = 64 << 10
 NOW_NS = 1_800_000_000 * 10**9
 
 
-def test_looking_changes_nothing_and_tells_what_there_is() -> None:
+def test_inspection_is_read_only() -> None:
     disk = disk_of(FILES)
     with unchanged(disk):
         survivor = look(disk, random.Random(1))
@@ -39,7 +39,7 @@ def test_looking_changes_nothing_and_tells_what_there_is() -> None:
     assert survivor.term == recovered.hard_state.current_term
 
 
-def test_it_is_the_only_member_of_another_cluster_with_the_same_log() -> None:
+def test_rescue_creates_single_member_cluster() -> None:
     disk = disk_of(FILES)
     with frozen(disk, random.Random(1)) as found:
         before = list(found.batches(1, found.recovered.last_index))
@@ -70,7 +70,7 @@ def test_it_is_the_only_member_of_another_cluster_with_the_same_log() -> None:
 
 
 @pytest.mark.parametrize("ahead", [False, True])
-def test_a_compacted_log_is_saved_with_its_snapshot(*, ahead: bool) -> None:
+def test_compacted_log_is_rescued_with_snapshot(*, ahead: bool) -> None:
     """This includes a log that will restart after the snapshot."""
     disk = WatchedDisk()
     directory = open_directory(disk, random.Random(1), 1, CONFIGURATION, TYPES)
@@ -94,7 +94,7 @@ def test_a_compacted_log_is_saved_with_its_snapshot(*, ahead: bool) -> None:
     assert recovered.summary.last_user_index == last
 
 
-def test_a_directory_that_is_in_use_is_left_alone() -> None:
+def test_directory_in_use_is_untouched() -> None:
     disk = disk_of(FILES)
     opened = open_node(disk)
     try:
@@ -104,7 +104,7 @@ def test_a_directory_that_is_in_use_is_left_alone() -> None:
         opened.close()
 
 
-def test_a_node_that_never_was_a_member_saves_nobody() -> None:
+def test_non_member_is_refused() -> None:
     """The node has no log of the cluster."""
     disk = MemoryDisk("/disk")
     opened = open_node(disk, node_id=4, configuration=Configuration.unknown())
@@ -113,12 +113,12 @@ def test_a_node_that_never_was_a_member_saves_nobody() -> None:
         look(disk, random.Random(1))
 
 
-def test_what_is_no_directory_says_so() -> None:
+def test_invalid_directory_is_refused() -> None:
     with pytest.raises(ConfigurationError, match="is no data directory"):
         look(MemoryDisk("/disk"), random.Random(1))
 
 
-def test_a_directory_of_no_log_saves_nobody() -> None:
+def test_directory_without_log_is_refused() -> None:
     """The directory was created, but its node never started."""
     disk = MemoryDisk("/disk")
     open_directory(disk, random.Random(1), 4, Configuration.unknown(), TYPES).release()

@@ -32,7 +32,7 @@ from totora.storage.wal import SMALL_BYTES
 # -- the reserve
 
 
-def test_the_next_segment_is_made_ready_ahead_in_slices() -> None:
+def test_next_segment_is_preallocated_incrementally() -> None:
     """Each part is synced separately, so that writes can happen in between.
 
     The append that needs the segment finds it complete.
@@ -88,7 +88,7 @@ def test_a_file_whose_size_was_never_synced_is_not_kept_in_reserve() -> None:
     assert open_node(disk).contents() == writer.model
 
 
-def test_large_groups_take_the_room_of_the_next_segment_and_fill_nothing() -> None:
+def test_large_groups_allocate_without_zero_fill() -> None:
     """Large writes use the disk completely, so the next segment is only allocated.
 
     For small writes, which wait for syncs, it is also filled with zeros as far as needed.
@@ -117,7 +117,7 @@ def test_large_groups_take_the_room_of_the_next_segment_and_fill_nothing() -> No
     assert open_node(disk, segment_bytes=3 << 20).contents() == writer.model
 
 
-def test_a_segment_is_made_at_once_if_none_is_ready() -> None:
+def test_segment_is_created_on_demand() -> None:
     """This also happens if only a part is ready, because that file may have the wrong size."""
     disk = WatchedDisk()
     opened = open_node(disk, segment_bytes=2 << 20)
@@ -132,7 +132,7 @@ def test_a_segment_is_made_at_once_if_none_is_ready() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 100, SEGMENT_BYTES - 1])
-def test_a_reserve_that_is_too_small_is_made_anew(size: int) -> None:
+def test_small_reserve_is_recreated(size: int) -> None:
     """The file was created with another setting or was truncated. No segment begins in it."""
     disk = WatchedDisk()
     for _ in range(2):
@@ -164,7 +164,7 @@ def test_segments_may_change_their_size_between_starts() -> None:
     assert open_node(disk).contents() == model
 
 
-def test_what_a_crash_left_half_made_is_removed() -> None:
+def test_partial_reserve_is_removed_after_crash() -> None:
     """The test covers an unfinished reserve file with and without a complete one."""
     files, model = closed_directory()
     for reserve in ({}, {"reserve": bytes(SEGMENT_BYTES)}):
@@ -198,7 +198,7 @@ def test_zeros_are_written_up_to_the_end_and_no_further() -> None:
 # -- files with old records
 
 
-def test_each_use_of_a_file_has_a_salt_of_its_own() -> None:
+def test_reused_file_gets_new_salt() -> None:
     """A client cannot know the salt in advance, so it cannot write an entry whose bytes are a valid record."""
     salts: set[int] = set()
     for seed in (1, 2, 3):
@@ -253,7 +253,7 @@ def test_records_of_an_earlier_use_are_never_read_as_new() -> None:
         model = writer.model
 
 
-def test_an_earlier_record_of_the_same_file_never_comes_back_behind_a_torn_tail() -> None:
+def test_old_record_never_reappears_after_torn_tail() -> None:
     """A torn tail removes two writes, the second of which is complete. The next write ends directly before the second one."""
     disk = WatchedDisk()
     opened = open_node(disk)

@@ -77,7 +77,7 @@ def test_the_header_is_fixed() -> None:
     assert header_of(name_of(7), header.encode().ljust(8_192, b"\0")) == header
 
 
-def test_a_segment_is_known_by_its_name() -> None:
+def test_segment_file_names() -> None:
     """The names contain numbers of 12 digits, from 1. All other files in the directory are no segments."""
     for number in (1, 42, 10**12 - 1):
         assert number_of(name_of(number)) == number
@@ -100,7 +100,7 @@ def test_a_segment_is_known_by_its_name() -> None:
         assert number_of(name) is None, name
 
 
-def test_other_files_in_the_directory_are_left_alone() -> None:
+def test_unrelated_files_are_untouched() -> None:
     """One of them has nearly the name of a segment."""
     files, model = closed_directory()
     strangers = {"notes.txt": b"mine", "00000000000\N{SUPERSCRIPT TWO}.log": b"x", "000000000000.log": b"y"}
@@ -237,7 +237,7 @@ def test_a_hard_state_survives_its_segment() -> None:
     assert open_node(disk).contents() == writer.model
 
 
-def test_what_is_known_to_be_committed_outlives_its_segment() -> None:
+def test_commit_index_outlives_segment() -> None:
     """The power fails when the next segment has just begun. Only the footer contains the commit index."""
     disk = WatchedDisk()
     opened = open_node(disk)
@@ -267,7 +267,7 @@ def test_what_is_known_to_be_committed_outlives_its_segment() -> None:
     assert opened.recovered.last_index == 4
 
 
-def test_a_footer_sums_up_the_whole_log() -> None:
+def test_footer_summarizes_whole_log() -> None:
     """This includes data from before the start that wrote the footer: sessions, and the last user entry."""
     disk = WatchedDisk()
     model = Model()
@@ -306,7 +306,7 @@ def test_a_hard_state_that_fills_a_segment_is_in_the_next_one() -> None:
 # -- the mark of a clean shutdown
 
 
-def test_a_clean_end_is_marked_once() -> None:
+def test_clean_close_is_marked_once() -> None:
     """Opening and closing a log repeatedly does not fill it."""
     disk = WatchedDisk()
     opened = open_node(disk)
@@ -322,7 +322,7 @@ def test_a_clean_end_is_marked_once() -> None:
     assert places(files_of(disk)[name_of(1)]) == once
 
 
-def test_there_is_always_room_for_the_mark() -> None:
+def test_close_mark_always_fits() -> None:
     """This also applies to a segment that is completely full. The next write begins another segment."""
     disk = WatchedDisk()
     opened = open_node(disk)

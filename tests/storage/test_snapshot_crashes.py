@@ -194,7 +194,7 @@ def test_a_crash_at_any_operation_of_a_snapshot_loses_nothing(crash: Crash) -> N
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=12, ci=50)))
-def test_a_start_that_installs_may_fail_again_and_again(seed: int) -> None:
+def test_repeated_crashes_during_install_on_open(seed: int) -> None:
     """The log must restart after a snapshot. The power fails at every change of this start, one after the other on one disk."""
     chance = random.Random(seed)
     disk = MemoryDisk()
@@ -238,7 +238,7 @@ def test_a_start_that_installs_may_fail_again_and_again(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=30, ci=100)))
-def test_what_was_acknowledged_survives_power_failures_with_snapshots(seed: int) -> None:
+def test_acknowledged_writes_survive_power_loss_with_snapshots(seed: int) -> None:
     """The same disk is restarted many times. The operations are random, and the power fails before any of them."""
     live_through_power_failures(seed)
 
@@ -344,7 +344,7 @@ def each_failure(code: int, kinds: tuple[str, ...], *, for_good: bool) -> list[S
 
 
 @pytest.mark.parametrize("what", ["create", "pwrite", "sync", "rename", "remove", "sync_dir", "list"])
-def test_an_error_of_any_operation_is_told(what: str) -> None:
+def test_any_io_error_is_reported(what: str) -> None:
     """The error names the file, and the next start has all acknowledged data."""
     errors = each_failure(errno.EIO, (what,), for_good=False)
     assert errors
@@ -353,7 +353,7 @@ def test_an_error_of_any_operation_is_told(what: str) -> None:
         assert error.path.startswith("/disk")
 
 
-def test_a_full_disk_says_what_it_needs() -> None:
+def test_full_disk_reports_needed_space() -> None:
     """This applies to every operation that finds the disk full."""
     kinds = ("create", "pwrite", "allocate", "sync", "rename", "sync_dir")
     errors = each_failure(errno.ENOSPC, kinds, for_good=True)
@@ -375,7 +375,7 @@ def receives(node: Compacted, snapshot: Snapshot, data: bytes) -> object:
 
 @pytest.mark.parametrize("act", [writes, receives])
 @pytest.mark.parametrize("what", ["create", "pwrite", "sync", "rename", "sync_dir"])
-def test_a_snapshot_that_fails_leaves_the_log_as_it_is(
+def test_failed_snapshot_leaves_log_unchanged(
     what: str, act: Callable[[Compacted, Snapshot, bytes], object]
 ) -> None:
     """No file stays open, the log continues to work, and the next attempt succeeds."""
@@ -404,7 +404,7 @@ def test_a_snapshot_that_fails_leaves_the_log_as_it_is(
     assert len(node.files.found()) == 1
 
 
-def test_a_failure_while_it_is_removed_is_not_told_in_place_of_the_first() -> None:
+def test_cleanup_error_does_not_mask_first_error() -> None:
     """The disk also fails while the unfinished file is removed."""
     disk = WatchedDisk()
     node = Compacted(disk, random.Random(1))
@@ -426,7 +426,7 @@ def fill(writer: SnapshotWriter, chance: random.Random) -> None:
         writer.write(chance.randbytes(1 << 20))
 
 
-def test_a_sync_that_failed_on_the_way_is_final() -> None:
+def test_intermediate_sync_failure_is_final() -> None:
     """A second sync may succeed without writing the data. The file is removed, and further calls raise an error."""
     disk = WatchedDisk()
     node = Compacted(disk, random.Random(1))

@@ -68,7 +68,7 @@ def flipped(offset: int, bit: int = 0) -> WatchedDisk:
 # -- the format
 
 
-def test_the_file_is_fixed() -> None:
+def test_file_format_is_stable() -> None:
     """The expected bytes are those of version 1."""
     files = opened(VolatileDisk())
     writer = files.begin(42, 7, b"summ")
@@ -86,7 +86,7 @@ def test_a_part_is_compressed_if_it_gets_smaller() -> None:
         assert bytes_of(HISTORY, [part])[1].endswith(lengths + checksum + data, 0, -52)
 
 
-def test_a_large_part_that_hardly_compresses_is_kept_as_it_is() -> None:
+def test_incompressible_part_is_stored_raw() -> None:
     """A sample is compressed first. Compressing the whole part would take longer than writing it and save little space."""
     noise = random.Random(1).randbytes(64 << 10)
     hardly = b64encode(noise)
@@ -95,7 +95,7 @@ def test_a_large_part_that_hardly_compresses_is_kept_as_it_is() -> None:
     assert len(encode_part(b"much the same " * 10_000)[1]) < 10_000
 
 
-def test_the_same_contents_are_the_same_file_on_every_node() -> None:
+def test_file_is_deterministic() -> None:
     """The file contains no data about the node, the directory or the time."""
     assert bytes_of(HISTORY) == (SNAPSHOT, DATA)
     disk = WatchedDisk("/elsewhere")
@@ -103,7 +103,7 @@ def test_the_same_contents_are_the_same_file_on_every_node() -> None:
     assert files_of(disk) == {NAME: DATA}
 
 
-def test_a_snapshot_is_known_by_its_name() -> None:
+def test_snapshot_file_names() -> None:
     """The names contain indexes of 20 digits, from 1. All other files in the directory are no snapshots."""
     for index in (1, 42, 10**20 - 1):
         assert index_of(snapshot_name(index)) == index
@@ -124,7 +124,7 @@ def test_a_snapshot_is_known_by_its_name() -> None:
 
 
 @pytest.mark.parametrize("make", [WatchedDisk, VolatileDisk])
-def test_what_is_written_is_read(make: type[WatchedDisk | VolatileDisk]) -> None:
+def test_snapshot_round_trip(make: type[WatchedDisk | VolatileDisk]) -> None:
     """The parts and the summary are the same for the object that wrote them and after the files are opened again."""
     disk = make()
     files = opened(disk)
@@ -140,7 +140,7 @@ def test_what_is_written_is_read(make: type[WatchedDisk | VolatileDisk]) -> None
     assert snapshot.size_bytes < 2 * PART_BYTES_MAX, "the compressible part is small"
 
 
-def test_a_snapshot_of_no_parts_is_one() -> None:
+def test_empty_snapshot() -> None:
     """A log without a state machine has no parts."""
     files = opened(VolatileDisk())
     snapshot = take(files, HISTORY, [])
@@ -163,13 +163,13 @@ def test_a_large_summary_is_read() -> None:
 
 
 @pytest.mark.parametrize("size", [0, PART_BYTES_MAX + 1])
-def test_a_part_has_its_bounds(size: int) -> None:
+def test_part_size_is_limited(size: int) -> None:
     writer = opened(VolatileDisk()).begin(1, 1, b"")
     with pytest.raises(ValueError, match=f"a part has 1 to 1,048,576 bytes, not {size:,}"):
         writer.write(bytes(size))
 
 
-def test_a_long_file_is_synced_on_the_way() -> None:
+def test_large_file_is_synced_incrementally() -> None:
     """Therefore no single sync takes long."""
     disk = WatchedDisk()
     chance = random.Random(1)
@@ -197,7 +197,7 @@ def test_several_snapshots_are_listed_the_newest_first() -> None:
     assert files.found() == opened(disk).found() == [snapshots[2]]
 
 
-def test_damaged_ones_go_with_the_old_ones() -> None:
+def test_damaged_snapshots_are_removed_with_old_ones() -> None:
     """A damaged snapshot is removed when a newer valid one exists."""
     disk = disk_of({snapshot_name(3): b"x", snapshot_name(9): b"y", "000000000001.log": b""})
     files = opened(disk)
@@ -206,7 +206,7 @@ def test_damaged_ones_go_with_the_old_ones() -> None:
     assert set(files_of(disk)) == {"000000000001.log", NAME, snapshot_name(9)}
 
 
-def test_what_never_became_one_is_removed() -> None:
+def test_unfinished_snapshots_are_removed() -> None:
     """The next start or the next new snapshot removes it. No other file changes."""
     unfinished = {"snapshot.tmp": b"x", "incoming.tmp": b"y"}
     disk = disk_of({**unfinished, NAME: DATA, "reserve.tmp": b"", "snapshot.bak": b""})
@@ -222,7 +222,7 @@ def test_what_never_became_one_is_removed() -> None:
     assert sorted(files_of(disk)) == [NAME, "reserve.tmp", "snapshot.bak"]
 
 
-def test_a_writer_that_is_given_up_leaves_nothing() -> None:
+def test_aborted_writer_leaves_no_files() -> None:
     disk = WatchedDisk()
     files = opened(disk)
     writer, incoming = files.begin(1, 1, b""), files.receive(SNAPSHOT)
@@ -233,7 +233,7 @@ def test_a_writer_that_is_given_up_leaves_nothing() -> None:
     assert files.found() == []
 
 
-def test_a_disk_in_memory_is_a_disk() -> None:
+def test_volatile_disk() -> None:
     """The disk is empty at first, and a removed file can still be read while it is open."""
     disk: Disk = VolatileDisk()
     disk.prepare()
@@ -257,7 +257,7 @@ def test_a_disk_in_memory_is_a_disk() -> None:
 
 
 @pytest.mark.parametrize("piece_bytes", [1, 100, 1 << 20])
-def test_a_snapshot_is_sent_as_it_is(piece_bytes: int) -> None:
+def test_snapshot_is_sent_verbatim(piece_bytes: int) -> None:
     """The pieces may have any size."""
     sender, disk = opened(disk_of({NAME: DATA})), WatchedDisk()
     files = opened(disk)
@@ -274,7 +274,7 @@ def test_a_snapshot_is_sent_as_it_is(piece_bytes: int) -> None:
     assert disk.open_files == []
 
 
-def test_pieces_come_in_order() -> None:
+def test_chunks_must_be_in_order() -> None:
     """Repeated pieces are ignored. A gap and a piece after the end are refused, and nothing is stored."""
     files = opened(WatchedDisk())
     incoming = files.receive(SNAPSHOT)
@@ -294,7 +294,7 @@ def test_pieces_come_in_order() -> None:
     incoming.finish()
 
 
-def test_a_long_file_is_synced_while_it_comes() -> None:
+def test_large_download_is_synced_incrementally() -> None:
     disk = WatchedDisk()
     chance = random.Random(1)
     snapshot, data = bytes_of(HISTORY, [chance.randbytes(PART_BYTES_MAX) for _ in range(9)])
@@ -314,12 +314,12 @@ def refused(snapshot: Snapshot, data: bytes) -> str:
     return str(raised.value)
 
 
-def test_a_file_that_is_not_complete_is_refused() -> None:
+def test_incomplete_file_is_refused() -> None:
     for size in range(0, len(DATA), 7):
         assert "the received file is not a valid snapshot" in refused(SNAPSHOT, DATA[:size])
 
 
-def test_a_file_that_is_not_the_one_that_was_announced_is_refused() -> None:
+def test_file_must_match_offer() -> None:
     """The file is valid and has the same size, but another index or another digest."""
     other, data = bytes_of([*HISTORY[:-1], batch(5, 3)])
     assert len(data) == len(DATA)
@@ -332,7 +332,7 @@ def test_a_file_that_is_not_the_one_that_was_announced_is_refused() -> None:
         assert "another snapshot" in refused(named, DATA)
 
 
-def test_any_bit_that_turned_over_on_the_way_is_found() -> None:
+def test_bit_flip_in_transfer_is_detected() -> None:
     for offset in range(len(DATA)):
         data = bytearray(DATA)
         data[offset] ^= 1 << offset % 8
@@ -353,7 +353,7 @@ def part_of(data: bytes, raw_bytes: int) -> tuple[bytes, bytes]:
     return packed + zlib.crc32(packed + data).to_bytes(4, "little"), data
 
 
-def test_a_part_never_becomes_more_than_it_states() -> None:
+def test_decompression_is_bounded_by_declared_size() -> None:
     """The part is small but would expand to a large size, or is invalid, or has extra bytes at its end.
 
     The checksums are valid.
@@ -373,7 +373,7 @@ def test_a_part_never_becomes_more_than_it_states() -> None:
         assert why in refused(*made_of(summary, part_of(data, raw_bytes)))
 
 
-def test_what_the_counts_say_must_be_so() -> None:
+def test_wrong_counts_are_rejected() -> None:
     """Each part must also end before the end block begins."""
     summary = fold(HISTORY).encode()
     assert "the end does not match" in refused(*made_of(summary, encode_part(b"abc")))
@@ -383,12 +383,12 @@ def test_what_the_counts_say_must_be_so() -> None:
 
 
 @pytest.mark.parametrize("summary", [b"", b"summ", bytes.fromhex("9590000000" + "90")])
-def test_a_summary_must_be_one(summary: bytes) -> None:
+def test_invalid_summary_is_rejected(summary: bytes) -> None:
     """The checksums are valid, but the summary is missing, invalid or without a configuration."""
     assert "invalid summary" in refused(*made_of(summary))
 
 
-def test_a_file_of_a_newer_format_is_not_taken() -> None:
+def test_newer_format_is_rejected() -> None:
     """This applies to a file from a peer and to one in the directory.
 
     The error for the latter refers to the program version, not to damage.
@@ -403,7 +403,7 @@ def test_a_file_of_a_newer_format_is_not_taken() -> None:
 # -- damage
 
 
-def test_any_bit_of_a_file_is_found() -> None:
+def test_bit_flip_in_file_is_detected() -> None:
     """The damage is found when the directory is opened or when the file is read.
 
     The error contains the position, and no file is removed.
@@ -434,14 +434,14 @@ def test_any_bit_of_a_file_is_found() -> None:
             assert disk.open_files == []
 
 
-def test_a_file_that_is_cut_off_or_has_grown_is_found() -> None:
+def test_wrong_file_size_is_detected() -> None:
     for data in (*(DATA[:size] for size in range(len(DATA))), DATA + b"\0", DATA + DATA):
         files = opened(disk_of({NAME: data}))
         assert files.found() == []
         assert len(files.damaged) == 1
 
 
-def test_a_foreign_file_of_the_right_name_is_found() -> None:
+def test_foreign_file_is_detected() -> None:
     """The file contains random bytes, another snapshot, or this snapshot under another name."""
     for data in (random.Random(1).randbytes(3_000), bytes(3_000)):
         (damage,) = opened(disk_of({NAME: data})).damaged
@@ -450,7 +450,7 @@ def test_a_foreign_file_of_the_right_name_is_found() -> None:
     assert f"/disk/{snapshot_name(6)} at offset 0: it is {NAME} under another name" in str(damage)
 
 
-def test_a_file_that_is_exchanged_while_it_is_in_use_is_found() -> None:
+def test_file_replaced_during_use_is_detected() -> None:
     """The file is replaced by another valid one, replaced by a shorter one, or removed."""
     other = bytes_of([*HISTORY[:-1], batch(5, 3)])[1]
     for data in (other, DATA[:40], DATA[:-60]):
@@ -469,7 +469,7 @@ def test_a_file_that_is_exchanged_while_it_is_in_use_is_found() -> None:
             read(SNAPSHOT)
 
 
-def test_a_file_that_shrinks_while_it_is_read_is_found() -> None:
+def test_file_truncated_during_read_is_detected() -> None:
     """The file ends after any of its parts."""
     chance = random.Random(1)
     parts = [chance.randbytes(300_000) for _ in range(3)]
@@ -483,7 +483,7 @@ def test_a_file_that_shrinks_while_it_is_read_is_found() -> None:
             list(reading)
 
 
-def test_a_file_that_cannot_be_read_is_as_good_as_damaged() -> None:
+def test_unreadable_file_counts_as_damaged() -> None:
     """There is a bad sector in its header or in its middle. An older snapshot may be used."""
     for failing in (1, 5):
         disk = disk_of({NAME: DATA})
@@ -508,7 +508,7 @@ def test_a_file_that_cannot_be_read_is_as_good_as_damaged() -> None:
         ]
 
 
-def test_one_that_was_removed_or_replaced_is_not_sent() -> None:
+def test_removed_or_replaced_snapshot_is_not_sent() -> None:
     """A node that requests it does not get bytes of another snapshot."""
     disk = disk_of({NAME: DATA})
     files = opened(disk)
@@ -526,7 +526,7 @@ def test_one_that_was_removed_or_replaced_is_not_sent() -> None:
         files.read(other, 0, 8)
 
 
-def test_the_newest_sound_one_is_taken() -> None:
+def test_newest_intact_snapshot_is_chosen() -> None:
     """If the newest snapshot is damaged, an older one is used and the damage is reported."""
     disk = disk_of({NAME: DATA})
     files = opened(disk)
@@ -552,7 +552,7 @@ def test_the_summary_is_a_copy() -> None:
     assert summary.configuration == CONFIGURATION
 
 
-def test_a_damaged_snapshot_is_not_kept_in_place_of_a_sound_one() -> None:
+def test_intact_snapshot_is_kept_over_damaged_one() -> None:
     """At the start the newest snapshot was damaged and the previous one was used.
 
     The next new snapshot does not remove the valid ones.
@@ -603,7 +603,7 @@ def test_a_snapshot_leaves_room_for_the_log() -> None:
 
 
 @pytest.mark.parametrize("free_bytes", [len(DATA) - 1, len(DATA) + 299_999])
-def test_a_snapshot_of_a_peer_that_does_not_fit_is_not_begun(free_bytes: int) -> None:
+def test_download_is_refused_without_space(free_bytes: int) -> None:
     """The size is known before the first piece arrives. If there is enough space, it is allocated immediately."""
     disk = WatchedDisk()
     files = SnapshotFiles(disk)
@@ -620,7 +620,7 @@ def test_a_snapshot_of_a_peer_that_does_not_fit_is_not_begun(free_bytes: int) ->
     assert files.found() == [SNAPSHOT]
 
 
-def test_a_snapshot_that_cannot_be_read_for_want_of_a_descriptor_is_not_damaged() -> None:
+def test_descriptor_exhaustion_is_not_corruption() -> None:
     disk = disk_of({NAME: DATA})
 
     def fault(what: str, name: str) -> None:
@@ -639,7 +639,7 @@ def test_a_snapshot_that_cannot_be_read_for_want_of_a_descriptor_is_not_damaged(
     assert newest[0] == SNAPSHOT
 
 
-def test_a_file_that_cannot_be_removed_keeps_no_other_one() -> None:
+def test_removal_continues_after_error() -> None:
     """The error is reported at the end. Otherwise later snapshots would fill the disk."""
     disk = WatchedDisk()
     files = opened(disk)

@@ -99,7 +99,7 @@ def test_a_new_store_is_empty(make: Make) -> None:
     assert recovered.summary.encode() == LogSummary(CONFIGURATION).encode()
 
 
-def test_what_was_written_is_read(store: LogStore) -> None:
+def test_write_and_read(store: LogStore) -> None:
     """The test reads any range of entries from several groups, in order."""
     log = entries(60)
     for at in range(0, 60, 3):
@@ -118,7 +118,7 @@ def test_batches_are_read_whole(store: LogStore) -> None:
     assert store.read(15, 15, LIMIT) == log[2:]
 
 
-def test_a_read_stops_before_its_limit_but_returns_one(store: LogStore) -> None:
+def test_read_respects_limit_but_returns_one_batch(store: LogStore) -> None:
     """This applies to every limit."""
     log = entries(20)
     write(store, *log)
@@ -130,7 +130,7 @@ def test_a_read_stops_before_its_limit_but_returns_one(store: LogStore) -> None:
 
 
 @pytest.mark.parametrize("index", [0, 1, 15, 29])
-def test_what_was_truncated_is_gone(store: LogStore, index: int) -> None:
+def test_truncated_entries_are_removed(store: LogStore, index: int) -> None:
     """The entries that replaced them are there."""
     log = entries(30)
     write(store, *log)
@@ -139,7 +139,7 @@ def test_what_was_truncated_is_gone(store: LogStore, index: int) -> None:
     assert store.read(1, index + 12, LIMIT) == [*log[:index], *anew]
 
 
-def test_a_truncation_alone_removes_too(store: LogStore) -> None:
+def test_truncation_without_append(store: LogStore) -> None:
     """The next entries may be in a separate write."""
     log = entries(10)
     write(store, *log)
@@ -149,7 +149,7 @@ def test_a_truncation_alone_removes_too(store: LogStore) -> None:
     assert store.read(4, 5, LIMIT) == [log[3], batch(5, 2)]
 
 
-def test_a_truncation_of_nothing_removes_nothing(store: LogStore) -> None:
+def test_empty_truncation_is_noop(store: LogStore) -> None:
     """The index is the last index or higher."""
     log = entries(5)
     write(store, *log)
@@ -158,7 +158,7 @@ def test_a_truncation_of_nothing_removes_nothing(store: LogStore) -> None:
     assert store.read(1, 6, LIMIT) == [*log, batch(6)]
 
 
-def test_a_group_is_carried_out_in_its_order(store: LogStore) -> None:
+def test_group_is_applied_in_order(store: LogStore) -> None:
     """A truncation may remove entries of the same group."""
     store.write([])
     store.write(
@@ -177,7 +177,7 @@ def test_a_group_is_carried_out_in_its_order(store: LogStore) -> None:
     ]
 
 
-def test_a_hard_state_alone_leaves_the_log_as_it_is(store: LogStore) -> None:
+def test_hard_state_write_leaves_log_unchanged(store: LogStore) -> None:
     """A vote is not an entry."""
     log = entries(3)
     write(store, *log)
@@ -185,7 +185,7 @@ def test_a_hard_state_alone_leaves_the_log_as_it_is(store: LogStore) -> None:
     assert store.read(1, 3, LIMIT) == log
 
 
-def test_reserving_comes_to_an_end(store: LogStore) -> None:
+def test_preallocation_terminates(store: LogStore) -> None:
     """This applies after any number of writes, and does not change the result of reads."""
     log = entries(60)
     for one in log:
@@ -206,7 +206,7 @@ def test_a_batch_of_any_size_is_kept(store: LogStore) -> None:
 
 
 @pytest.mark.parametrize("index", [1, 7, 30, 60])
-def test_what_is_compacted_is_not_needed(store: LogStore, index: int) -> None:
+def test_compaction(store: LogStore, index: int) -> None:
     """Later entries stay and can be read, appended to and truncated. Earlier entries are either unchanged or absent."""
     log = entries(60)
     for at in range(0, 60, 3):
@@ -221,7 +221,7 @@ def test_what_is_compacted_is_not_needed(store: LogStore, index: int) -> None:
     assert store.read(index + 6, index + 20, LIMIT) == anew[5:]
 
 
-def test_a_store_begins_anew_behind_a_base(store: LogStore) -> None:
+def test_reset_to_new_base(store: LogStore) -> None:
     """Only the hard state and the entries of the same write remain. The store does not change the caller's summary."""
     write(store, *entries(30), hard_state=HardState(3, 1))
     base = Base(100, 7, LogSummary(CONFIGURATION))
@@ -238,7 +238,7 @@ def test_a_store_begins_anew_behind_a_base(store: LogStore) -> None:
 
 
 @pytest.mark.parametrize("make", ["wal on memory", "wal on a real disk"], indirect=True)
-def test_what_was_written_outlives_the_store(make: Make) -> None:
+def test_data_survives_reopen(make: Make) -> None:
     """Entries, truncations and the hard state survive several restarts."""
     held: list[Batch] = []
     for term in range(1, 5):
@@ -255,7 +255,7 @@ def test_what_was_written_outlives_the_store(make: Make) -> None:
         store.close()
 
 
-def test_a_volatile_store_lets_go_of_everything_at_its_end() -> None:
+def test_volatile_store_frees_data_on_close() -> None:
     """All of its data is in memory."""
     store = MemoryStore(CONFIGURATION)
     store.recover()

@@ -96,7 +96,7 @@ def test_a_truncation_to_any_index(index: int) -> None:
     assert open_node(disk_of(files_of(disk))).contents() == writer.model
 
 
-def test_truncations_follow_each_other() -> None:
+def test_repeated_truncations() -> None:
     """The indexes rise and fall within the remaining log, with and without writes in between."""
     for seed in range(by_level(quick=15, ci=60)):
         chance = random.Random(seed)
@@ -117,7 +117,7 @@ def test_truncations_follow_each_other() -> None:
         check(disk, writer)
 
 
-def test_a_truncation_of_nothing_is_nothing() -> None:
+def test_empty_truncation_is_noop() -> None:
     """The index is the last entry or higher. The log writes no record and does not sync."""
     disk = WatchedDisk()
     writer = written(disk, 3)
@@ -129,7 +129,7 @@ def test_a_truncation_of_nothing_is_nothing() -> None:
     assert disk.operations == []
 
 
-def test_a_truncation_of_what_stands_in_the_same_group() -> None:
+def test_truncation_within_write_group() -> None:
     """The group is not durable yet. Its first part is written first, so that the truncation can refer to it."""
     disk = WatchedDisk()
     writer = written(disk, 2)
@@ -141,7 +141,7 @@ def test_a_truncation_of_what_stands_in_the_same_group() -> None:
     check(disk, writer)
 
 
-def test_a_truncation_that_finds_no_room_begins_a_segment() -> None:
+def test_truncation_rotates_full_segment() -> None:
     """The segment is full, and the truncation may go back to its first entry.
 
     Replaced segments are removed, and the previous one is sealed.
@@ -177,7 +177,7 @@ def test_everything_may_be_truncated() -> None:
     check(disk, writer)
 
 
-def test_the_space_of_dropped_segments_is_used_again_or_given_back() -> None:
+def test_dropped_segments_are_reused_or_freed() -> None:
     """A log that is truncated repeatedly does not grow."""
     disk = WatchedDisk()
     writer = written(disk, 3)
@@ -196,7 +196,7 @@ def test_the_space_of_dropped_segments_is_used_again_or_given_back() -> None:
 # -- state that depends on the log
 
 
-def test_the_hard_state_does_not_go_back_with_the_log() -> None:
+def test_truncation_keeps_hard_state() -> None:
     """The hard state was in a segment that is removed."""
     disk = WatchedDisk()
     writer = written(disk, 12)
@@ -207,7 +207,7 @@ def test_the_hard_state_does_not_go_back_with_the_log() -> None:
 
 
 @pytest.mark.parametrize("commit_index", [0, 8])
-def test_sessions_and_configurations_go_back_with_the_log(commit_index: int) -> None:
+def test_truncation_reverts_sessions_and_configurations(commit_index: int) -> None:
     """The state is restored from the footers of earlier segments. A start finds the same state as the running log.
 
     commit_index: 8: the entries that replace the truncated ones are committed at once.
@@ -244,7 +244,7 @@ def test_sessions_and_configurations_go_back_with_the_log(commit_index: int) -> 
     assert opened.log._summarize().encode() == summary.encode()
 
 
-def test_a_committed_configuration_is_the_only_one() -> None:
+def test_committed_configuration_replaces_earlier_ones() -> None:
     """The configuration before it cannot return, so it is forgotten. A later uncommitted one can still be truncated."""
     disk = WatchedDisk()
     opened = open_node(disk)
@@ -257,7 +257,7 @@ def test_a_committed_configuration_is_the_only_one() -> None:
     assert [index for index, _ in known] == [1, 2]
 
 
-def test_what_was_committed_is_remembered_across_a_truncation() -> None:
+def test_truncation_keeps_commit_index() -> None:
     """The stored commit index is never higher than the last entry."""
     disk = WatchedDisk()
     writer = written(disk, 8)
@@ -268,7 +268,7 @@ def test_what_was_committed_is_remembered_across_a_truncation() -> None:
     assert opened.recovered.commit_index == 6
 
 
-def test_a_lower_bound_above_the_end_is_brought_down_to_it() -> None:
+def test_commit_bound_is_clamped_to_last_index() -> None:
     """A leader may know a commit index that is higher than the last entry on its own disk (thesis 10.2.1)."""
     disk = WatchedDisk()
     writer = written(disk, 3)
@@ -292,7 +292,7 @@ def large_log(terms: int = 1) -> tuple[WatchedDisk, Writer]:
 
 @pytest.mark.parametrize("keep", [1, 4, 7, 8, 9, 12, 13])
 @pytest.mark.parametrize("step", range(6))
-def test_a_reader_is_in_a_segment_while_it_is_cut(keep: int, step: int) -> None:
+def test_segment_is_truncated_during_read(keep: int, step: int) -> None:
     """The truncation happens during any call of the read.
 
     The read returns complete batches of the old log, possibly fewer, and the log still works.
@@ -325,7 +325,7 @@ def test_a_reader_is_in_a_segment_while_it_is_cut(keep: int, step: int) -> None:
     check(disk, writer)
 
 
-def test_a_reader_of_what_is_committed_is_not_disturbed_by_a_cut() -> None:
+def test_truncation_does_not_disturb_committed_read() -> None:
     """The read returns all requested entries, whichever call the truncation interrupts."""
     for step in range(3):
         disk, writer = large_log()
@@ -345,7 +345,7 @@ def test_a_reader_of_what_is_committed_is_not_disturbed_by_a_cut() -> None:
         assert disk.fault is None
 
 
-def test_what_was_truncated_since_it_was_asked_for_is_not_there() -> None:
+def test_read_omits_newly_truncated_entries() -> None:
     """The segment is the newest one or was removed. The read returns nothing, and the log still works."""
     for keep in (0, 3, 9, 10):
         disk = WatchedDisk()
@@ -357,7 +357,7 @@ def test_what_was_truncated_since_it_was_asked_for_is_not_there() -> None:
         check(disk, writer)
 
 
-def test_a_cut_is_not_taken_for_damage() -> None:
+def test_truncation_is_not_reported_as_corruption() -> None:
     """A segment is removed after `verify` has started and before it reads this segment."""
     disk, writer = large_log()
     dropped = segments_of(disk)[-1]
@@ -373,7 +373,7 @@ def test_a_cut_is_not_taken_for_damage() -> None:
     assert dropped not in segments_of(disk)
 
 
-def test_damage_is_not_taken_for_a_cut() -> None:
+def test_corruption_is_not_mistaken_for_truncation() -> None:
     """If a file disappears without a truncation, the store closes."""
     disk, writer = large_log()
     disk.remove(segments_of(disk)[0])
@@ -418,7 +418,7 @@ def test_a_reader_never_returns_an_index_twice() -> None:
     assert opened.log.read(1, 12, 1 << 20) == writer.model.batches
 
 
-def test_readers_on_another_thread_see_one_log_or_the_other() -> None:
+def test_concurrent_readers_see_old_or_new_log() -> None:
     """The threads read while entries are truncated and replaced. They never get a gap or the same index twice."""
     disk = WatchedDisk()
     opened = open_node(disk, segment_bytes=LARGE)
@@ -502,7 +502,7 @@ def test_reader_overtaken_by_a_truncation(monkeypatch: pytest.MonkeyPatch) -> No
     pytest.fail("a write takes ever more steps")
 
 
-def test_what_a_truncation_takes_back_is_not_settled_before(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recovery_settles_only_committed_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     """Opening processes a long segment in steps.
 
     A step settles only entries that were committed when a record was written, because others may be truncated later.

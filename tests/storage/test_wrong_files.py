@@ -67,7 +67,7 @@ def test_a_segment_that_ends_early_is_refused(name: str, back: int) -> None:
         assert (REMEDY if name == NEWEST else "restore the file") in why
 
 
-def test_a_segment_that_ends_within_a_footer_that_grew_it_costs_no_data() -> None:
+def test_truncated_overflow_footer_loses_no_data() -> None:
     """The footer was larger than the remaining space, so it extended the file. Only a part of the footer is missing."""
     disk = disk_of({})
     opened = open_node(disk)
@@ -88,7 +88,7 @@ def test_a_segment_that_ends_within_a_footer_that_grew_it_costs_no_data() -> Non
 
 
 @pytest.mark.parametrize("size", [0, 10, FIRST_RECORD, FIRST_RECORD + 100])
-def test_a_segment_that_shrinks_while_it_is_in_use_is_found_when_it_is_read(size: int) -> None:
+def test_segment_truncated_in_use_is_detected(size: int) -> None:
     """The footer and the records are no longer at their positions."""
     disk = disk_of(FILES)
     opened = open_node(disk)
@@ -128,7 +128,7 @@ def test_a_log_that_lost_all_segments_is_noticed() -> None:
     assert f"/disk: all segments of the log are missing: find them, or {REMEDY}" in why
 
 
-def test_a_newest_segment_that_goes_missing_after_a_crash_within_a_rotation_is_noticed() -> None:
+def test_missing_newest_segment_is_detected_after_rotation_crash() -> None:
     """The crash left the previous segment without a footer. The next start writes it."""
     disk = MemoryDisk()
     opened = open_node(disk)
@@ -152,7 +152,7 @@ def test_a_newest_segment_that_goes_missing_after_a_crash_within_a_rotation_is_n
     assert f"/disk/{SEALED}: complete, but" in refused(disk_of(files))
 
 
-def test_a_newest_segment_that_goes_missing_after_a_cut_of_a_full_one_is_noticed() -> None:
+def test_missing_newest_segment_is_detected_after_truncation() -> None:
     """The segment had no space for the truncation. It is sealed, so a later segment must exist."""
     disk = WatchedDisk()
     opened = open_node(disk)
@@ -210,7 +210,7 @@ def test_a_segment_of_a_newer_format_is_refused() -> None:
 
 
 @pytest.mark.parametrize("counts", [(1, 1), (2, 1)], ids=["of other sizes", "of other counts"])
-def test_a_segment_of_a_copy_that_went_another_way_is_refused(counts: tuple[int, int]) -> None:
+def test_segment_of_diverged_copy_is_refused(counts: tuple[int, int]) -> None:
     """Two nodes ran on copies of one directory, and their files were mixed.
 
     The segments have the same store id and number but different entries.
@@ -240,7 +240,7 @@ def test_a_segment_of_a_copy_that_went_another_way_is_refused(counts: tuple[int,
         assert f"/disk/{name}: {successor}" in why or f": {name}" in why
 
 
-def test_a_log_that_begins_in_its_middle_is_refused() -> None:
+def test_log_without_first_segment_is_refused() -> None:
     """The first segment refers to an earlier entry, and no snapshot contains that entry."""
     disk = disk_of({})
     opened = open_node(disk)
@@ -257,7 +257,7 @@ def test_a_log_that_begins_in_its_middle_is_refused() -> None:
 
 
 @pytest.mark.parametrize("kind", [99, RecordType.BATCH], ids=["type of record", "format of batch"])
-def test_what_a_later_version_wrote_is_no_torn_tail(kind: int) -> None:
+def test_newer_record_format_is_not_a_torn_tail(kind: int) -> None:
     """The node was upgraded, wrote another group and crashed. Then it was started with the previous version again."""
     disk = WatchedDisk()
     opened = open_node(disk)

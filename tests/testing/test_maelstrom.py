@@ -73,7 +73,7 @@ def ended(node: Node) -> tuple[int, str]:
     return node.process.wait(), told.decode()
 
 
-def test_the_workload_lin_kv() -> None:
+def test_lin_kv_workload() -> None:
     """Answers and codes as the contract has them: 20 no such key, 22 another value."""
     with running() as node:
         node.init()
@@ -104,7 +104,7 @@ def test_a_value_is_any_json() -> None:
         assert node("cas", key=[1], from_=1, to=2) == "cas_ok"
 
 
-def test_what_makes_no_sense_is_an_error_and_a_line_on_stderr() -> None:
+def test_invalid_message_is_reported() -> None:
     """Never the end: code 12 for what is malformed, 10 for what is not known, nothing where nobody can be answered."""
     with running() as node:
         assert node("read", key=1) == 11
@@ -138,7 +138,7 @@ def test_what_makes_no_sense_is_an_error_and_a_line_on_stderr() -> None:
     assert "Traceback" not in told
 
 
-def test_without_a_majority_a_request_is_certainly_without_effect() -> None:
+def test_request_fails_definitely_without_quorum() -> None:
     """It never left this node: code 11, definite."""
     with running("--timeout", "0.2") as node:
         node.init("n2", "n3")
@@ -147,7 +147,7 @@ def test_without_a_majority_a_request_is_certainly_without_effect() -> None:
         assert node("read", key=1) == 11
 
 
-def test_with_data_a_node_that_was_killed_goes_on(tmp_path: Path) -> None:
+def test_killed_node_recovers_from_disk(tmp_path: Path) -> None:
     for value in (1, 2):
         with running("--data", tmp_path) as node:
             node.init()
@@ -156,7 +156,7 @@ def test_with_data_a_node_that_was_killed_goes_on(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["n1"]
 
 
-def test_a_node_that_cannot_open_its_log_says_so_and_ends(tmp_path: Path) -> None:
+def test_node_exits_if_log_cannot_be_opened(tmp_path: Path) -> None:
     (tmp_path / "n1").write_text("a file where a directory should be")
     with running("--data", tmp_path) as node:
         assert node("init", node_id="n1", node_ids=["n1"]) == 13
@@ -165,7 +165,7 @@ def test_a_node_that_cannot_open_its_log_says_so_and_ends(tmp_path: Path) -> Non
     assert f"{tmp_path / 'n1'}, or a directory above it, is a file" in told
 
 
-def test_sigterm_ends_it_cleanly() -> None:
+def test_sigterm_exits_cleanly() -> None:
     with running() as node:
         node.init()
         node.process.send_signal(signal.SIGTERM)
@@ -183,7 +183,7 @@ def test_bad_usage_is_refused() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 100])
-def test_lines_do_not_depend_on_where_chunks_are_cut(size: int) -> None:
+def test_lines_are_independent_of_chunking(size: int) -> None:
     data = b"one\n\ntwo\n \nthree\nrest"
     lines: list[bytes] = []
     protocol = Lines(lines.append, lambda: None, lambda: lines.append(b"overlong"))
@@ -192,7 +192,7 @@ def test_lines_do_not_depend_on_where_chunks_are_cut(size: int) -> None:
     assert lines == [b"one", b"two", b"three"]
 
 
-def test_a_line_that_is_too_long_is_passed_over() -> None:
+def test_overlong_line_is_skipped() -> None:
     lines: list[bytes] = []
     protocol = Lines(lines.append, lambda: lines.append(b"end"), lambda: lines.append(b"overlong"))
     for _ in range(3):

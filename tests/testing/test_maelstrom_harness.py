@@ -34,7 +34,7 @@ def harness(*words: object) -> tuple[int, str, str]:
 
 
 @pytest.mark.parametrize("seed", range(1, by_level(quick=2, ci=3)))
-def test_our_node_is_linearizable_under_everything_at_once(seed: int, tmp_path: Path) -> None:
+def test_node_is_linearizable_under_all_faults(seed: int, tmp_path: Path) -> None:
     """Cuts, kill -9 of any number of nodes, loss, doubles, delays that reorder."""
     out = tmp_path / "out"
     faults = ("--partition-every", "1", "--kill-every", "1", "--loss", "0.05", "--duplicate", "0.1")
@@ -57,7 +57,7 @@ def test_our_node_is_linearizable_under_everything_at_once(seed: int, tmp_path: 
 @pytest.mark.parametrize(
     "program", [pytest.param("wrong_reads.py", marks=pytest.mark.ci), "wrong_primary.py"]
 )
-def test_a_planted_fault_turns_it_red(program: str, tmp_path: Path) -> None:
+def test_seeded_bug_is_detected(program: str, tmp_path: Path) -> None:
     """Reads that ask no leader, of our own node and of one that has none. No fault of the network is needed."""
     out = tmp_path / "out"
     code, told, _ = harness(
@@ -78,7 +78,7 @@ def test_a_planted_fault_turns_it_red(program: str, tmp_path: Path) -> None:
         ("print('x' * 3_000_000, flush=True); input()", "sent a line that is too long"),
     ],
 )
-def test_a_program_that_breaks_the_contract_is_named(program: str, says: str, tmp_path: Path) -> None:
+def test_protocol_violation_is_reported(program: str, says: str, tmp_path: Path) -> None:
     code, told, complaints = harness(
         "--nodes", 1, "--seconds", 1, "--out", tmp_path / "out", "--", sys.executable, "-c", program
     )
@@ -101,7 +101,7 @@ def test_bad_usage_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", range(4, 12))
-def test_on_a_ring_each_sees_a_majority_and_no_two_the_same(size: int) -> None:
+def test_ring_partition_gives_distinct_majorities(size: int) -> None:
     names = [f"n{n}" for n in range(size)]
     cuts = ring(names, random.Random(size))
     seen = {name: frozenset(n for n in names if frozenset((n, name)) not in cuts) for name in names}
@@ -109,7 +109,7 @@ def test_on_a_ring_each_sees_a_majority_and_no_two_the_same(size: int) -> None:
     assert len(set(seen.values())) == size
 
 
-def test_a_cut_into_halves_leaves_each_half_whole() -> None:
+def test_partition_into_halves() -> None:
     names = [f"n{n}" for n in range(5)]
     for size, cuts in ((2, halves(names, 2, random.Random(1))), (1, isolated(names, random.Random(1)))):
         cut_off = Counter(name for pair in cuts for name in pair)
@@ -117,7 +117,7 @@ def test_a_cut_into_halves_leaves_each_half_whole() -> None:
 
 
 @pytest.mark.parametrize("distribution", ["constant", "uniform", "exponential"])
-def test_latency_has_its_mean(distribution: Any) -> None:
+def test_mean_latency(distribution: Any) -> None:
     chance = random.Random(1)
     delays = [NetworkFaults(0.01, distribution).delay_s(chance) for _ in range(20_000)]
     assert sum(delays) / len(delays) == pytest.approx(0.01, rel=0.05)
@@ -151,7 +151,7 @@ def error(code: object) -> dict[str, Any]:
         (CAS, error(0), "unknown", "unknown"),
     ],
 )
-def test_what_an_answer_means(body: dict[str, Any], reply: dict[str, Any], what: str, status: str) -> None:
+def test_response_classification(body: dict[str, Any], reply: dict[str, Any], what: str, status: str) -> None:
     """A definite error is a failure, a comparison that failed an observation, all else unknown."""
     said, fields = _interpret("n1", body, reply)
     assert (said, fields["status"]) == (what, status)
@@ -162,6 +162,6 @@ def test_what_an_answer_means(body: dict[str, Any], reply: dict[str, Any], what:
 
 
 @pytest.mark.parametrize("reply", [{"type": "write_ok"}, {"type": "error"}, error("11"), error(True)])
-def test_an_answer_that_is_none_is_the_programs_fault(reply: dict[str, Any]) -> None:
+def test_invalid_response_is_a_program_error(reply: dict[str, Any]) -> None:
     with pytest.raises(ProtocolViolation, match="n1 answered read"):
         _interpret("n1", READ, reply)

@@ -32,7 +32,7 @@ def test_async_for_ends_when_the_sender_is_closed() -> None:
 
 
 @pytest.mark.parametrize("use_uvloop", [False, True])
-def test_either_loop_of_the_caller_serves(use_uvloop: bool) -> None:
+def test_works_with_either_caller_loop(use_uvloop: bool) -> None:
     async def scenario(requests: Requests[str], responses: Responses[str]) -> None:
         receiving = asyncio.ensure_future(responses.recv_async())
         await eventually("it waits", lambda: pair_of(requests).watchers)
@@ -66,7 +66,7 @@ def test_several_loops_and_threads_share_one_pair() -> None:
     assert sorted(found) == sorted(f"{name}.{n}" for name in range(3) for n in range(each))
 
 
-def test_a_coroutine_that_is_cancelled_takes_no_response_with_it() -> None:
+def test_cancelled_recv_loses_no_response() -> None:
     async def scenario(requests: Requests[str], responses: Responses[str]) -> None:
         for n in range(50):
             receiving = asyncio.ensure_future(responses.recv_async())
@@ -106,7 +106,7 @@ def test_a_send_that_is_cancelled_is_not_sent() -> None:
 
 
 @pytest.mark.parametrize("use_uvloop", [False, True], ids=["asyncio", "uvloop"])
-def test_a_loop_that_was_closed_under_a_waiting_coroutine_harms_nobody(use_uvloop: bool) -> None:
+def test_closed_loop_with_waiter_is_harmless(use_uvloop: bool) -> None:
     """A framework that ends without cancelling its tasks: the node, which would wake them, goes on."""
     with cut_off() as (requests, responses):
         loop = new_event_loop(use_uvloop=use_uvloop)

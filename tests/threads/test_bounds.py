@@ -23,7 +23,7 @@ def fill(requests: Requests[str]) -> None:
         requests.send(append_request([str(n)]))
 
 
-def test_a_full_queue_makes_senders_wait_and_then_is_overload() -> None:
+def test_full_queue_blocks_senders_then_overloads() -> None:
     """Nothing of what was refused is appended; what waited long enough is, in its turn."""
     with alone() as (requests, responses), ThreadPoolExecutor(1) as others:
         with held_up(requests):
@@ -44,7 +44,7 @@ def test_a_full_queue_makes_senders_wait_and_then_is_overload() -> None:
             responses.recv(timeout=SOON_S)
 
 
-def test_a_full_queue_makes_coroutines_wait_and_then_is_overload() -> None:
+def test_full_queue_blocks_coroutines_then_overloads() -> None:
     async def scenario(requests: Requests[str]) -> None:
         with held_up(requests):
             fill(requests)
@@ -61,7 +61,7 @@ def test_a_full_queue_makes_coroutines_wait_and_then_is_overload() -> None:
         assert values(received(responses, REQUESTS_MAX + 1)[-1]) == ["waited"]
 
 
-def test_unread_responses_are_overload_at_once() -> None:
+def test_unread_responses_cause_overload() -> None:
     """Not after a wait: it is the sender's own side that must read. The bound is lowered here."""
     with alone() as (requests, responses):
         assert channel_of(requests)._responses_max == RESPONSES_MAX
@@ -85,7 +85,7 @@ def test_unread_responses_are_overload_at_once() -> None:
         run(scenario())
 
 
-def test_a_response_that_is_there_is_received_without_a_wait() -> None:
+def test_ready_response_does_not_block() -> None:
     """A timeout of zero asks and does not wait."""
     with alone() as (requests, responses):
         with pytest.raises(TimeoutError, match="no response within 0 s"):
@@ -103,7 +103,7 @@ def test_a_response_that_is_there_is_received_without_a_wait() -> None:
         run(scenario())
 
 
-def test_recv_ends_at_its_timeout_although_requests_keep_waking_it() -> None:
+def test_recv_times_out_despite_wakeups() -> None:
     """Each request that the node takes wakes whoever waits."""
     with cut_off() as (requests, responses):
         timed_out = threading.Event()
@@ -123,7 +123,7 @@ def test_recv_ends_at_its_timeout_although_requests_keep_waking_it() -> None:
             sending.result(HANG_S)
 
 
-def test_recv_async_ends_at_its_timeout_although_requests_keep_waking_it() -> None:
+def test_recv_async_times_out_despite_wakeups() -> None:
     async def scenario(requests: Requests[str], receiving: asyncio.Task[object]) -> None:
         while not receiving.done():
             await requests.send_async(append_request(["never answered"]))
@@ -139,7 +139,7 @@ def test_recv_async_ends_at_its_timeout_although_requests_keep_waking_it() -> No
         run(both(), hang_s=HANG_S / 4)
 
 
-def test_coroutines_that_gave_up_waiting_leave_nothing_behind() -> None:
+def test_abandoned_waiters_are_cleaned_up() -> None:
     """Polling an idle node with a short timeout is a way to use it."""
     with cut_off() as (requests, responses):
 

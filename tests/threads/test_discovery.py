@@ -42,7 +42,7 @@ def looks(caplog: pytest.LogCaptureFixture) -> Callable[[], bool]:
     return lambda: any("1 of 2" in getattr(record, "fields", {}).get("why", "") for record in caplog.records)
 
 
-def test_nodes_in_threads_find_each_other_and_go_on_when_they_start_again(tmp_path: Path) -> None:
+def test_discovery_and_restart_in_threads(tmp_path: Path) -> None:
     """The same call both times; the second time nobody is asked."""
     nodes = free_addresses(3)
     for written in (["a"], ["a", "b"]):
@@ -57,7 +57,7 @@ def test_nodes_in_threads_find_each_other_and_go_on_when_they_start_again(tmp_pa
             assert drained(*pair) == []
 
 
-def test_what_cannot_work_raises_where_the_node_is_started(tmp_path: Path) -> None:
+def test_discovery_error_raises_from_start(tmp_path: Path) -> None:
     """What is seen before anything is asked, and what is found by the thread."""
     nodes = free_addresses(2)
     with pytest.raises(ConfigurationError, match="needs a data_dir"):
@@ -69,7 +69,7 @@ def test_what_cannot_work_raises_where_the_node_is_started(tmp_path: Path) -> No
 
 
 @pytest.mark.usefixtures("heard")
-def test_who_interrupts_the_search_ends_it(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_interrupt_stops_discovery(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Ctrl-C while `start` waits for others: its thread would look for them for ever, and keep the address and the directory."""
     nodes, looking = free_addresses(2), looks(caplog)
     this_thread = threading.get_ident()
@@ -88,7 +88,7 @@ def test_who_interrupts_the_search_ends_it(tmp_path: Path, caplog: pytest.LogCap
         assert drained(*pair) == []
 
 
-def test_at_exit_a_search_ends_and_says_so(tmp_path: Path) -> None:
+def test_exit_stops_discovery(tmp_path: Path) -> None:
     """Whoever waits for it in a thread that does not keep the process gets NodeStopped."""
     said = script(
         """

@@ -65,7 +65,7 @@ def test_the_end_of_a_with_block_closes_the_sender() -> None:
     assert ended(thread_of(requests))
 
 
-def test_closing_twice_is_closing_once() -> None:
+def test_close_is_idempotent() -> None:
     requests, responses = start()
     requests.close()
     requests.close()
@@ -73,7 +73,7 @@ def test_closing_twice_is_closing_once() -> None:
     requests.close()
 
 
-def test_a_closed_sender_sends_nothing_and_says_why() -> None:
+def test_send_after_close_raises() -> None:
     """While the node still answers what was sent before, and after it has stopped."""
     requests, responses = start()
     with held_up(requests):
@@ -90,7 +90,7 @@ def test_a_closed_sender_sends_nothing_and_says_why() -> None:
         requests.status()
 
 
-def test_closing_wakes_senders_that_wait_for_room() -> None:
+def test_close_wakes_blocked_senders() -> None:
     """They are told at once, not when there is room."""
     requests, responses = start()
     with ThreadPoolExecutor(1) as others, held_up(requests):
@@ -105,7 +105,7 @@ def test_closing_wakes_senders_that_wait_for_room() -> None:
     assert len(list(responses)) == sent
 
 
-def test_the_end_wakes_receivers_that_wait() -> None:
+def test_stop_wakes_blocked_receivers() -> None:
     """In threads and in coroutines."""
     requests, responses = start()
 
@@ -125,7 +125,7 @@ def test_the_end_wakes_receivers_that_wait() -> None:
             receiving.result(HANG_S)
 
 
-def test_each_raise_is_an_error_of_its_own() -> None:
+def test_each_raise_creates_new_exception() -> None:
     """Raised again, an error keeps every frame that it ever went through: whoever polls a stopped node would fill memory."""
     requests, responses = start()
     requests.close()
@@ -139,7 +139,7 @@ def test_each_raise_is_an_error_of_its_own() -> None:
     assert len({id(error) for error in raised}) == 4
 
 
-def test_a_stopped_node_is_not_kept_by_its_channels() -> None:
+def test_channels_do_not_keep_stopped_node_alive() -> None:
     """It holds the end of its log in memory; whoever still reads responses needs nothing of it."""
     requests, responses = start()
     node = weakref.ref(pair_of(requests)._node or pytest.fail("it runs"))
@@ -154,7 +154,7 @@ def test_a_stopped_node_is_not_kept_by_its_channels() -> None:
 # -- dropping --------------------------------------------------------------------------------------
 
 
-def test_dropping_the_sender_answers_what_was_sent_and_stops_the_node(tmp_path: Path) -> None:
+def test_dropping_sender_drains_and_stops_node(tmp_path: Path) -> None:
     requests, responses = start(tmp_path)
     thread = thread_of(requests)
     for n in range(20):
@@ -179,7 +179,7 @@ def test_dropping_both_ends_stops_the_node_and_leaves_nothing(tmp_path: Path) ->
     assert [entry.value for entry in read_log(tmp_path)] == [str(n) for n in range(20)]
 
 
-def test_dropping_the_receiver_discards_and_the_node_goes_on(tmp_path: Path) -> None:
+def test_dropping_receiver_keeps_node_running(tmp_path: Path) -> None:
     """Answers that nobody will read take no room: far more can be sent than there is room for."""
     requests, responses = start(tmp_path)
     channel = channel_of(requests)
@@ -245,7 +245,7 @@ def test_an_iterator_keeps_its_receiver() -> None:
 # -- without answers -------------------------------------------------------------------------------
 
 
-def test_a_node_without_quorum_gives_every_request_an_outcome_when_it_is_made_to_stop() -> None:
+def test_stop_without_quorum_resolves_requests() -> None:
     """Never handed to anyone: without effect, or not known; nobody waits for ever."""
     with cut_off() as (requests, responses):
         requests.send(append_request(["a"]))
@@ -259,7 +259,7 @@ def test_a_node_without_quorum_gives_every_request_an_outcome_when_it_is_made_to
             assert isinstance(answer.error, NodeStopped | OutcomeUnknown)
 
 
-def test_a_request_past_its_time_gets_an_outcome_and_the_next_one_its_turn() -> None:
+def test_timed_out_request_does_not_block_next() -> None:
     """In order, although a range waits for the append before it."""
     with cut_off(dataclasses.replace(QUICK, request_timeout_s=0.2)) as (requests, responses):
         requests.send(append_request(["a"]))
@@ -271,7 +271,7 @@ def test_a_request_past_its_time_gets_an_outcome_and_the_next_one_its_turn() -> 
 # -- status ----------------------------------------------------------------------------------------
 
 
-def test_the_status_is_the_nodes_and_is_taken_on_its_thread() -> None:
+def test_status_is_read_on_node_thread() -> None:
     """Elsewhere it would be half of one step and half of the next: while that thread is held up there is none."""
     with alone() as (requests, responses), ThreadPoolExecutor(1) as others:
         requests.send(append_request(["a"]))
@@ -284,7 +284,7 @@ def test_the_status_is_the_nodes_and_is_taken_on_its_thread() -> None:
         assert (found.id, found.role, found.commit_index) == (1, "leader", entry.index)
 
 
-def test_threads_that_ask_for_the_status_while_the_node_stops_get_an_answer() -> None:
+def test_status_during_stop_returns() -> None:
     """The status or NodeStopped, and none of them waits for ever."""
     for _ in range(5):
         requests, responses = start()

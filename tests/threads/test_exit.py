@@ -47,9 +47,7 @@ def closed_cleanly(folder: Path) -> bool:
     ],
     ids=["nothing", "exit", "receiver dropped", "receiver waits", "killed"],
 )
-def test_at_exit_what_was_sent_is_answered_and_the_log_is_closed(
-    end: str, clean: bool, tmp_path: Path
-) -> None:
+def test_exit_drains_requests_and_closes_log(end: str, clean: bool, tmp_path: Path) -> None:
     """Nobody closed anything, neither the channels nor their node. (Where a process is killed, nothing is.)"""
     script(
         PRELUDE
@@ -65,7 +63,7 @@ for n in range(200):
     assert [entry.value for entry in read_log(tmp_path)] == [str(n) for n in range(200)]
 
 
-def test_at_exit_without_a_quorum_the_end_is_bounded_and_clean(tmp_path: Path) -> None:
+def test_exit_without_quorum_is_bounded(tmp_path: Path) -> None:
     """Requests would wait for a minute; they get another outcome, the log is closed, and there is no word on stderr."""
     nodes = free_addresses(3)
     said = script(
@@ -98,7 +96,7 @@ atexit.register(threads._stop_all)
 
 
 @pytest.mark.parametrize("use_uvloop", [False, True])
-def test_at_exit_names_instead_of_addresses_make_no_noise(use_uvloop: bool, tmp_path: Path) -> None:
+def test_exit_with_host_names_is_silent(use_uvloop: bool, tmp_path: Path) -> None:
     """Peers are dialled until the node stops, but the threads that look up their names are gone before."""
     nodes = {id: ("localhost", port) for id, (_, port) in free_addresses(3).items()}
     said = script(
@@ -122,7 +120,7 @@ print(requests.status().id)
     assert said == "1\n"
 
 
-def test_a_forked_child_has_no_node_and_says_so(tmp_path: Path) -> None:
+def test_node_is_unusable_in_forked_child(tmp_path: Path) -> None:
     """Sending, receiving, iterating, asking for the status: NodeStopped with a remedy. Closing and dropping do nothing there,
     and its end, with all that runs at exit, does not stop the node of the parent."""
     said = script(

@@ -75,7 +75,7 @@ def stopped_by_the_disk(error: NodeStopped) -> bool:
     return isinstance(error.cause, StorageError) and os.strerror(errno.EIO) in str(error)
 
 
-def test_a_failed_sync_stops_the_node_and_both_ends_say_so(
+def test_sync_failure_reaches_both_ends(
     pair: tuple[Requests[str], Responses[str]], syncs: Syncs, tmp_path: Path
 ) -> None:
     """The append whose sync failed may be on the disk or not: it is not reported as failed."""
@@ -112,7 +112,7 @@ def test_a_failed_sync_stops_the_node_and_both_ends_say_so(
     assert [entry.value for entry in read_log(tmp_path)][:1] == ["before"]
 
 
-def test_what_was_sent_behind_the_failure_gets_an_outcome_in_its_turn(
+def test_requests_after_failure_resolve_in_order(
     pair: tuple[Requests[str], Responses[str]], syncs: Syncs
 ) -> None:
     """Under way, taken and not taken alike: one response each, then the end."""
@@ -134,9 +134,7 @@ def test_what_was_sent_behind_the_failure_gets_an_outcome_in_its_turn(
         responses.recv(timeout=HANG_S)
 
 
-def test_whoever_waits_when_the_node_fails_is_woken(
-    pair: tuple[Requests[str], Responses[str]], syncs: Syncs
-) -> None:
+def test_failure_wakes_all_waiters(pair: tuple[Requests[str], Responses[str]], syncs: Syncs) -> None:
     """Senders that wait for room and receivers that wait for responses, in threads and coroutines, without any timeout."""
     requests, responses = pair
     with ThreadPoolExecutor(8) as others:
@@ -162,9 +160,7 @@ def test_whoever_waits_when_the_node_fails_is_woken(
             assert stopped_by_the_disk(error)
 
 
-def test_receivers_that_wait_before_the_failure_are_woken(
-    pair: tuple[Requests[str], Responses[str]], syncs: Syncs
-) -> None:
+def test_failure_wakes_earlier_receivers(pair: tuple[Requests[str], Responses[str]], syncs: Syncs) -> None:
     """Each of the two requests has one response; the third receiver is told that there will be no other."""
     requests, responses = pair
     with ThreadPoolExecutor(3) as others:

@@ -140,7 +140,7 @@ def test_many_threads_send_and_many_receive() -> None:
         assert own == [f"{name}.{n}" for n in range(each)]
 
 
-def test_a_list_that_is_used_again_changes_nothing_that_was_sent() -> None:
+def test_entries_are_copied_on_send() -> None:
     """The node reads a request later, on its own thread; whoever collects lines empties the list at once."""
     with alone() as (requests, responses):
         lines: list[str] = []

@@ -32,7 +32,7 @@ def test_nodes_are_a_mapping_or_a_list_of_pairs(form: Any, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("use_uvloop", [False, True])
-def test_either_loop_serves(use_uvloop: bool, tmp_path: Path) -> None:
+def test_works_with_either_loop(use_uvloop: bool, tmp_path: Path) -> None:
     """And it is the one that was asked for."""
     with alone(tmp_path, use_uvloop=use_uvloop) as (requests, responses):
         requests.send(append_request(["a", "b"]))
@@ -42,7 +42,7 @@ def test_either_loop_serves(use_uvloop: bool, tmp_path: Path) -> None:
         assert type(requests._pair._loop).__module__.startswith("uvloop") == use_uvloop
 
 
-def test_bad_settings_raise_where_the_node_is_started(tmp_path: Path) -> None:
+def test_invalid_settings_raise_from_start(tmp_path: Path) -> None:
     """Not as a response, and not in the thread."""
     nodes = free_addresses(1)
     not_a_directory = tmp_path / "file"
@@ -96,7 +96,7 @@ def test_a_node_that_ended_leaves_no_thread(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("thing", [None, "a", ["a"], 1, append_request, Err(InvalidRequest("no request"))])
-def test_what_is_no_request_is_not_sent(thing: Any) -> None:
+def test_non_request_is_rejected(thing: Any) -> None:
     """It is a mistake of the program: raised where it is made, by its type."""
     with alone() as (requests, responses):
         with pytest.raises(TypeError, match="send takes an IndexRange or an AppendRequest, not "):
@@ -117,7 +117,7 @@ def test_what_is_no_request_is_not_sent(thing: Any) -> None:
     ],
     ids=lambda request: str(request)[:60],
 )
-def test_a_bad_request_is_answered_in_its_turn_and_does_not_stop_later_ones(request_: Any) -> None:
+def test_invalid_request_does_not_block_later_ones(request_: Any) -> None:
     """Nothing of it is appended, not even the entries that were sound; the node is not harmed."""
     with alone() as (requests, responses):
         requests.send(append_request(["before"]))
@@ -133,7 +133,7 @@ def test_a_bad_request_is_answered_in_its_turn_and_does_not_stop_later_ones(requ
 
 
 @pytest.mark.parametrize("entries", [5, object(), None])
-def test_entries_that_are_no_sequence_are_an_invalid_request(entries: Any) -> None:
+def test_non_sequence_entries_are_rejected(entries: Any) -> None:
     with alone() as (requests, responses):
         with pytest.raises(InvalidRequest):
             requests.send(append_request(entries))
@@ -141,7 +141,7 @@ def test_entries_that_are_no_sequence_are_an_invalid_request(entries: Any) -> No
         assert values(responses.recv(timeout=HANG_S)) == ["a"]
 
 
-def test_the_same_node_cannot_be_had_twice_from_one_directory(tmp_path: Path) -> None:
+def test_directory_cannot_be_opened_twice(tmp_path: Path) -> None:
     with alone(tmp_path) as (requests, responses):
         with pytest.raises(ConfigurationError, match=str(tmp_path)):
             RaftNode.start(1, free_addresses(1), entry_type=str, data_dir=tmp_path, settings=QUICK)
@@ -149,7 +149,7 @@ def test_the_same_node_cannot_be_had_twice_from_one_directory(tmp_path: Path) ->
         received(responses, 1)
 
 
-def test_the_parameters_are_those_of_a_node() -> None:
+def test_parameters_match_node() -> None:
     """One place to read about them; the exceptions are the channel's own, the simulator's, and what channels have no use for."""
     of_a_node = set(inspect.signature(Node.__init__).parameters)
     of_a_node -= {"self", "ports", "machine", "objects", "cancel_on_stop"}

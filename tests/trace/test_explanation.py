@@ -35,7 +35,7 @@ def test_a_stale_read_is_shown_with_the_write_that_it_missed() -> None:
     assert part == Part((late[0], late[1]), anything_before=True, beside=0)
 
 
-def test_what_nobody_wrote_is_shown_alone() -> None:
+def test_read_of_unwritten_value_is_shown_alone() -> None:
     """The explanation contains no writes, whatever was written and when."""
     read = op("get", 99, 500, 501)
     part = explained(*(op("put", n, 10 * n, 10 * n + 15) for n in range(40)), read)
@@ -50,14 +50,14 @@ def test_two_winners_of_one_swap_are_shown() -> None:
     )
 
 
-def test_a_part_with_appends_starts_at_the_beginning() -> None:
+def test_counterexample_with_appends_starts_at_beginning() -> None:
     """The result of an append depends on all earlier operations."""
     history = [op("append", "a", 1, 2), op("append", "b", 3, 4), op("get", "ba", 5, 6)]
     part = explained(*history, op("get", "ba", 7, 8))
     assert part == Part((history[2],), anything_before=False, beside=2)
 
 
-def test_what_is_linearizable_has_no_such_part() -> None:
+def test_linearizable_history_has_no_counterexample() -> None:
     assert smallest_part([op("put", 1, 1, 2), op("get", 1, 3, 4)]) is None
 
 
@@ -76,7 +76,7 @@ def is_explained(history: list[Operation], part: Part) -> bool:
     return False
 
 
-def test_a_read_that_began_before_the_part_may_have_been_over() -> None:
+def test_read_overlapping_start_of_counterexample() -> None:
     """The read is in progress when the part begins. A write that had returned by then may have taken effect after the read."""
     history = [
         op("put", "a", 6, 19),
@@ -89,7 +89,7 @@ def test_a_read_that_began_before_the_part_may_have_been_over() -> None:
     assert not is_explained(history, explained(*history))
 
 
-def test_a_read_that_ends_behind_the_part_may_see_what_comes_later() -> None:
+def test_read_overlapping_end_of_counterexample() -> None:
     history = [
         op("put", "a", 3, 4),
         op("get", "a", 6, 14),
@@ -101,7 +101,7 @@ def test_a_read_that_ends_behind_the_part_may_see_what_comes_later() -> None:
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=3, ci=10)))
-def test_a_part_contradicts_itself_whatever_else_happened(seed: int) -> None:
+def test_counterexample_fails_in_any_context(seed: int) -> None:
     """The test uses random histories.
 
     The part is not linearizable by itself, nor with any choice of the other writes. If the part allows earlier operations,

@@ -21,18 +21,18 @@ def is_linearizable(*history: Operation) -> bool:
     return verdict.ok
 
 
-def test_reads_see_what_was_written_before_them() -> None:
+def test_reads_see_earlier_writes() -> None:
     assert is_linearizable(op("get", None, 1, 2), op("put", 1, 3, 4), op("get", 1, 5, 6))
     assert not is_linearizable(op("put", 1, 1, 2), op("get", None, 3, 4))
     assert not is_linearizable(op("put", 1, 1, 2), op("put", 2, 3, 4), op("get", 1, 5, 6))
 
 
-def test_a_read_during_a_write_sees_either() -> None:
+def test_concurrent_read_sees_old_or_new_value() -> None:
     for read in (None, 1):
         assert is_linearizable(op("put", 1, 1, 10), op("get", read, 2, 3))
 
 
-def test_a_value_that_was_seen_is_not_unseen() -> None:
+def test_reads_are_monotonic() -> None:
     """Two reads follow each other during one write.
 
     If the first returns the new value and the second the old one, the second is stale.
@@ -41,7 +41,7 @@ def test_a_value_that_was_seen_is_not_unseen() -> None:
     assert not is_linearizable(op("put", 1, 1, 10), op("get", 1, 2, 3), op("get", None, 4, 5))
 
 
-def test_what_touches_in_time_counts_as_concurrent() -> None:
+def test_touching_intervals_are_concurrent() -> None:
     """One operation returned at time 2 and the other was called at time 2, so both orders are possible."""
     assert is_linearizable(op("put", 1, 1, 2), op("get", None, 2, 3))
 
@@ -66,7 +66,7 @@ def test_a_failed_write_has_no_effect() -> None:
     assert not is_linearizable(failed, op("get", 1, 3, 4))
 
 
-def test_an_unknown_read_says_nothing() -> None:
+def test_unknown_read_is_ignored() -> None:
     assert is_linearizable(op("get", 99, 1, None))
 
 
@@ -77,7 +77,7 @@ def test_a_swap_needs_the_old_value() -> None:
     assert is_linearizable(op("cas", [None, 1], 1, 2), op("get", 1, 3, 4))
 
 
-def test_two_swaps_of_one_value_do_not_both_hold() -> None:
+def test_conflicting_swaps_cannot_both_succeed() -> None:
     """This would be a lock that two clients hold at the same time."""
     put = op("put", 0, 1, 2)
     assert not is_linearizable(put, op("cas", [0, 1], 3, 9), op("cas", [0, 2], 4, 8))
@@ -145,7 +145,7 @@ def plainly(history: list[Operation]) -> bool:
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=4, ci=15)))
-def test_it_agrees_with_the_plain_definition(seed: int) -> None:
+def test_matches_brute_force_checker(seed: int) -> None:
     """The test uses thousands of small random histories. About half of them are linearizable."""
     chance = random.Random(seed)
     verdicts = []
@@ -186,7 +186,7 @@ def test_long_histories_with_many_unknown_outcomes_are_decided() -> None:
 # -- history files
 
 
-def test_a_history_is_read_as_it_was_written() -> None:
+def test_history_round_trip() -> None:
     history = [
         op("put", {"a": 1}, 1, 2),
         op("get", None, 3, None),
@@ -208,7 +208,7 @@ def test_a_history_is_read_as_it_was_written() -> None:
         '{"client":0,"op":"get","key":"x","value":1,"status":"ok","mismatch":true,"call_ns":1,"return_ns":2}',
     ],
 )
-def test_a_line_that_makes_no_sense_is_named(line: str) -> None:
+def test_invalid_line_is_reported(line: str) -> None:
     sound = '{"client":0,"op":"get","key":"x","value":null,"status":"ok","call_ns":1,"return_ns":2}'
     with pytest.raises(ValueError, match="line 3"):
         list(load_history([sound, "", line]))

@@ -48,7 +48,7 @@ def test_a_trace_is_checked_like_its_run(lines: list[bytes]) -> None:
     assert verdict.steps + verdict.starts < len(lines)
 
 
-def test_the_order_of_fields_means_nothing(lines: list[bytes]) -> None:
+def test_field_order_is_irrelevant(lines: list[bytes]) -> None:
     """Sender and recipient of a message may write its fields in different orders."""
     chance = random.Random(1)
 
@@ -66,7 +66,7 @@ def test_the_order_of_fields_means_nothing(lines: list[bytes]) -> None:
     assert [dump_record(record) for record in load_trace(lines)] == lines
 
 
-def test_fields_that_nobody_knows_are_no_trouble(lines: list[bytes]) -> None:
+def test_unknown_fields_are_ignored(lines: list[bytes]) -> None:
     """They are part of the message, so sender and recipient must have the same."""
     more = [
         line.replace(b'"type":"AppendEntries"', b'"type":"AppendEntries","lease":{"ms":7}') for line in lines
@@ -80,7 +80,7 @@ def test_fields_that_nobody_knows_are_no_trouble(lines: list[bytes]) -> None:
     assert (refused.line, refused.violation.rule) == (place + 1, "Network")
 
 
-def test_every_rule_says_what_is_allowed() -> None:
+def test_every_rule_has_description() -> None:
     """This applies to every rule that a violation can contain. There are no unused rules."""
     source = "".join(
         inspect.getsource(module) for module in (specification, log_rules, message_rules, servers)
@@ -147,7 +147,7 @@ ENTRIES = {"type": "AppendEntries", "term": 1, "prev_log_index": 0, "prev_log_te
         ('{"type":"step"' + ',"x":' + "[" * 100_000, "."),
     ],
 )
-def test_what_cannot_be_so_is_refused_with_its_line(line: str, why: str) -> None:
+def test_invalid_record_reports_line(line: str, why: str) -> None:
     with pytest.raises(ValueError, match=f"^line 2: .*{why}"):
         check_trace([HEADER, line])
 
@@ -159,7 +159,7 @@ def test_a_header_names_each_voter_once(header: str) -> None:
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=150, ci=300)))
-def test_a_trace_that_was_tampered_with_is_allowed_refused_or_no_trace(seed: int, lines: list[bytes]) -> None:
+def test_fuzz_trace(seed: int, lines: list[bytes]) -> None:
     """A value is changed, removed or duplicated. No other error occurs, and the check always ends."""
     chance = random.Random(seed)
     changed = lines[: chance.randrange(20, 400)]

@@ -86,7 +86,7 @@ def test_a_trace_from_a_file_is_checked_like_the_run_itself() -> None:
         ),
     ],
 )
-def test_a_trace_that_cannot_be_read_says_where(lines: list[str], why: str) -> None:
+def test_malformed_trace_reports_position(lines: list[str], why: str) -> None:
     with pytest.raises(ValueError, match=why):
         list(load_trace(lines))
 
@@ -368,7 +368,7 @@ def right(seed: int) -> list[Record]:
 
 
 @pytest.mark.parametrize("tamper", TAMPERINGS, ids=lambda tamper: tamper.__name__)
-def test_it_refuses(tamper: Callable[[list[Record]], None]) -> None:
+def test_invalid_steps_are_rejected(tamper: Callable[[list[Record]], None]) -> None:
     """The test uses the first trace in which the change is possible."""
     for records in map(right, range(3, 13)):
         tampered = copy.deepcopy(records)
@@ -384,7 +384,7 @@ def test_it_refuses(tamper: Callable[[list[Record]], None]) -> None:
     pytest.fail("no trace has a place for it")
 
 
-def test_a_leader_of_an_earlier_term_need_not_hold_what_was_committed_since() -> None:
+def test_stale_leader_may_lack_later_commits() -> None:
     """Its votes were delayed for a long time. It leads for a moment in an earlier term and lacks the newest entry."""
     led: set[tuple[int, int]] = set()
 
@@ -415,7 +415,7 @@ def test_a_leader_of_an_earlier_term_need_not_hold_what_was_committed_since() ->
         assert cluster.values(late) == ["since"]
 
 
-def test_6_4_1_a_lease_may_answer_a_copy_of_a_question_before_a_round_confirms_the_first() -> None:
+def test_6_4_1_lease_may_answer_duplicate_read_first() -> None:
     """Over UDP a read request is repeated with the same key.
 
     Both responses are valid for the first copy, even if more entries were committed in between.

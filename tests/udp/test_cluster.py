@@ -76,7 +76,7 @@ def test_many_requests_at_once() -> None:
     run(scenario())
 
 
-def test_a_stopped_leader_is_followed_by_another_and_comes_back(tmp_path: Path) -> None:
+def test_stopped_leader_is_replaced_and_rejoins(tmp_path: Path) -> None:
     """It says goodbye; what it had not answered is neither lost nor doubled; started anew, it catches up."""
     nodes = free_addresses(3)
 
@@ -101,7 +101,7 @@ def test_a_stopped_leader_is_followed_by_another_and_comes_back(tmp_path: Path) 
     run(scenario())
 
 
-def test_a_leader_that_falls_silent_is_followed_by_another() -> None:
+def test_silent_leader_is_replaced() -> None:
     """As if its host had lost power, or its cable: no word that it goes, neither to it nor from it."""
     nodes = free_addresses(3)
     faults = Faults()
@@ -126,7 +126,7 @@ def test_a_leader_that_falls_silent_is_followed_by_another() -> None:
     run(scenario())
 
 
-def test_a_link_that_is_cut_one_way_is_no_link() -> None:
+def test_one_way_link_counts_as_down() -> None:
     """Node 1 does not hear node 2, which hears node 1: both know that they cannot talk; node 3 is between them."""
     nodes = free_addresses(3)
     faults = Faults()
@@ -149,7 +149,7 @@ def test_a_link_that_is_cut_one_way_is_no_link() -> None:
     run(scenario())
 
 
-def test_client_processes_come_over_tcp(tmp_path: Path) -> None:
+def test_clients_connect_over_tcp(tmp_path: Path) -> None:
     """At the same address; any node serves them, and another one when theirs has gone."""
     nodes = free_addresses(3)
 
@@ -182,7 +182,7 @@ def test_channels_work_over_udp() -> None:
     assert [entry.value for entry in answer.unwrap()] == ["a", "b"]
 
 
-def test_names_serve_as_addresses(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_host_names_as_addresses(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """They are looked up beside the loop; what is sent before that is lost, and sent again."""
     nodes = {id: ("localhost", port) for id, (_, port) in free_addresses(3).items()}
 
@@ -236,7 +236,7 @@ def has(node: Node[str], entry: Entry[str]) -> bool:
 # -- what is on the wire ---------------------------------------------------------------------------
 
 
-def test_a_person_can_read_what_nodes_say() -> None:
+def test_datagrams_are_human_readable() -> None:
     """JSON, with the ancestor's calls and the names of Figure 2; an entry is within a batch, as base64."""
     nodes = free_addresses(3)
     faults = Faults(recording=True)
@@ -339,7 +339,7 @@ def test_a_second_node_with_the_same_id_is_refused(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_an_address_in_use_is_said_so() -> None:
+def test_address_in_use_is_reported() -> None:
     """By a datagram socket alone; nothing stays open then, and the port can be used when it is free."""
     nodes = free_addresses(1)
 
@@ -355,7 +355,7 @@ def test_an_address_in_use_is_said_so() -> None:
     run(scenario())
 
 
-def test_a_caller_may_wait_as_long_as_it_likes() -> None:
+def test_very_long_timeout() -> None:
     """What a message says of the time that is left fits into it."""
     nodes = free_addresses(3)
 

@@ -55,7 +55,7 @@ def has(node: Node[str], index: int) -> bool:
     ids=["1 percent", "20 percent"],
 )
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
-def test_no_entry_is_lost_doubled_or_out_of_order(loss: float, count: int, seed: int, tmp_path: Path) -> None:
+def test_no_entry_is_lost_duplicated_or_reordered(loss: float, count: int, seed: int, tmp_path: Path) -> None:
     """As many come twice and as many late as are lost. All nodes and a client send; in the middle the leader stops."""
     nodes = free_addresses(3)
     faults = Faults(seed=seed, loss=loss, doubled=loss, late=loss)
@@ -92,7 +92,7 @@ def test_no_entry_is_lost_doubled_or_out_of_order(loss: float, count: int, seed:
 
 
 @pytest.mark.parametrize("loss", [0.01, 0.2])
-def test_conditional_appends_hold_once(loss: float) -> None:
+def test_conditional_appends_succeed_once(loss: float) -> None:
     """Three nodes add to a counter, each behind the entry that it read: a doubled append would be a lost count."""
     nodes = free_addresses(3)
     faults = Faults(seed=1, loss=loss, doubled=loss, late=loss)
@@ -122,7 +122,7 @@ def test_conditional_appends_hold_once(loss: float) -> None:
     run(scenario(), hang_s=4 * HANG_S)
 
 
-def test_reads_see_what_was_appended_before() -> None:
+def test_reads_see_earlier_appends() -> None:
     """At whichever node, however often a question is asked again."""
     nodes = free_addresses(3)
     faults = Faults(seed=2, loss=0.2, doubled=0.2, late=0.2)
@@ -138,7 +138,7 @@ def test_reads_see_what_was_appended_before() -> None:
     run(scenario(), hang_s=4 * HANG_S)
 
 
-def test_doubled_datagrams_alone_change_nothing() -> None:
+def test_duplicate_datagrams_are_harmless() -> None:
     """Every one of them, so that nobody can do without the session or a request's number."""
     nodes = free_addresses(3)
     faults = Faults(doubled=1.0)

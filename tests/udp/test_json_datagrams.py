@@ -29,7 +29,7 @@ def sent(content: Any, hears: bool = True) -> bytes:
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__name__)
 @pytest.mark.parametrize("number", [0, 1, NUMBER_MAX])
-def test_every_kind_of_message_arrives_as_it_was_sent(kind: type[Any], number: int) -> None:
+def test_message_round_trip(kind: type[Any], number: int) -> None:
     message = example(kind, number)
     assert decode_datagram(sent(message)).message() == message
 
@@ -43,7 +43,7 @@ def test_optional_members_may_be_missing(kind: type[Any]) -> None:
     assert decode_datagram(sent(message)).message() == message
 
 
-def test_a_datagram_is_one_json_text_with_the_papers_names() -> None:
+def test_datagram_is_json_with_field_names_of_paper() -> None:
     said = json.loads(sent(RequestVote(5, 2, 7, 4)))
     assert said["from"] == 2
     assert said["to"] == 1
@@ -58,7 +58,7 @@ def test_a_datagram_is_one_json_text_with_the_papers_names() -> None:
     }
 
 
-def test_the_introduction_is_the_handshakes() -> None:
+def test_datagram_carries_hello() -> None:
     datagram = decode_datagram(sent(None, hears=False))
     expected = msgspec.structs.replace(HELLO, host="192.0.2.1", port=7)
     assert datagram.hello(("192.0.2.1", 7)) == expected
@@ -67,7 +67,7 @@ def test_the_introduction_is_the_handshakes() -> None:
     assert datagram.refusal() is None
 
 
-def test_a_refusal_arrives_as_it_was_sent() -> None:
+def test_refusal_round_trip() -> None:
     refusal = Refusal("cluster", "belongs to another cluster")
     datagram = decode_datagram(sent(refusal))
     assert datagram.refusal() == refusal
@@ -81,7 +81,7 @@ def test_control_characters_in_a_refusal_are_not_shown() -> None:
 
 
 @pytest.mark.parametrize("entry_bytes", [0, 1, 2, 3])
-def test_as_much_as_a_leader_sends_fits_in_one_datagram(entry_bytes: int) -> None:
+def test_largest_message_fits_datagram(entry_bytes: int) -> None:
     """One batch of the largest size, or as many small ones: base64 rounds each up. With the longest numbers."""
     size_bytes = HEADER_BYTES + 4 + entry_bytes
     for batches in (
@@ -109,7 +109,7 @@ def test_as_much_as_a_leader_sends_fits_in_one_datagram(entry_bytes: int) -> Non
 
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__name__)
 @pytest.mark.parametrize("number", [-1, NUMBER_MAX + 1, 10**40])
-def test_numbers_that_no_disk_format_holds_are_refused(kind: type[Any], number: int) -> None:
+def test_out_of_range_numbers_are_rejected(kind: type[Any], number: int) -> None:
     said = json.loads(sent(example(kind, 1)))
     del said["checksum"]
     for name, value in said["message"].items():
@@ -129,7 +129,7 @@ def test_a_damaged_batch_is_refused_even_under_a_right_checksum() -> None:
         decode_datagram(with_checksum(json.dumps(said))).message()
 
 
-def test_what_a_later_version_adds_is_passed_over() -> None:
+def test_later_additions_are_ignored() -> None:
     """Its envelope is understood, so that its version can be judged; its message is decoded only then."""
     said = json.loads(sent(RequestVote(5, 2, 7, 4)))
     del said["checksum"]
@@ -142,7 +142,7 @@ def test_what_a_later_version_adds_is_passed_over() -> None:
         datagram.message()
 
 
-def test_every_flipped_bit_is_noticed() -> None:
+def test_bit_flips_are_detected() -> None:
     data = sent(ProposeRejected(5, 2, 7, "mismatch", False, 3, 4))
     for place in range(8 * len(data)):
         flipped = bytearray(data)
@@ -157,7 +157,7 @@ def all_of(datagram: Datagram) -> None:
     datagram.message()
 
 
-def test_whatever_stands_under_a_right_checksum_is_decoded_or_a_protocol_error() -> None:
+def test_fuzz_with_valid_checksum() -> None:
     chance = random.Random(1)
     junk: list[Any] = [
         None,

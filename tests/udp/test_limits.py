@@ -19,7 +19,7 @@ LARGEST = UDP_BATCH_BYTES_MAX - HEADER_BYTES - 4
 """The largest entry: alone in a batch of 44 KiB."""
 
 
-def test_the_largest_batch_reaches_every_node_and_a_byte_more_is_refused() -> None:
+def test_batch_size_limit_is_exact() -> None:
     """Through the leader and through those that pass it on."""
     nodes = free_addresses(3)
 
@@ -54,7 +54,7 @@ def test_requests_that_fit_alone_are_not_refused_together() -> None:
 
 
 @pytest.mark.parametrize("leading", [True, False])
-def test_a_client_is_told_of_the_limit(leading: bool) -> None:
+def test_client_gets_size_limit_error(leading: bool) -> None:
     """It cannot know what the cluster's transport is; whichever node it talks to says so, and it goes on."""
     nodes = free_addresses(3)
 

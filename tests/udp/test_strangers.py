@@ -117,9 +117,7 @@ async def in_bursts(one: Host, datagrams: list[bytes], node: NodeId = 1) -> None
 
 
 @pytest.mark.parametrize("as_member", [False, True], ids=["from anywhere", "from a member's address"])
-def test_random_datagrams_are_counted_and_nothing_else(
-    as_member: bool, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_random_datagrams_are_counted_and_dropped(as_member: bool, caplog: pytest.LogCaptureFixture) -> None:
     """Bytes, JSON of other things, nothing at all, and as much as a datagram holds."""
     chance = random.Random(1)
 
@@ -146,7 +144,7 @@ def test_random_datagrams_are_counted_and_nothing_else(
     assert len(complaints(caplog.records)) <= 2
 
 
-def test_what_was_valid_before_it_was_changed_is_counted_and_nothing_else() -> None:
+def test_mutated_datagrams_are_counted_and_dropped() -> None:
     """Real datagrams of the nodes, sent on with a flipped bit, a part cut off or put in twice."""
     faults = Faults(recording=True)
     nodes = free_addresses(3)
@@ -175,7 +173,7 @@ def test_what_was_valid_before_it_was_changed_is_counted_and_nothing_else() -> N
     run(scenario())
 
 
-def test_whatever_stands_under_a_right_checksum_and_a_members_name() -> None:
+def test_fuzz_with_valid_checksum_and_member_id() -> None:
     """From the member's own address, in its cluster's name: kinds and numbers at random. It may be heard, as that member
     would be; it must not stop a node or make it append."""
     chance = random.Random(3)
@@ -234,7 +232,7 @@ def test_whatever_stands_under_a_right_checksum_and_a_members_name() -> None:
     ],
     ids=["newer", "older", "cluster", "list", "entry type", "to", "self", "no member", "nobody", "store"],
 )
-def test_who_does_not_belong_is_told_so_and_not_listened_to(
+def test_foreign_peer_gets_refusal(
     fields: dict[str, Any], code: str, says: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A vote in a far term under it is not looked at. It is answered at most every half second, and logged once."""
@@ -269,7 +267,7 @@ async def stores_of_both(node: Node[str]) -> None:
     await eventually("the log names both stores", known)
 
 
-def test_a_member_that_speaks_from_another_address_is_refused() -> None:
+def test_member_at_wrong_address_is_refused() -> None:
     """There is no connection to tell two senders apart."""
 
     async def scenario() -> None:
@@ -315,7 +313,7 @@ def counted(node: Node[str], refused: int) -> bool:
     return counters(node).refused == refused
 
 
-def test_a_refusal_from_anybody_has_no_effect() -> None:
+def test_unsolicited_refusal_is_ignored() -> None:
     """It is shown if it comes from a member's address, and counted otherwise; links stay as they are."""
 
     async def scenario() -> None:
@@ -334,7 +332,7 @@ def test_a_refusal_from_anybody_has_no_effect() -> None:
     run(scenario())
 
 
-def test_a_message_of_the_last_of_all_terms_stops_nobody() -> None:
+def test_maximum_term_stops_no_node() -> None:
     """A member that lies: it is heard as what it says it is, and a message that no correct peer sends is counted."""
     nodes = free_addresses(3)
 
@@ -354,7 +352,7 @@ def test_a_message_of_the_last_of_all_terms_stops_nobody() -> None:
     run(scenario())
 
 
-def test_a_node_that_stops_listens_to_nobody() -> None:
+def test_stopping_node_ignores_datagrams() -> None:
     """Datagrams that arrive while it closes its log find it gone."""
     nodes = free_addresses(3)
 

@@ -16,7 +16,7 @@ from totora import Client, Node, NodeStatus, OutcomeUnknown, Unavailable
 TCP = dataclasses.replace(UDP, transport="tcp")
 
 
-def test_a_node_with_another_transport_is_refused_and_the_others_go_on(
+def test_transport_mismatch_excludes_only_that_node(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """Each side shows the reason; a client reaches all three, for clients come over TCP to either."""

@@ -15,7 +15,7 @@ def test_the_guide_lists_all_edits():
 
 
 @pytest.mark.parametrize(("name", "record", "how"), CASES[:: by_level(quick=13, ci=1)])
-def test_outcome(name, record, how):
+def test_edit_has_documented_outcome(name, record, how):
     assert SITUATIONS[how](EDITS[name].releases(record)) == documented()[name][how]
 
 

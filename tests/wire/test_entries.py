@@ -75,7 +75,7 @@ def codec_of(entry_type: Any) -> EntryCodec[Any]:
 
 @given(st.text(st.characters(codec="utf-8")))
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_text_is_utf_8_as_it_is(text: str) -> None:
+def test_text_is_plain_utf8(text: str) -> None:
     codec = codec_of(str)
     assert codec.encode(text) == text.encode()
     assert codec.decode(codec.encode(text)) == text
@@ -83,7 +83,7 @@ def test_text_is_utf_8_as_it_is(text: str) -> None:
 
 @given(st.binary())
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_bytes_are_as_they_are(data: bytes) -> None:
+def test_bytes_are_unchanged(data: bytes) -> None:
     codec = codec_of(bytes)
     assert codec.encode(data) == data
     assert codec.decode(memoryview(data)) == data
@@ -111,14 +111,14 @@ def test_bytes_are_as_they_are(data: bytes) -> None:
     ],
     ids=str,
 )
-def test_an_entry_comes_back(entry_type: Any, entry: Any) -> None:
+def test_entry_round_trip(entry_type: Any, entry: Any) -> None:
     codec = codec_of(entry_type)
     payload = codec.encode(entry)
     assert codec.decode(payload) == entry
     assert codec.decode(memoryview(payload)) == entry
 
 
-def test_an_entry_outlives_the_bytes_that_it_came_in() -> None:
+def test_entry_outlives_input_buffer() -> None:
     buffer = bytearray(b"entry")
     entries = [codec_of(kind).decode(memoryview(buffer)) for kind in (str, bytes)]
     buffer[:] = b"xxxxx"
@@ -217,13 +217,13 @@ def test_a_value_of_another_type_is_refused(entry_type: Any, entry: Any) -> None
         "no such time",
     ],
 )
-def test_bytes_of_another_type_raise_value_error_alone(entry_type: Any, payload: bytes) -> None:
+def test_wrong_payload_type_raises_value_error(entry_type: Any, payload: bytes) -> None:
     """Who appended them may have meant harm: a reader gets `DecodeFailed`, which is made of this one."""
     with pytest.raises(ValueError, match=r"."):
         codec_of(entry_type).decode(payload)
 
 
-def test_random_payloads_decode_or_raise_value_error_and_nothing_else() -> None:
+def test_fuzz_payloads() -> None:
     """Random bytes, and sound MessagePack of anything, for types of all kinds."""
     chance = random.Random(1)
     codecs = [
@@ -259,7 +259,7 @@ def test_a_type_that_msgspec_does_not_know_is_refused(entry_type: Any) -> None:
         codec_of(entry_type)
 
 
-def test_the_fingerprint_tells_types_apart() -> None:
+def test_fingerprint_distinguishes_types() -> None:
     types = (str, bytes, int, float, dict, list[int], list[Point], Point, Set, Delete, Command, ANYTHING)
     fingerprints = [codec_of(kind).fingerprint for kind in types]
     assert len(set(fingerprints)) == len(types)
@@ -267,7 +267,7 @@ def test_the_fingerprint_tells_types_apart() -> None:
     assert codec_of(Delete).fingerprint != codec_of(Grown).fingerprint, "a member more is another type"
 
 
-def test_the_fingerprint_is_that_of_every_process() -> None:
+def test_fingerprint_is_stable_across_processes() -> None:
     """What members compare must not depend on a hash seed, nor on when the type was made."""
     assert codec_of(str).fingerprint.hex() == "1f95a31927304ce8c8102dba582351e1"
     assert codec_of(bytes).fingerprint.hex() == "9ab366ad455508d5f47b0128d7d243a2"

@@ -53,7 +53,7 @@ def said(hello: Hello, acceptor: Local) -> str | None:
     return answer.text if isinstance(answer, Refusal) else None
 
 
-def test_only_what_is_on_the_wire_counts() -> None:
+def test_only_wire_format_is_compared() -> None:
     documented = types(command("Shop.take", ("sku", str), ("count", int), doc="Take some."), ADD)
     acceptor = node(1, types(TAKE, ADD))
     assert documented.fingerprint != acceptor.types.fingerprint
@@ -101,7 +101,7 @@ def test_a_release_of_totora_may_add_commands_to_its_own_objects() -> None:
     assert said(node(2, types(TAKE)).hello("control", 1), node(1, newer)) is None
 
 
-def test_the_first_release_is_let_in_by_the_fingerprint_of_the_directory() -> None:
+def test_first_release_is_accepted_by_stored_fingerprint() -> None:
     """This Python may compute another one."""
     acceptor = node(1, types(TAKE), fingerprint=b"of the cluster")
     hello = node(2, types(TAKE)).hello("control", 1)
@@ -121,14 +121,14 @@ def test_a_new_directory_takes_the_fingerprint_of_a_peer() -> None:
     assert said(of_first_release(peer, b""), acceptor) is not None
 
 
-def test_a_client_without_types_is_let_in() -> None:
+def test_untyped_client_is_accepted() -> None:
     hello = node(2, EntryTypes(b"")).hello("client", 1)
     assert isinstance(judge(hello, node(1, types(TAKE)), None), Welcome)
 
 
 @pytest.mark.parametrize("name", ["x" * 300, "\u4e2d" * 300, "a\nb\x1b[31m"])
 @pytest.mark.parametrize("count", [1, COMMANDS_NAMED_MAX, COMMANDS_NAMED_MAX + 1])
-def test_a_handshake_has_room_for_any_program(name: str, count: int) -> None:
+def test_any_program_fits_in_handshake(name: str, count: int) -> None:
     """In any script, and without what a terminal would obey."""
     commands = [command(f"{name}.{number}", ("text", str)) for number in range(count)]
     acceptor, other = node(1, types(*commands)), node(2, types(TAKE))

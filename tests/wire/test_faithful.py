@@ -95,7 +95,7 @@ COMMAND: Final[Any] = Put | Delete
         (Meeting, Meeting(every_day_at=dt.time(9, tzinfo=PARIS)), "would arrive without it"),
     ],
 )  # fmt: skip
-def test_what_would_get_lost_is_refused(entry_type: Any, entry: Any, said: str) -> None:
+def test_lossy_values_are_rejected(entry_type: Any, entry: Any, said: str) -> None:
     with pytest.raises(InvalidRequest) as raised:
         EntryCodec(entry_type).encode(entry)
     assert said in str(raised.value)
@@ -114,7 +114,7 @@ def test_what_would_get_lost_is_refused(entry_type: Any, entry: Any, said: str) 
         (Any, Dog("rex")),
     ],
 )
-def test_what_arrives_is_let_through(entry_type: Any, entry: Any) -> None:
+def test_lossless_values_are_accepted(entry_type: Any, entry: Any) -> None:
     codec = EntryCodec[Any](entry_type)
     arrived = codec.decode(codec.encode(entry))
     assert msgspec.to_builtins(arrived) == msgspec.to_builtins(entry)

@@ -42,7 +42,7 @@ def refused(data: bytes, limit: int = FRAME_BYTES_MAX) -> str:
 
 @pytest.mark.parametrize("header", [b"", b"h", b"header" * 50])
 @pytest.mark.parametrize("blob", [(), (b"",), (b"b",), (b"blob" * 50, b"", b"more")])
-def test_a_frame_comes_back_wherever_it_is_cut(header: bytes, blob: tuple[bytes, ...]) -> None:
+def test_frame_can_be_split_anywhere(header: bytes, blob: tuple[bytes, ...]) -> None:
     data = b"".join(frame(header, blob))
     expected = [(header, b"".join(blob))]
     for cut in range(len(data) + 1):
@@ -50,7 +50,7 @@ def test_a_frame_comes_back_wherever_it_is_cut(header: bytes, blob: tuple[bytes,
         assert frames_of(reader, data[:cut]) + frames_of(reader, data[cut:]) == expected
 
 
-def test_frames_that_arrive_together_come_one_by_one() -> None:
+def test_coalesced_frames_are_separated() -> None:
     """Three and a half frames in one piece, then the other half with a whole one behind it."""
     data = [b"".join(frame(b"header %d" % n, [b"blob" * n])) for n in range(5)]
     stream = b"".join(data)
@@ -61,7 +61,7 @@ def test_frames_that_arrive_together_come_one_by_one() -> None:
     assert [header for header, _ in frames_of(reader, stream[cut:])] == [b"header 3", b"header 4"]
 
 
-def test_the_limit_may_rise_between_two_frames_of_one_piece() -> None:
+def test_limit_can_rise_within_one_chunk() -> None:
     """A peer may send at once what it says behind its Hello: the handshake's limit does not hold for that."""
     small, large = b"".join(frame(b"hello")), b"".join(frame(b"message", [bytes(4_096)]))
     reader = FrameReader(HANDSHAKE_BYTES_MAX)
@@ -122,7 +122,7 @@ def test_a_header_longer_than_its_frame_is_refused() -> None:
     assert "header of 4,294,967,295 bytes" in refused(PREFIX.pack(0, 0xFFFF_FFFF, 0))
 
 
-def test_an_unfinished_frame_costs_what_arrived_of_it() -> None:
+def test_partial_frame_uses_only_received_bytes() -> None:
     """A stranger announces all that is allowed and sends nearly nothing."""
     reader = FrameReader(FRAME_BYTES_MAX)
     tracemalloc.start()
@@ -140,7 +140,7 @@ def test_a_wrong_checksum_is_refused() -> None:
         assert "checksum" in refused(PREFIX.pack(len(header), len(header), checksum) + header)
 
 
-def test_a_frame_that_ends_early_is_no_frame() -> None:
+def test_truncated_frame_is_not_delivered() -> None:
     """A stream that breaks within a frame delivers nothing of it."""
     data = framed(SAMPLES[2])
     for end in range(len(data)):
@@ -171,13 +171,13 @@ def greets_or_is_refused(header: bytes) -> None:
             continue
 
 
-def test_random_bytes_are_refused_and_nothing_else() -> None:
+def test_fuzz_bytes() -> None:
     chance = random.Random(1)
     for _ in range(FRAMES):
         assert decodes_or_is_refused(chance.randbytes(chance.randrange(200))) == []
 
 
-def test_random_frames_decode_or_are_refused_and_nothing_else() -> None:
+def test_fuzz_frames() -> None:
     """Sound lengths and checksums around random bytes: they get as far as the decoder."""
     chance = random.Random(2)
     for _ in range(FRAMES):
@@ -186,7 +186,7 @@ def test_random_frames_decode_or_are_refused_and_nothing_else() -> None:
         greets_or_is_refused(header)
 
 
-def test_random_values_decode_or_are_refused_and_nothing_else() -> None:
+def test_fuzz_values() -> None:
     """Sound MessagePack with a tag that is known, in which anything may stand anywhere."""
     chance = random.Random(3)
     tags = [*range(1, 6), *range(16, 26), *range(32, 38), 64, 65, 66]
@@ -199,7 +199,7 @@ def test_random_values_decode_or_are_refused_and_nothing_else() -> None:
     assert arrived > FRAMES // 1_000, "some of it is sound: else this test tries nothing"
 
 
-def test_random_bits_behind_a_sound_checksum_decode_or_are_refused_and_nothing_else() -> None:
+def test_fuzz_bit_flips_with_valid_checksum() -> None:
     """Valid messages with some bits flipped, but for the checksum of the header, which fits."""
     chance = random.Random(4)
     arrived = 0

@@ -263,21 +263,21 @@ def test_the_golden_bytes_are_those_of_version_1() -> None:
 
 
 @pytest.mark.parametrize("sample", SAMPLES, ids=named)
-def test_a_message_is_these_bytes(sample: Any) -> None:
+def test_message_bytes(sample: Any) -> None:
     golden = bytes.fromhex(MESSAGES[named(sample)])
     assert framed(sample).hex() == golden.hex()
     assert receive(golden) == [sample]
 
 
 @pytest.mark.parametrize("sample", HANDSHAKES, ids=named)
-def test_a_greeting_is_these_bytes(sample: Hello | Welcome | Refusal) -> None:
+def test_handshake_bytes(sample: Hello | Welcome | Refusal) -> None:
     golden = bytes.fromhex(GREETINGS[named(sample)])
     assert b"".join(encode_handshake(sample)).hex() == golden.hex()
     decode = decode_hello if isinstance(sample, Hello) else decode_answer
     assert [decode(header) for header, _ in FrameReader(HANDSHAKE_BYTES_MAX).feed(golden)] == [sample]
 
 
-def test_what_lacks_later_fields_is_understood() -> None:
+def test_missing_later_fields_are_accepted() -> None:
     """Fields are added at the end, with what their absence means."""
     (report,) = receive(bytes.fromhex(EARLIER["StatusReport"]))
     assert isinstance(report, StatusReport)
@@ -296,7 +296,7 @@ def test_what_lacks_later_fields_is_understood() -> None:
 
 
 @pytest.mark.parametrize("name", BEFORE_MACHINE_VERSIONS)
-def test_who_tells_of_no_machine_knows_the_first_version_of_any(name: str) -> None:
+def test_machine_version_defaults_to_first(name: str) -> None:
     (sample,) = (sample for sample in HANDSHAKES if named(sample) == name)
     ((header, _),) = FrameReader(HANDSHAKE_BYTES_MAX).feed(bytes.fromhex(BEFORE_MACHINE_VERSIONS[name]))
     decode = decode_hello if isinstance(sample, Hello) else decode_answer
@@ -315,7 +315,7 @@ def without_commands(sample: Any) -> Any:
     return replace(sample, commands=None) if isinstance(sample, Hello) else sample
 
 
-def test_who_does_not_say_that_it_awaits_commits_does_not() -> None:
+def test_awaiting_commits_defaults_to_false() -> None:
     (sample,) = (sample for sample in SAMPLES if isinstance(sample, AppendAccepted))
     assert receive(bytes.fromhex("0600000006000000d04ef014951404010a0c")) == [sample]
     assert not sample.awaits_commit
@@ -342,7 +342,7 @@ def without_lease(message: Any) -> Any:
 
 
 @pytest.mark.parametrize("name", BEFORE_LEASES)
-def test_what_knows_of_no_leases_asks_for_none(name: str) -> None:
+def test_lease_defaults_to_off(name: str) -> None:
     """It is understood, and means what it meant."""
     (sample,) = (sample for sample in SAMPLES if named(sample) == name)
     assert receive(bytes.fromhex(BEFORE_LEASES[name])) == [without_lease(sample)]

@@ -84,7 +84,7 @@ def code(answer: Welcome | Refusal | None) -> str:
 
 @pytest.mark.parametrize("role", ROLES)
 @pytest.mark.parametrize("clusters", [(CLUSTER, CLUSTER), (CLUSTER, None), (None, CLUSTER), (None, None)])
-def test_a_member_is_let_in(role: StreamRole, clusters: tuple[bytes | None, bytes | None]) -> None:
+def test_member_is_accepted(role: StreamRole, clusters: tuple[bytes | None, bytes | None]) -> None:
     """Whether or not the cluster has a name already, at either end."""
     mine, its = clusters
     acceptor = local(1, cluster_id=mine, known=frozenset((1, 2)))
@@ -92,7 +92,7 @@ def test_a_member_is_let_in(role: StreamRole, clusters: tuple[bytes | None, byte
     assert answer == Welcome(1, mine, 1, store(1), 4, 9)
 
 
-def test_a_client_that_knows_nothing_is_let_in() -> None:
+def test_new_client_is_accepted() -> None:
     stranger = Hello("totora", 1, 1, "client", None, b"", 0, b"", 0, b"", "", 0, None)
     assert isinstance(judge(stranger, local(), None), Welcome)
 
@@ -107,12 +107,12 @@ def test_another_protocol_version_is_refused(role: StreamRole, versions: tuple[i
     assert code(judge(hello, local(), None)) == "version"
 
 
-def test_version_ranges_that_overlap_agree_on_the_highest_of_both() -> None:
+def test_highest_common_version_is_chosen() -> None:
     hello = changed(local(2).hello("control", 1), version_min=0, version_max=VERSION_MAX + 9)
     assert judge(hello, local(), None) == local().welcome(VERSION_MAX)
 
 
-def test_the_version_is_judged_before_anything_else() -> None:
+def test_version_is_checked_first() -> None:
     """Nothing else in the Hello means for sure what it means here."""
     hello = changed(
         local(7, cluster_id=OTHER, types=NodeTypes(b"x")).hello("control", 5), version_min=2, version_max=2
@@ -121,7 +121,7 @@ def test_the_version_is_judged_before_anything_else() -> None:
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_who_wants_another_node_is_refused(role: StreamRole) -> None:
+def test_wrong_target_node_is_refused(role: StreamRole) -> None:
     """The addresses in somebody's list are mixed up."""
     assert code(judge(local(2).hello(role, 3), local(), None)) == "address"
 
@@ -133,7 +133,7 @@ def test_another_cluster_is_refused(role: StreamRole) -> None:
 
 @pytest.mark.parametrize("role", PEER_ROLES)
 @pytest.mark.parametrize("clusters", [(CLUSTER, None), (None, CLUSTER), (None, None)])
-def test_another_list_is_refused_while_one_of_both_knows_no_cluster(
+def test_list_mismatch_is_refused_before_bootstrap(
     role: StreamRole, clusters: tuple[bytes | None, bytes | None]
 ) -> None:
     mine, its = clusters
@@ -141,7 +141,7 @@ def test_another_list_is_refused_while_one_of_both_knows_no_cluster(
     assert code(judge(hello, local(cluster_id=mine), None)) == "list"
 
 
-def test_once_both_know_the_cluster_the_first_list_does_not_count() -> None:
+def test_list_is_ignored_after_bootstrap() -> None:
     """Members come and go; the lists with which nodes were first started differ then."""
     hello = local(2, members=(1, 2)).hello("control", 1)
     assert isinstance(judge(hello, local(), None), Welcome)
@@ -173,7 +173,7 @@ def test_a_node_with_this_nodes_own_id_is_refused(role: StreamRole, to: int | No
 
 @pytest.mark.parametrize("role", PEER_ROLES)
 @pytest.mark.parametrize("id", [4, 0, -1, (1 << 64) - 1])
-def test_who_is_no_member_is_refused(role: StreamRole, id: int) -> None:
+def test_non_member_is_refused(role: StreamRole, id: int) -> None:
     hello = changed(local(2).hello(role, 1), node_id=id)
     assert code(judge(hello, local(), None)) == "member"
 
@@ -210,7 +210,7 @@ def test_a_clients_certificate_need_not_name_a_node() -> None:
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_any_hello_gets_an_answer_that_arrives(role: StreamRole) -> None:
+def test_any_hello_gets_decodable_response(role: StreamRole) -> None:
     """Whatever its fields say: judging raises nothing, and the answer fits into the handshake's limit."""
 
     @settings(max_examples=EXAMPLES, deadline=None)
@@ -226,7 +226,7 @@ def test_any_hello_gets_an_answer_that_arrives(role: StreamRole) -> None:
 
 
 @pytest.mark.parametrize("field", ["cluster_id", "list_hash", "store_id", "fingerprint"])
-def test_a_long_name_is_no_name(field: str) -> None:
+def test_overlong_name_is_rejected(field: str) -> None:
     """A refusal quotes it: it must not grow beyond what the other end takes."""
     hello = changed(local(2).hello("control", 1), **{field: b"x" * 64})
     (header,) = headers(hello)
@@ -298,13 +298,13 @@ def headers(message: Hello | Welcome | Refusal) -> list[memoryview]:
 
 @given(any_message(Hello))
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_every_hello_of_this_protocol_comes_back(hello: Hello) -> None:
+def test_hello_round_trip(hello: Hello) -> None:
     hello = changed(hello, magic="totora")
     assert list(map(decode_hello, headers(hello))) == [hello]
 
 
 @pytest.mark.parametrize("kind", [Welcome, Refusal])
-def test_every_answer_comes_back(kind: type[Any]) -> None:
+def test_response_round_trip(kind: type[Any]) -> None:
     @settings(max_examples=EXAMPLES, deadline=None)
     @given(any_message(kind))
     def check(answer: Any) -> None:
@@ -333,7 +333,7 @@ def test_another_magic_is_refused(magic: str) -> None:
     ],
     ids=["nothing", "nil", "http", "tls", "nested lists", "nested maps", "a long list"],
 )
-def test_what_is_no_greeting_is_refused(data: bytes) -> None:
+def test_invalid_handshake_is_rejected(data: bytes) -> None:
     """A web browser, a TLS client where none is expected, and those who mean it."""
     for decode in (decode_hello, decode_answer):
         with pytest.raises(ProtocolError):
@@ -341,7 +341,7 @@ def test_what_is_no_greeting_is_refused(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("greeting", HANDSHAKES, ids=lambda greeting: type(greeting).__name__)
-def test_nesting_behind_the_last_field_is_refused(greeting: Hello | Welcome | Refusal) -> None:
+def test_nesting_after_last_field_is_rejected(greeting: Hello | Welcome | Refusal) -> None:
     """What a newer version may add is passed over, but not at any depth."""
     (header,) = headers(greeting)
     is_long = header[0] == 0xDC
@@ -353,7 +353,7 @@ def test_nesting_behind_the_last_field_is_refused(greeting: Hello | Welcome | Re
         decode(memoryview(opened + b"\x91" * 1_000_000 + b"\x00"))
 
 
-def test_a_hello_is_no_answer_and_an_answer_no_hello() -> None:
+def test_hello_and_response_are_not_interchangeable() -> None:
     """Nor is a message either of them."""
     hello, *answers = HANDSHAKES
     with pytest.raises(ProtocolError):
@@ -368,7 +368,7 @@ def test_a_hello_is_no_answer_and_an_answer_no_hello() -> None:
 
 
 @pytest.mark.parametrize("greeting", HANDSHAKES, ids=lambda greeting: type(greeting).__name__)
-def test_a_greeting_that_is_cut_or_followed_is_refused(greeting: Hello | Welcome | Refusal) -> None:
+def test_truncated_or_padded_handshake_is_rejected(greeting: Hello | Welcome | Refusal) -> None:
     (header,) = headers(greeting)
     decode = decode_hello if isinstance(greeting, Hello) else decode_answer
     for end in range(len(header)):
@@ -391,7 +391,7 @@ def test_a_field_of_a_wrong_type_is_refused(greeting: Hello | Welcome | Refusal)
                 decode(memoryview(msgspec.msgpack.encode(changed_fields)))
 
 
-def test_flipped_bits_are_judged_or_refused_and_nothing_else() -> None:
+def test_fuzz_bit_flips() -> None:
     """Greetings whose checksum fits although bits were flipped: whatever comes out of it gets an answer."""
     chance = random.Random(1)
     (header,) = headers(local(2).hello("control", 1))
@@ -407,7 +407,7 @@ def test_flipped_bits_are_judged_or_refused_and_nothing_else() -> None:
 # -- the list --------------------------------------------------------------------------------------
 
 
-def test_the_lists_hash_depends_on_the_ids_alone() -> None:
+def test_list_hash_depends_only_on_ids() -> None:
     assert hash_of_list([1, 2, 3]) == hash_of_list({3: "a", 1: "b", 2: "c"}) == hash_of_list((3, 2, 1))
     hashes = {hash_of_list(ids) for ids in ((1, 2, 3), (1, 2), (1, 23), (12, 3), (123,), (1, 2, 3, 4))}
     assert len(hashes) == 6
@@ -423,7 +423,7 @@ def stranger(**fields: object) -> Hello:
     return changed(hello, **fields)  # type: ignore[no-any-return]
 
 
-def test_who_knows_of_later_members_of_this_cluster_is_let_in() -> None:
+def test_peer_with_newer_membership_is_accepted() -> None:
     """A server takes entries from a leader of which it has never heard (thesis 4.1)."""
     assert isinstance(judge(stranger(), local(), None), Welcome)
     refusal = judge(stranger(membership=0), local(), None)
@@ -432,12 +432,12 @@ def test_who_knows_of_later_members_of_this_cluster_is_let_in() -> None:
 
 
 @pytest.mark.parametrize("cluster_id", [None, b"another cluster!"])
-def test_who_only_says_so_is_not(cluster_id: bytes | None) -> None:
+def test_newer_membership_requires_cluster_id(cluster_id: bytes | None) -> None:
     """It has to know which cluster that is."""
     assert isinstance(judge(stranger(cluster_id=cluster_id), local(), None), Refusal)
 
 
-def test_a_removed_member_is_told_that_it_was() -> None:
+def test_removed_member_is_notified() -> None:
     """And what to do about it."""
     node = local()
     removed = msgspec.structs.replace(node.configuration, removed=(9,), version=4)
@@ -446,7 +446,7 @@ def test_a_removed_member_is_told_that_it_was() -> None:
     assert refusal.text == "node 9 was removed from the cluster of node 1: stop it, or add it again"
 
 
-def test_a_node_that_waits_to_be_added_takes_only_who_has_added_it() -> None:
+def test_joining_node_accepts_only_cluster_that_added_it() -> None:
     """Whoever knows of a change may have; whoever knows of none has not."""
     waiting = replace(local(4, cluster_id=None), configuration=Configuration.unknown(), list_hash=b"")
     added = changed(local(1).hello("control", 4), membership=1)
@@ -456,7 +456,7 @@ def test_a_node_that_waits_to_be_added_takes_only_who_has_added_it() -> None:
     assert "node 4 waits to be added to a cluster, and that of node 1 has not added it" in refusal.text
 
 
-def test_a_directory_that_later_members_know_of_counts() -> None:
+def test_newer_membership_allows_new_directory() -> None:
     """It was removed and added anew under its id since, with another one, and this node is yet to hear of it."""
     behind = local(known=frozenset((2,)))
     welcome = changed(local(2).welcome(1), store_id=store(7))

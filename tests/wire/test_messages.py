@@ -69,7 +69,7 @@ def fields_of(sample: Any) -> list[Any]:
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=named)
-def test_every_message_comes_back(kind: type[Any]) -> None:
+def test_message_round_trip(kind: type[Any]) -> None:
     @settings(max_examples=EXAMPLES, deadline=None)
     @given(any_message(kind))
     def check(message: Any) -> None:
@@ -81,7 +81,7 @@ def test_every_message_comes_back(kind: type[Any]) -> None:
 
 
 @pytest.mark.parametrize("sample", SAMPLES, ids=named)
-def test_a_message_may_be_cut_anywhere(sample: Any) -> None:
+def test_message_can_be_split_anywhere(sample: Any) -> None:
     """At every byte boundary, and into single bytes."""
     data = framed(sample)
     for cut in range(len(data) + 1):
@@ -91,7 +91,7 @@ def test_a_message_may_be_cut_anywhere(sample: Any) -> None:
 
 @given(st.data())
 @settings(max_examples=EXAMPLES, deadline=None)
-def test_a_stream_may_be_cut_anywhere(data: st.DataObject) -> None:
+def test_stream_can_be_split_anywhere(data: st.DataObject) -> None:
     """All samples behind one another, cut at random: the same messages in the same order."""
     stream = b"".join(map(framed, SAMPLES))
     cuts = sorted(data.draw(st.lists(st.integers(0, len(stream)), max_size=12)))
@@ -107,7 +107,7 @@ def test_a_batch_is_not_encoded_again() -> None:
     assert len(header) < 64
 
 
-def test_a_message_outlives_the_bytes_that_it_came_in() -> None:
+def test_message_outlives_input_buffer() -> None:
     """The network reads the next bytes into the same buffer."""
     message = sample_of(AppendEntries)
     buffer = bytearray(b"".join(codec.encode(message)))
@@ -128,7 +128,7 @@ def eager_threads() -> Generator[None]:
         sys.setswitchinterval(interval)
 
 
-def test_nodes_in_threads_of_their_own_decode_at_the_same_time() -> None:
+def test_decoding_is_thread_safe() -> None:
     """Each thread gets its own message's batches, never another's (`totora.threads` runs a node per thread)."""
 
     def message(number: int) -> AppendEntries:
@@ -176,7 +176,7 @@ def test_an_unknown_tag_is_refused(tag: object) -> None:
 
 
 @pytest.mark.parametrize("greeting", HANDSHAKES, ids=named)
-def test_a_greeting_is_no_message(greeting: Any) -> None:
+def test_handshake_is_rejected_as_message(greeting: Any) -> None:
     with pytest.raises(ProtocolError):
         receive(b"".join(encode_handshake(greeting)))
 
@@ -194,7 +194,7 @@ def test_a_field_of_a_wrong_type_is_refused(sample: Any) -> None:
 
 
 @pytest.mark.parametrize("sample", SAMPLES, ids=named)
-def test_a_message_that_ends_early_is_refused(sample: Any) -> None:
+def test_truncated_message_is_rejected(sample: Any) -> None:
     """Cut anywhere, behind a sound checksum."""
     header, *batches = codec.encode(sample)
     header, blob = header[12:], b"".join(batches)
@@ -205,7 +205,7 @@ def test_a_message_that_ends_early_is_refused(sample: Any) -> None:
 
 
 @pytest.mark.parametrize("sample", SAMPLES, ids=named)
-def test_what_follows_a_message_is_refused(sample: Any) -> None:
+def test_trailing_data_is_rejected(sample: Any) -> None:
     """Behind the header, and behind the last batch: nothing is passed over in silence."""
     header, *batches = codec.encode(sample)
     header, blob = header[12:], b"".join(batches)
@@ -214,7 +214,7 @@ def test_what_follows_a_message_is_refused(sample: Any) -> None:
 
 
 @pytest.mark.parametrize("header", [b"", b"\xc1", b"\xc0", b"\x00", b"\x80", b"\x90", b"\xa1x", b"\x91\x01"])
-def test_what_is_no_header_is_refused(header: bytes) -> None:
+def test_invalid_header_is_rejected(header: bytes) -> None:
     refused(header)
 
 
@@ -222,7 +222,7 @@ def test_what_is_no_header_is_refused(header: bytes) -> None:
     "size",
     [None, -1, 1.0, "64", b"64", [64], {"a": 1}, msgspec.msgpack.Ext(1, b"1234"), True, 0, 63, 1 << 63],
 )
-def test_a_batch_is_named_by_its_size(size: object) -> None:
+def test_wrong_batch_size_is_rejected(size: object) -> None:
     batch = sample_of(AppendEntries).batches[0]
     assert isinstance(decoded(appending(len(batch.data)), batch.data), AppendEntries)
     refused(appending(size), batch.data)
@@ -253,9 +253,7 @@ def test_a_batch_with_a_flipped_bit_is_refused(kind: type[Any]) -> None:
     [(4, "<B", 0), (4, "<B", 2), (8, "<I", 1 << 31), (12, "<I", 0), (16, "<Q", 0), (24, "<Q", 0)],
     ids=["version 0", "version 2", "body_bytes", "count 0", "term 0", "first_index 0"],
 )
-def test_a_batch_with_a_sound_checksum_and_a_wrong_field_is_refused(
-    offset: int, form: str, value: int
-) -> None:
+def test_invalid_batch_with_valid_checksum_is_rejected(offset: int, form: str, value: int) -> None:
     data = bytearray(sample_of(AppendEntries).batches[1].data)
     struct.pack_into(form, data, offset, value)
     struct.pack_into("<I", data, 0, zlib.crc32(data[4:]))
@@ -271,7 +269,7 @@ def test_a_batch_of_an_unknown_kind_arrives() -> None:
 
 @pytest.mark.parametrize("opening", [b"\x91", b"\x81\x01", b"\xdd\x00\x00\x00\x01", b"\xdc\xff\xff"])
 @pytest.mark.parametrize("place", ["message", "batch", "beyond the last field"])
-def test_nesting_without_end_is_refused(opening: bytes, place: str) -> None:
+def test_deep_nesting_is_rejected(opening: bytes, place: str) -> None:
     """It ends the stream, not the stack."""
     deep = opening * 100_000
     header = {
@@ -285,7 +283,7 @@ def test_nesting_without_end_is_refused(opening: bytes, place: str) -> None:
 @pytest.mark.parametrize(
     "opening", [b"\xdd\xff\xff\xff\xff", b"\xdf\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff"]
 )
-def test_a_length_that_lies_costs_no_memory(opening: bytes) -> None:
+def test_false_length_allocates_nothing(opening: bytes) -> None:
     """Four thousand million batches, members or bytes, in a frame of some bytes."""
     refused(appending()[:-1] + opening)
     refused(appending()[:-1] + b"\x91" + opening)
@@ -293,13 +291,13 @@ def test_a_length_that_lies_costs_no_memory(opening: bytes) -> None:
 
 
 @pytest.mark.parametrize("number", [0, 127, 128, 1 << 16, 1 << 32, (1 << 63) - 1])
-def test_numbers_arrive_however_large(number: int) -> None:
+def test_large_numbers_round_trip(number: int) -> None:
     message = RequestVote(number, number, number, number)
     assert receive(framed(message)) == [message]
 
 
 @pytest.mark.parametrize("number", [1 << 64, -(1 << 63) - 1])
-def test_what_64_bits_do_not_hold_is_not_sent(number: int) -> None:
+def test_numbers_over_64_bits_are_rejected(number: int) -> None:
     with pytest.raises(OverflowError):
         codec.encode(RequestRead(number))
 
@@ -322,7 +320,7 @@ def test_a_reason_that_is_not_known_is_refused(reason: object) -> None:
     refused(header_of(37, 99, reason, "text"))
 
 
-def test_text_that_is_no_text_is_refused() -> None:
+def test_invalid_utf8_is_rejected() -> None:
     header = bytearray(header_of(37, 99, "invalid", "xy"))
     header[-2:] = b"\xff\xfe"
     refused(bytes(header))
@@ -355,7 +353,7 @@ def test_a_batch_shorter_than_its_header_is_refused() -> None:
     ],
     ids=named,
 )
-def test_an_error_crosses_the_wire(error: RaftError, member: Callable[[Any], object]) -> None:
+def test_error_round_trip(error: RaftError, member: Callable[[Any], object]) -> None:
     """A client raises what the node raised, with what the caller needs to go on."""
     (arrived,) = receive(framed(failure(1, error)))
     assert isinstance(arrived, RequestFailed)
@@ -367,7 +365,5 @@ def test_an_error_crosses_the_wire(error: RaftError, member: Callable[[Any], obj
 @pytest.mark.parametrize(
     ("error", "becomes"), [(NodeStopped(), Unavailable), (SessionExpired("gone"), OutcomeUnknown)], ids=named
 )
-def test_an_error_that_a_client_cannot_have_becomes_one_with_the_same_remedy(
-    error: RaftError, becomes: type[RaftError]
-) -> None:
+def test_server_only_error_maps_to_client_error(error: RaftError, becomes: type[RaftError]) -> None:
     assert type(error_of(failure(1, error))) is becomes

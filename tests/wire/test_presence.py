@@ -58,13 +58,13 @@ def hello(id: int = 2, store_id: bytes = b"s" * 16, types: NodeTypes = TYPE) -> 
     return seeking(Member(id, "b", 2, store_id), types)
 
 
-def test_it_is_these_bytes() -> None:
+def test_golden_bytes() -> None:
     """Nodes of two versions may look for each other."""
     assert b"".join(encode_presence(PRESENT)).hex() == GOLDEN
     assert read(bytes.fromhex(GOLDEN)) == PRESENT
 
 
-def test_who_looks_for_others_says_hello() -> None:
+def test_discovery_sends_hello() -> None:
     data = b"".join(encode_handshake(hello()))
     ((header, _),) = FrameReader(HANDSHAKE_BYTES_MAX).feed(data)
     assert decode_hello(header) == hello()
@@ -85,13 +85,13 @@ def test_the_longest_answer_fits_into_a_frame() -> None:
         (hello(4), "absent"),
     ],
 )
-def test_a_running_node_tells_what_its_cluster_says_of_who_asks(asking: Hello, you: str) -> None:
+def test_running_node_reports_membership_of_requester(asking: Hello, you: str) -> None:
     expected = Present(1, 1, b"1" * 16, "a", 1, founders=b"f" * 16, cluster_id=b"c" * 16, you=you)  # type: ignore[arg-type]
     assert present_of(local(), asking, None) == expected
     assert expected.has_cluster
 
 
-def test_who_does_not_belong_there_is_told_so() -> None:
+def test_foreign_peer_gets_refusal() -> None:
     assert present_of(local(), hello(types=NodeTypes(b"o" * 16)), None) == Refusal(
         "entry_type", "node 2 has another entry type than node 1: give all the same"
     )
@@ -106,7 +106,7 @@ def test_who_does_not_belong_there_is_told_so() -> None:
     assert refused == judge(newer, local(), None)
 
 
-def test_a_digest_tells_lists_apart_and_not_their_order() -> None:
+def test_list_digest_ignores_order() -> None:
     members = [Member(1, "a", 1, b"1"), Member(2, "b", 2, b"2")]
     assert digest_of(members) == digest_of(reversed(members))
     for other in (
@@ -131,19 +131,19 @@ def test_a_digest_tells_lists_apart_and_not_their_order() -> None:
         Refusal("full", "a\x1b[31m"),
     ],
 )
-def test_what_no_node_says_is_refused(wrong: Present | Refusal) -> None:
+def test_invalid_presence_is_rejected(wrong: Present | Refusal) -> None:
     with pytest.raises(ProtocolError):
         read(b"".join(encode_presence(wrong)))
 
 
 @settings(max_examples=EXAMPLES)
 @given(st.binary(max_size=HANDSHAKE_BYTES_MAX))
-def test_any_bytes_are_read_or_refused(data: bytes) -> None:
+def test_fuzz_bytes(data: bytes) -> None:
     with contextlib.suppress(ProtocolError):
         decode_presence(memoryview(data))
 
 
-def test_any_bits_flipped_are_read_or_refused() -> None:
+def test_fuzz_bit_flips() -> None:
     chance = random.Random(1)
     header = bytes.fromhex(GOLDEN)[12:]
     for _ in range(EXAMPLES):

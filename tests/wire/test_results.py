@@ -61,19 +61,19 @@ def noted(error: Exception) -> Exception:
     ],
     ids=repr,
 )
-def test_an_error_arrives_as_it_was_raised(error: Exception) -> None:
+def test_error_round_trip(error: Exception) -> None:
     arrived = over_the_wire(error)
     assert type(arrived) is type(error)
     assert (str(arrived), arrived.args, vars(arrived)) == (str(error), error.args, vars(error))
 
 
-def test_an_error_of_a_node_that_sends_no_attributes_is_made_by_its_constructor() -> None:
+def test_error_without_attributes_uses_constructor() -> None:
     """Such nodes are of 55eaf35."""
     assert over_the_wire(KeyError("pear"), fields=None).args == ("pear",)
     assert isinstance(over_the_wire(TooFew("pear", 2), fields=None), RemoteError)
 
 
-def test_what_cannot_be_sent_is_told_in_words() -> None:
+def test_unencodable_error_is_sent_as_text() -> None:
     assert isinstance(over_the_wire(Holding(object())), RemoteError)
 
 

@@ -170,7 +170,7 @@ DIFFERENT: Final[list[tuple[Any, Any, str]]] = [
 ]
 
 
-def test_what_is_equal_on_the_wire_is_equal() -> None:
+def test_same_wire_format_gives_equal_schema() -> None:
     for former, now in EQUAL:
         one, other = schema_of(former), schema_of(now)
         assert difference(one, other) is None, (former, now)
@@ -192,7 +192,7 @@ def test_a_digest_and_a_comparison_agree() -> None:
             assert (one.digest == other.digest) == (difference(one, other) is None), (one, other)
 
 
-def test_a_schema_can_be_written_down() -> None:
+def test_schema_is_serializable() -> None:
     """A data directory holds it as JSON, which a later version may have extended."""
     for kind in EVERYTHING.values():
         schema = schema_of(kind)

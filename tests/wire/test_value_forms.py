@@ -63,13 +63,13 @@ def test_types_without_a_common_value_conflict(one: Any, other: Any) -> None:
         (list[int], Pair),
     ],
 )
-def test_types_that_may_follow_each_other_do_not(one: Any, other: Any) -> None:
+def test_compatible_types_do_not_conflict(one: Any, other: Any) -> None:
     """A program may change a type while others still use the former one."""
     assert conflict({"x": form_of(one)}, encode_forms({"x": form_of(other)})) is None
     assert conflict({"x": form_of(other)}, encode_forms({"x": form_of(one)})) is None
 
 
-def test_what_the_other_does_not_say_is_not_compared() -> None:
+def test_undeclared_types_are_not_compared() -> None:
     text = {"x": Form.TEXT}
     assert conflict(text, b"") is None
     assert conflict(text, encode_forms({"y": Form.INT})) is None

@@ -24,7 +24,7 @@ BUGS: Final = (
         ],
         tests=[
             "test_6_4_1_lease_starts_when_round_is_sent",
-            "test_lease_under_pause_of_clocks_that_drift",
+            "test_lease_under_pause_with_clock_drift",
         ],
         unlikely="The responses must be slow and a successor must be elected in that moment.",
     ),
@@ -50,7 +50,7 @@ BUGS: Final = (
         [(leases.holds_lease, "lease.length_ns * used // whole", "lease.length_ns * used // used")],
         tests=[
             "test_6_4_1_lease_allows_for_clock_drift",
-            "test_lease_under_pause_of_clocks_that_drift",
+            "test_lease_under_pause_with_clock_drift",
         ],
         unlikely="The leader's clock must be slow, its voters' clocks fast, and a read must arrive in that moment.",
     ),
@@ -92,7 +92,7 @@ BUGS: Final = (
         ],
         tests=[
             "test_6_4_1_voter_refuses_votes_during_lease",
-            "test_lease_under_pause_of_an_order_to_stand",
+            "test_lease_under_pause_with_delayed_timeout_now",
         ],
         unlikely="Candidates wait for leases that they granted themselves, which end at about the same time.",
     ),
@@ -111,7 +111,7 @@ BUGS: Final = (
         [(State.__init__, "unknown_until_ns=now + longest_ns", "unknown_until_ns=now")],
         tests=[
             "test_6_4_1_restarted_server_waits_out_lease",
-            "test_lease_under_pause_of_voters_that_start_anew",
+            "test_lease_under_pause_with_restarted_voters",
         ],
         unlikely="A majority must restart within one lease.",
     ),
@@ -133,7 +133,7 @@ BUGS: Final = (
         [(leases.may_vote, "consent >= granted.to", "consent[0] >= granted.to[0]")],
         tests=[
             "test_6_4_1_stale_transfer_does_not_override_newer_lease",
-            "test_lease_under_pause_of_an_order_to_stand",
+            "test_lease_under_pause_with_delayed_timeout_now",
         ],
         unlikely="TimeoutNow must arrive after the transfer was abandoned, and the leader must have a lease again.",
     ),

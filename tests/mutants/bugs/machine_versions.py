@@ -69,7 +69,7 @@ BUGS: Final = (
         "Commands of a version that is not yet in use have no effect on any replica.",
         "design/machine-versions.md",
         [(Applier._know_version, "self._codec.of_version(version)", "self._codec")],
-        tests=["test_a_command_that_comes_too_early_is_none_for_anybody"],
+        tests=["test_premature_command_is_invalid_on_all_nodes"],
         unlikely=ONE,
     ),
 )

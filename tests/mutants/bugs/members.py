@@ -183,7 +183,7 @@ BUGS: Final = (
             )
         ],
         violates=["not within N virtual seconds"],
-        tests=["test_who_knows_of_later_members_of_this_cluster_is_let_in"],
+        tests=["test_peer_with_newer_membership_is_accepted"],
     ),
     Bug(
         "streams_of_a_former_member_kept",
@@ -199,7 +199,7 @@ BUGS: Final = (
         "The leader records the current data directory of each member.",
         "design/members.md",
         [(Raft._dispatch, "state.store_ids.pop(event.peer, None)", "pass")],
-        tests=["test_a_node_that_lost_its_disk_is_removed_and_added_anew"],
+        tests=["test_wiped_node_is_removed_and_readded"],
         unlikely="A member must lose its disk, be removed and be added again with the same ID under one leader.",
     ),
     Bug(

@@ -21,7 +21,7 @@ BUGS: Final = (
         "design/reads.md",
         [(ReadIndexes.proven, "self._proven[0] >= since_ns", "True")],
         violates=["the history is not linearizable"],
-        tests=["test_what_was_confirmed_counts_from_when_it_was_asked"],
+        tests=["test_freshness_counts_from_request_time"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -35,7 +35,7 @@ BUGS: Final = (
                 "request.asked_ns, read_index",
             )
         ],
-        tests=["test_a_question_that_was_asked_again_counts_from_the_first_time"],
+        tests=["test_retried_read_counts_from_first_attempt"],
         unlikely="The response to the first copy must arrive after the second was sent, with a commit in between.",
     ),
     Bug(
@@ -88,7 +88,7 @@ BUGS: Final = (
         "thesis 6.4",
         [(ReadIndexes.accepted, "self.committed(commit_index)", "self.committed(read_index)")],
         violates=["a stale read"],
-        tests=["test_a_confirmed_read_waits_until_as_much_is_committed_here"],
+        tests=["test_confirmed_read_waits_for_local_commit"],
     ),
     Bug(
         "query_of_the_local_state",
@@ -102,7 +102,7 @@ BUGS: Final = (
             )
         ],
         violates=["a stale read"],
-        tests=["test_a_node_that_is_cut_off_answers_for_as_long_as_was_asked_for"],
+        tests=["test_isolated_node_serves_within_staleness_bound"],
     ),
     Bug(
         "query_before_what_it_must_see_is_applied",
@@ -118,7 +118,7 @@ BUGS: Final = (
         "A watch returns every entry.",
         "the guide, guarantees",
         [(Watch._entries, "if index > end:", "if index >= end:")],
-        tests=["test_whoever_watches_sees_every_entry_once_in_order"],
+        tests=["test_watch_yields_each_entry_once_in_order"],
         unlikely="No client watches in random runs.",
     ),
     Bug(
@@ -126,7 +126,7 @@ BUGS: Final = (
         "A client that watches leaves a node that has lost contact with the cluster.",
         "thesis 6.4",
         [(Requests.tell_commit, "self.confirm_read(CONFIRM_S, resolve)", "resolve(commit_index)")],
-        tests=["test_a_client_leaves_a_node_that_hears_of_nothing"],
+        tests=["test_client_fails_over_from_isolated_node"],
         unlikely="No client watches in random runs.",
     ),
     Bug(

@@ -41,7 +41,7 @@ BUGS: Final = (
         "After a client has appended in a new session, its earlier sessions are closed.",
         "thesis 6.3",
         [(Proposals._form, "if not self._holder or self._epoch == EPOCHS_MAX:", "if True:")],
-        tests=["test_8_what_comes_after_a_later_append_of_its_sender_comes_too_late"],
+        tests=["test_8_overtaken_proposal_is_refused"],
         unlikely="A copy must be delayed until its sender has abandoned it and continued, and a leader must then accept it.",
     ),
     Bug(
@@ -127,7 +127,7 @@ BUGS: Final = (
             )
         ],
         violates=["a request that failed with NotAppended is in the log"],
-        tests=["test_who_loses_the_office_says_that_it_does_not_know"],
+        tests=["test_lost_leadership_gives_unknown_outcome"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -140,7 +140,7 @@ BUGS: Final = (
             (Proposal.hand_over_again, "self.handed, self.request_id = False, 0", "self.handed = False"),
         ],
         violates=["a response contains an uncommitted entry"],
-        tests=["test_who_loses_the_office_says_that_it_does_not_know"],
+        tests=["test_lost_leadership_gives_unknown_outcome"],
     ),
     Bug(
         "place_of_a_joined_request",
@@ -148,7 +148,7 @@ BUGS: Final = (
         "paper 8",
         [(Proposals._appended, "first_index += len(request.payloads)", "first_index += 1")],
         violates=["an acknowledged entry is lost"],
-        tests=["test_requests_that_wait_are_joined_into_one_unit"],
+        tests=["test_queued_requests_are_merged"],
     ),
     Bug(
         "condition_not_checked",
@@ -156,7 +156,7 @@ BUGS: Final = (
         "the guide, guarantees",
         [(proposals.proposed, "if event.condition is not None and", "if False and")],
         violates=["a condition (N, N) did not hold at N"],
-        tests=["test_a_condition_that_fails_at_a_single_node_holds_up_nothing_behind_it"],
+        tests=["test_failed_condition_does_not_block_single_node"],
         workload="log",
     ),
     Bug(
@@ -188,7 +188,7 @@ BUGS: Final = (
         "paper 5.2, openraft io_ordering",
         [(Scheduler.may_leave, "send.after <= self._durable", "send.after <= self._writing")],
         violates=["Durability"],
-        tests=["test_no_message_leaves_before_its_write"],
+        tests=["test_message_waits_for_its_write"],
     ),
     Bug(
         "one_write_releases_all_messages",
@@ -202,7 +202,7 @@ BUGS: Final = (
             )
         ],
         violates=["Durability"],
-        tests=["test_no_message_leaves_before_its_write"],
+        tests=["test_message_waits_for_its_write"],
     ),
     Bug(
         "pause_of_proposals_forgotten",

@@ -155,7 +155,7 @@ BUGS: Final = (
                 "for offset in range(0, end, self._chunk_bytes):",
             )
         ],
-        tests=["test_after_a_broken_link_it_goes_on_where_it_was"],
+        tests=["test_transfer_resumes_after_reconnect"],
         unlikely="The bug costs time only: the part is sent again.",
     ),
     Bug(

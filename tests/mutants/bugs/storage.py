@@ -54,7 +54,7 @@ BUGS: Final = (
         "The name of a file is durable after its directory is synced.",
         "etcd#6368",
         [(identity._write, "disk.sync_dir()", "pass")],
-        tests=["test_a_disk_that_fails_in_the_first_start_is_said_so"],
+        tests=["test_disk_error_in_first_start_is_reported"],
         unlikely="The first segment is created directly afterwards, and its sync includes this one.",
     ),
     Bug(
@@ -84,7 +84,7 @@ BUGS: Final = (
                 "in ():",
             )
         ],
-        tests=["test_any_bit_that_turned_over_on_the_way_is_found"],
+        tests=["test_bit_flip_in_transfer_is_detected"],
         unlikely="The simulated network does not corrupt data.",
     ),
     Bug(
@@ -92,7 +92,7 @@ BUGS: Final = (
         "A log that ends before its snapshot, or conflicts with it, is discarded at the start.",
         "paper 7, receiver rule 7",
         [(recovery._compare, "if held == term:", "if True:")],
-        tests=["test_a_log_that_went_another_way_begins_anew_at_the_start"],
+        tests=["test_open_resets_conflicting_log"],
         unlikely="The power must fail between the renaming of a snapshot and the new start of the log.",
     ),
     Bug(
@@ -108,7 +108,7 @@ BUGS: Final = (
         "Entries after the snapshot are not deleted.",
         "paper 7",
         [(WriteAheadLog.compact, "if successor.first_index - 1 > base_index:", "if False:")],
-        tests=["test_whole_segments_in_front_are_dropped"],
+        tests=["test_leading_segments_are_dropped"],
         unlikely="This needs a snapshot and several segments after it.",
     ),
     Bug(
@@ -176,7 +176,7 @@ BUGS: Final = (
             )
         ],
         violates=["node N does not start, although its disk is undamaged", "Restart", "Clean Stop"],
-        tests=["test_an_error_of_any_operation_ends_the_store"],
+        tests=["test_any_io_error_fails_store"],
     ),
     Bug(
         "torn_tail_not_erased",
@@ -189,7 +189,7 @@ BUGS: Final = (
                 "self._writable.pwrite([tail.data], tail.start)",
             )
         ],
-        tests=["test_a_torn_tail_is_erased_before_anything_is_written_behind_it"],
+        tests=["test_torn_tail_is_erased_before_next_write"],
         unlikely="This needs two crashes, and a record that ends exactly where the incomplete one did.",
     ),
     Bug(
@@ -206,7 +206,7 @@ BUGS: Final = (
         "A complete segment is read completely or reported as damaged.",
         "Protocol-Aware Recovery, FAST '18",
         [(recovery._scan_older, "if end < successor.predecessor_end:", "if False:")],
-        tests=["test_a_flip_in_a_sealed_segment_that_may_still_change_is_found_when_the_log_is_opened"],
+        tests=["test_mutable_sealed_segment_flip_is_detected_on_open"],
         unlikely="The damage must be in the few segments that may still be truncated.",
     ),
     Bug(
@@ -215,7 +215,7 @@ BUGS: Final = (
         "Protocol-Aware Recovery, FAST '18",
         [(Batch.parse, "if zlib.crc32(memoryview(data)[4:]) != checksum:", "if False:")],
         violates=["not within N virtual seconds"],
-        tests=["test_a_flipped_batch_is_found_by_one_of_both_checksums"],
+        tests=["test_flipped_batch_fails_a_checksum"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -230,7 +230,7 @@ BUGS: Final = (
             )
         ],
         violates=["Restart"],
-        tests=["test_no_flipped_record_reads_as_one"],
+        tests=["test_flipped_record_is_rejected"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(

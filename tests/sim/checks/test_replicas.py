@@ -224,7 +224,7 @@ def test_nodes_are_upgraded_one_by_one_to_a_program_with_other_names() -> None:
         assert "diverged" not in {event for _, _, event, _ in cluster.world.log}
 
 
-def test_a_program_that_does_not_declare_it_does_not_start() -> None:
+def test_undeclared_rename_prevents_start() -> None:
     newer = [False]
     with Cluster(3, seed=1, machine=lambda: Undeclared() if newer[0] else Stock(), settings=SMALL) as cluster:
         stock = cluster.start().attach(Stock())

@@ -105,7 +105,7 @@ HIDDEN: dict[str, tuple[str, Callable[[], object]]] = {
 
 
 @pytest.mark.parametrize("what", FOUND)
-def test_a_clock_or_a_number_is_found(what: str) -> None:
+def test_clock_and_random_calls_are_detected(what: str) -> None:
     with pytest.raises(NondeterminismError) as raised:
         play(FOUND[what])
     error = raised.value
@@ -119,7 +119,7 @@ def test_a_clock_or_a_number_is_found(what: str) -> None:
 
 
 @pytest.mark.parametrize("how", HIDDEN)
-def test_it_is_found_however_it_is_held(how: str) -> None:
+def test_aliased_calls_are_detected(how: str) -> None:
     what, ask = HIDDEN[how]
     with pytest.raises(NondeterminismError) as raised:
         play(ask)
@@ -147,11 +147,11 @@ ALLOWED: dict[str, Callable[[], object]] = {
 
 
 @pytest.mark.parametrize("what", ALLOWED)
-def test_what_is_always_the_same_and_what_the_library_does_for_itself_passes(what: str) -> None:
+def test_deterministic_and_internal_calls_are_allowed(what: str) -> None:
     play(ALLOWED[what])
 
 
-def test_other_threads_and_other_loops_are_left_alone() -> None:
+def test_other_threads_and_loops_are_ignored() -> None:
     seen: list[float] = []
 
     def other() -> None:
@@ -173,7 +173,7 @@ async def a_real_loop() -> float:
     return time.time()
 
 
-def test_everything_is_as_it_was_afterwards() -> None:
+def test_guard_restores_originals() -> None:
     """This also applies to nested simulations and to a simulation that failed."""
 
     def held() -> list[object]:
@@ -194,7 +194,7 @@ def test_everything_is_as_it_was_afterwards() -> None:
     assert isinstance(datetime.now, types.BuiltinFunctionType)
 
 
-def test_what_someone_else_puts_there_meanwhile_stays() -> None:
+def test_guard_keeps_foreign_patches() -> None:
     """A tool that replaces the time functions may start or end during a simulation, or end after it."""
     real = time.time
     with pytest.MonkeyPatch.context() as patch:
@@ -209,7 +209,7 @@ def test_what_someone_else_puts_there_meanwhile_stays() -> None:
     assert time.time is real
 
 
-def test_a_name_that_a_module_gets_later_is_found() -> None:
+def test_late_module_attribute_is_detected() -> None:
     module = types.ModuleType("totora_test_of_a_user")
     sys.modules[module.__name__] = module
     try:
@@ -225,7 +225,7 @@ def test_a_name_that_a_module_gets_later_is_found() -> None:
 # -- in a simulation
 
 
-def test_it_ends_the_run_whoever_catches_it() -> None:
+def test_caught_violation_still_ends_run() -> None:
     """A node treats an exception of a state machine as an error of the command.
 
     The run ends anyway, and the error names the machine.
@@ -250,7 +250,7 @@ def test_it_ends_the_run_whoever_catches_it() -> None:
 
 
 @pytest.mark.parametrize("what", ["time.time_ns", "random.random", "uuid.uuid4"])
-def test_a_node_that_looks_is_found_in_any_simulation(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_guard_is_active_in_every_simulation(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: the runtime reads a clock or random number without its ports."""
     asks: dict[str, Callable[[], object]] = {
         "time.time_ns": lambda: [time.time_ns()],
@@ -277,7 +277,7 @@ def test_a_node_that_looks_is_found_in_any_simulation(what: str, monkeypatch: py
     assert report.violation.startswith(f"NondeterminismError: {__file__}:")
 
 
-def test_a_script_may_look_at_the_clock_between_its_calls() -> None:
+def test_script_may_read_clock_between_calls() -> None:
     with Cluster(1, seed=1) as cluster:
         cluster.start()
         assert time.time() > 0
@@ -286,7 +286,7 @@ def test_a_script_may_look_at_the_clock_between_its_calls() -> None:
             cluster.call(lambda node: node.index_range(100, 200))
 
 
-def test_it_costs_nothing_while_nobody_looks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unused_guard_has_no_overhead(monkeypatch: pytest.MonkeyPatch) -> None:
     """A complete simulation of nodes never calls the guard, and a second start of the guard does not search the modules again."""
     asked: list[str] = []
 

@@ -63,7 +63,7 @@ def test_a_trace_is_the_same_in_any_process(workload: str, transport: str) -> No
 
 
 @pytest.mark.parametrize("workload", by_level(quick=["log"], ci=list(WORKLOADS)))
-def test_another_seed_is_another_run(workload: str) -> None:
+def test_different_seeds_give_different_runs(workload: str) -> None:
     assert digest("tcp", workload, "7") != digest("tcp", workload, "8")
 
 

@@ -107,7 +107,7 @@ FOUND: Final = (
 
 
 @pytest.mark.parametrize("line", FOUND)
-def test_the_line_is_named_where_the_order_of_a_set_decides(write: Write, line: str) -> None:
+def test_set_order_dependency_reports_line(write: Write, line: str) -> None:
     assert named(write(crew=CREW % line).Crew) == line
 
 
@@ -132,7 +132,7 @@ PASSES: Final = (
 
 
 @pytest.mark.parametrize("line", PASSES)
-def test_where_no_order_decides_a_set_is_left_alone(write: Write, line: str) -> None:
+def test_order_independent_use_is_allowed(write: Write, line: str) -> None:
     play(write(crew=CREW % line).Crew)
 
 
@@ -251,14 +251,14 @@ def crew(write: Write) -> Any:
     "name",
     ["Calls", "Command", "Property", "Decorated", "Inherits", "Cached", "Dispatches", "made", "Begins"],
 )
-def test_what_a_machine_calls_in_modules_of_the_user_is_seen(crew: Any, name: str) -> None:
+def test_called_user_modules_are_checked(crew: Any, name: str) -> None:
     """The function may be behind a descriptor with an attribute `function`, a decorator, or an object that the
     machine received.
     """
     assert named(getattr(crew, name)).endswith("# here")
 
 
-def test_a_world_without_a_cluster_sees_it_too(crew: Any) -> None:
+def test_detection_works_without_cluster(crew: Any) -> None:
     async def scenario(world: World) -> None:
         await world.start_all()
         leader = await world.elected()
@@ -268,7 +268,7 @@ def test_a_world_without_a_cluster_sees_it_too(crew: Any) -> None:
         World(1, size=1, machine=crew.Calls).run(scenario)
 
 
-def test_functions_are_what_they_were_afterwards(crew: Any) -> None:
+def test_functions_are_restored(crew: Any) -> None:
     """This also applies to nested simulations. A replacement that another tool installs during the simulation stays."""
     listed = crew.crew_words.listed
     code = listed.__code__
@@ -284,7 +284,7 @@ def test_functions_are_what_they_were_afterwards(crew: Any) -> None:
     assert listed.__code__ is other
 
 
-def test_a_file_that_has_changed_since_is_left_alone(crew: Any) -> None:
+def test_modified_source_file_is_skipped(crew: Any) -> None:
     """Its current text is no longer the code of the machine."""
     file = Path(crew.crew_words.__file__)
     for text in ("def listed(names):\n    return sorted(names)\n", "no Python"):

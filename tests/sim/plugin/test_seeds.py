@@ -68,7 +68,7 @@ def test_next(shared):
 """
 
 
-def test_the_first_seed_that_fails_ends_the_test_and_can_be_run_alone(run: Run) -> None:
+def test_first_failing_seed_is_reproducible(run: Run) -> None:
     result = run(FAILS)
     result.assert_outcomes(passed=1, failed=1)
     assert "AssertionError: after [0, 1, 2, 3]" in printed(result)
@@ -86,7 +86,7 @@ def test_the_first_seed_that_fails_ends_the_test_and_can_be_run_alone(run: Run) 
     assert printed(result).count("shared is taken down") == 1
 
 
-def test_what_tests_share_is_taken_down_before_the_next_module(run: Run, pytester: pytest.Pytester) -> None:
+def test_shared_fixtures_are_torn_down_before_next_module(run: Run, pytester: pytest.Pytester) -> None:
     """This also applies if the previous test stopped before its last seed."""
     pytester.makepyfile(test_later='def test_later():\n    print("this is later")\n')
     result = run(FAILS, "test_it.py::test_fails", "test_later.py", "-s")
@@ -169,7 +169,7 @@ def test_script_that_draws_for_itself(cluster):
 LISTED: Final = (HEAD + FINDS).strip().splitlines().index("        return len(names), list(names)") + 1
 
 
-def test_what_would_be_another_run_is_found(run: Run) -> None:
+def test_nondeterminism_is_detected(run: Run) -> None:
     """The first run reports them.
 
     For a clock or a loop over a set it reports the line, for different replicas the position, and otherwise the remedy.
@@ -223,7 +223,7 @@ def test_unsaved(cluster):
 """
 
 
-def test_a_traceback_shows_the_test_and_the_state_machine_but_no_functions_between(run: Run) -> None:
+def test_traceback_hides_internal_frames(run: Run) -> None:
     places = re.compile(r"^(\S+\.py):\d+: ", re.MULTILINE)
     result = run(TRACEBACKS, "--tb=short")
     result.assert_outcomes(failed=2)
@@ -235,7 +235,7 @@ def test_a_traceback_shows_the_test_and_the_state_machine_but_no_functions_betwe
     assert len(places.findall(printed(result))) > 10, "--full-trace shows all functions"
 
 
-def test_a_test_that_fails_only_under_another_hash_seed_says_so(run: Run) -> None:
+def test_hash_seed_dependency_is_reported(run: Run) -> None:
     result = run("""
 import os
 
@@ -296,7 +296,7 @@ def test_the_mark_describes_the_cluster_and_its_faults(run: Run) -> None:
 
 
 @pytest.mark.ci
-def test_it_goes_with_xdist(run: Run) -> None:
+def test_works_with_xdist(run: Run) -> None:
     run(STORM + FINDS + FINDS_MORE, "-n", "2").assert_outcomes(passed=9, failed=6, skipped=1, xfailed=1)
 
 
@@ -308,7 +308,7 @@ MISUSE: Final = {
 
 
 @pytest.mark.parametrize("mark", MISUSE)
-def test_a_mark_that_makes_no_sense_is_named(run: Run, mark: str) -> None:
+def test_invalid_mark_is_reported(run: Run, mark: str) -> None:
     result = run(f"@pytest.mark.{mark}\ndef test_it(cluster): pass\n")
     assert result.ret == pytest.ExitCode.USAGE_ERROR
     assert f"test_it.py::test_it: {MISUSE[mark]}" in result.stderr.str()
@@ -322,20 +322,20 @@ def test_a_mark_that_makes_no_sense_is_named(run: Run, mark: str) -> None:
         (("--simulate-seed", "x"), "invalid int value"),
     ],
 )
-def test_options_that_make_no_sense_are_named(run: Run, options: tuple[str, ...], message: str) -> None:
+def test_invalid_options_are_reported(run: Run, options: tuple[str, ...], message: str) -> None:
     result = run(SEEDS, *options)
     assert result.ret == pytest.ExitCode.USAGE_ERROR
     assert message in result.stderr.str()
 
 
-def test_it_tells_what_it_offers(pytester: pytest.Pytester) -> None:
+def test_help_lists_marker_and_options(pytester: pytest.Pytester) -> None:
     assert "simulate(seeds=100, size=3" in run_pytest(pytester, "--markers").stdout.str()
     told = run_pytest(pytester, "--help").stdout.str()
     assert "--simulate-seed=N" in told
     assert "--simulate-seeds=N" in told
 
 
-def test_a_run_of_pytest_without_simulations_loads_none(pytester: pytest.Pytester) -> None:
+def test_simulator_is_imported_lazily(pytester: pytest.Pytester) -> None:
     """The plugin is loaded by every run of pytest where totora is installed, so it must not slow down other projects."""
     pytester.makepyfile("""
         import sys
@@ -353,7 +353,7 @@ def test_a_run_of_pytest_without_simulations_loads_none(pytester: pytest.Pyteste
 GUIDE: Final = (ROOT / "docs" / "guide" / "testing-your-machine.md").read_text()
 
 
-def test_the_lock_of_the_guide_is_named_by_line_in_the_first_run(pytester: pytest.Pytester) -> None:
+def test_guide_lock_example_reports_line(pytester: pytest.Pytester) -> None:
     source, shown = re.findall(r"^```(?:python|text)\n(.*?)^```$", GUIDE, re.MULTILINE | re.DOTALL)[:2]
     pytester.makepyfile(test_lock=source)
     result = run_pytest(pytester, "-W", "error")
@@ -368,7 +368,7 @@ def test_the_lock_of_the_guide_is_named_by_line_in_the_first_run(pytester: pytes
     result.assert_outcomes(passed=1)
 
 
-def test_the_bug_of_the_guide_is_found_and_what_the_guide_shows_is_printed(pytester: pytest.Pytester) -> None:
+def test_guide_bug_output_matches(pytester: pytest.Pytester) -> None:
     for name in ("bank.py", "test_bank.py"):
         folder = (
             pytester.mkdir("examples")
@@ -425,7 +425,7 @@ def test_own(cluster):
 """
 
 
-def test_marks_and_fixtures_of_other_projects_are_left_alone(run: Run) -> None:
+def test_foreign_marks_and_fixtures_are_ignored(run: Run) -> None:
     """The plugin is loaded wherever totora is installed."""
     run(OTHERS).assert_outcomes(passed=3)
     run(OWN_FIXTURE).assert_outcomes(passed=1)

@@ -12,7 +12,7 @@ from totora.sim.workloads.dictionary import Call, DictWorkload, Revisions, fits
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
-def test_the_dictionary_holds_what_it_promises_under_all_faults(seed: int) -> None:
+def test_dictionary_guarantees_hold_under_faults(seed: int) -> None:
     simulation = Simulation(
         Plan(seed=seed, workload="dict", seconds=by_level(quick=20, ci=60), rate_per_s=10)
     )
@@ -69,7 +69,7 @@ CHANGES = [
         (("delete", None, None), 4, 5, False, True),
     ],
 )
-def test_an_answer_fits_a_place_between_what_was_known_and_what_was_applied(
+def test_result_must_match_revision_in_call_window(
     call: tuple[str, str | None, object], known: int, applied: int, result: object, is_right: bool
 ) -> None:
     kind, value, expected = call

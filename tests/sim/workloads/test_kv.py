@@ -165,7 +165,7 @@ HISTORY = "the history is not linearizable"
     ],
     ids=lambda value: value.__name__ if callable(value) else "",
 )
-def test_a_planted_bug_is_found_within_a_few_seeds(
+def test_seeded_bug_is_found_quickly(
     bug: Callable[[pytest.MonkeyPatch], None],
     plan: Plan,
     known_seed: int,
@@ -239,7 +239,7 @@ class Adding:
             self.ended.append(machine)
 
 
-def test_a_run_takes_a_workload_of_ones_own() -> None:
+def test_custom_workload() -> None:
     made: list[Adding] = []
 
     def workload(world: World) -> Adding:
