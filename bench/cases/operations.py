@@ -20,6 +20,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count, islice
 from typing import Final
+from unittest.mock import patch
 
 from bench.harness.options import argument_parser, numbers
 from bench.harness.output import emit, reporting_failure
@@ -28,9 +29,10 @@ from bench.harness.usage import memory_bytes
 from bench.workloads.collections import DictWorkload, SetWorkload
 from bench.workloads.etcd import EtcdWorkload
 from bench.workloads.leased import BarriersWorkload, LocksWorkload, QueueWorkload
-from bench.workloads.workload import Operation, Workload
+from bench.workloads.workload import TTL_NS, Operation, Workload
 from support.ports import free_addresses
 from totora import Node, Settings
+from totora.aio.server import checkpoints
 from totora.aio.system.loops import new_event_loop
 
 __all__ = ["WORKLOADS", "main", "measure"]
@@ -156,7 +158,11 @@ async def _until_idle() -> None:
 def _in_process(name: str, sizes: list[int], waiters: int, calls: int) -> None:
     logging.disable(logging.WARNING)
     gc.disable()
-    with asyncio.Runner(loop_factory=new_event_loop) as runner:
+    # A periodic checkpoint would count as the cost of some operation. The snapshot shows what it costs.
+    with (
+        patch.object(checkpoints, "INTERVAL_NS", TTL_NS),
+        asyncio.Runner(loop_factory=new_event_loop) as runner,
+    ):
         runner.run(measure(name, sizes, waiters, calls))
 
 

@@ -11,7 +11,6 @@ import sys
 import threading
 from collections.abc import Generator, Mapping
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
@@ -31,7 +30,10 @@ Answer: TypeAlias = dict[str, Any]
 def worker_processes() -> Processes:
     # Compiled modules are cached, as in an installed package. Otherwise, restarts would include compilation.
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
-    return Processes(None, partial(subprocess.Popen[bytes], cwd=ROOT, env=environment))
+    return Processes(
+        None,
+        lambda command, **pipes: subprocess.Popen(command, cwd=ROOT, env=environment, text=False, **pipes),
+    )
 
 
 def python(setup: Mapping[str, object], module: str = "bench.harness.worker") -> list[str]:
