@@ -7,14 +7,17 @@ from asyncio import _get_running_loop
 from collections.abc import Callable
 from copy import copy
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from ...errors import ConfigurationError, RaftError
-from ...session.requests import Ok, Result
+from ...session.requests import Err, Ok, Result
 
-__all__ = ["asked", "failed", "new_future", "own_copy", "running_loop", "settle"]
+__all__ = ["asked", "failed", "new_future", "own_copy", "running_loop", "settle", "submitted"]
 
 R = TypeVar("R")
+
+Ask: TypeAlias = Callable[[Callable[[Any], None]], None]
+"""Sends a request, or raises a RaftError. Its argument gets the result or a RaftError."""
 
 
 def running_loop() -> asyncio.AbstractEventLoop:
@@ -61,15 +64,19 @@ def settle(future: asyncio.Future[R], outcome: R | Exception) -> None:
         future.set_result(outcome)
 
 
-def _settle_result(future: asyncio.Future[R], result: Result[R]) -> None:
-    settle(future, result.value if isinstance(result, Ok) else result.error)
-
-
-def asked(ask: Callable[[Callable[[Result[R]], None]], None]) -> asyncio.Future[R]:
-    """A future for the outcome of `ask`, which takes a callback or raises a RaftError."""
-    future: asyncio.Future[R] = new_future()
+def asked(ask: Ask, settle: Callable[[asyncio.Future[Any], Any], None] = settle) -> asyncio.Future[Any]:
+    """A future for the outcome of a request."""
+    future: asyncio.Future[Any] = new_future()
     try:
-        ask(partial(_settle_result, future))
+        ask(partial(settle, future))
     except RaftError as error:
         settle(future, error)
     return future
+
+
+def submitted(ask: Ask, respond: Callable[[Result[Any]], None]) -> None:
+    """Pass the outcome of a request to `respond`, as `Ok` or `Err`."""
+    try:
+        ask(lambda outcome: respond(Err(outcome) if isinstance(outcome, RaftError) else Ok(outcome)))
+    except RaftError as error:
+        respond(Err(error))
