@@ -30,8 +30,6 @@ def varint(number: int) -> bytes:
     """The encoding of a number with variable length. Negative numbers take ten bytes."""
     if 0 <= number < 128:
         return _SHORT[number]
-    if 0 < number < 16_384:
-        return _CONTINUED[number & 127] + _SHORT[number >> 7]
     number &= _MASK
     out = _CONTINUED[number & 127]
     number >>= 7
