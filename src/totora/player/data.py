@@ -116,7 +116,7 @@ class _Builder:
             self.internal.setdefault((server.state.last_index, server.state.last_term), "no-op")
         self._explain(name, values, id, record.sender if isinstance(record, Step) else None)
         if change is not None:
-            self.changes.append((event, id, *change))
+            self.changes.append((event, id, change.keep, change.base, change.spans))
 
     def _read_labels(self, batches: Iterable[BatchRef], entries: object, server: Server) -> None:
         """Read the contents of entries: members, and the optional field `entries`, by index."""

@@ -257,7 +257,7 @@ def _cut(injector: Injector, rng: random.Random) -> Undo | None:
     pair = injector.any_pair(rng)
     if pair is None:
         return None
-    return injector.cut([pair] if rng.random() < 0.5 else [pair, pair[::-1]])
+    return injector.cut([pair] if rng.random() < 0.5 else [pair, (pair[1], pair[0])])
 
 
 @fault("reset")
