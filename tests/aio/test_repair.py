@@ -158,26 +158,27 @@ def test_failing_restore_executes_the_log(restore, compacts, tmp_path):
     assert [run(add_once(restoring(restore), *where, 3)) for _ in range(3)] == [4, 7, 10]
 
 
-def test_failing_restore_does_not_replay_another_program(tmp_path):
+def test_replay_begins_after_the_commands_of_another_program(tmp_path):
     where = free_addresses(1), tmp_path
     run(add_once(restoring(fail_halfway), *where, 1))
-    run(add_once(restoring(fail_halfway, 2), *where, 1))
-    with pytest.raises(AssertionError, match="its own checkpoint"):
-        run(add_once(restoring(fail_halfway, 2), *where, 1))
+    assert [run(add_once(restoring(fail_halfway, 2), *where, 1)) for _ in range(3)] == [3, 5, 7]
 
 
-def test_restore_that_cannot_be_undone_names_the_remedy(tmp_path):
-    def restore(self, parts):
-        self.total += 1
-        raise ValueError
-
+def test_incomplete_restore_loses_nothing(tmp_path):
     where = free_addresses(1), tmp_path
-    run(add_once(restoring(restore), *where, 3))
-    with pytest.raises(ValueError, match=r"\*\.checkpoint elsewhere"):
-        run(add_once(restoring(restore), *where, 4))
-    for file in tmp_path.glob("*.checkpoint"):
-        file.unlink()
-    assert run(add_once(restoring(restore), *where, 4)) == 7
+    assert [run(add_once(restoring(lambda self, parts: None), *where, 3)) for _ in range(3)] == [3, 6, 9]
+
+
+def test_failing_restore_after_a_different_replay(tmp_path, caplog):
+    def restart(restore, path):
+        run(add_once(restoring(restore), addresses := free_addresses(1), path, 3))
+        (machine := restoring(restore)).total = 10
+        return run(add_once(machine, addresses, path, 4))
+
+    assert restart(fail_at_once, tmp_path / "intact") == 17
+    assert "cannot restore its own checkpoint" in caplog.text
+    with pytest.raises(AssertionError, match=r"\*\.checkpoint elsewhere"):
+        restart(fail_halfway, tmp_path / "changed")
 
 
 def test_results_are_recorded_if_the_last_checkpoint_fails(tmp_path):

@@ -1,14 +1,17 @@
 """Tests that checkpoints and comparisons do not harm programs that work without them."""
 
+import sys
 from collections import defaultdict
+from dataclasses import dataclass
 from heapq import heappush
 from itertools import count
 from random import Random
+from types import ModuleType
 from typing import Any
 
 import pytest
 
-from tests.sim.bookings import Service
+from tests.sim.bookings import Service, release
 from totora import Replicated, command, query
 from totora.core import versions
 from totora.machines.objects import Objects
@@ -192,7 +195,107 @@ def test_restart_with_a_failing_prepare():
     with Service(1) as service:
         service.deploy(Faulty).ask(1, "add", "pear")
         assert service.stop(1).deploy(Faulty).ask(1, "left", "pear") == 1
-        assert "TypeError" in service.events("not_restorable")[0]["cause"]
+
+
+PROGRAM = """
+import functools, itertools, logging
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import NamedTuple
+from totora import Replicated, command
+log, LIMITS, total, items, ids = logging.getLogger(), (1, 2), 0, [], itertools.count(1)
+class Counter: n = 0
+class Area(Enum): STALLS = 1
+class Row(NamedTuple): number: int = 0
+@dataclass(frozen=True)
+class Seat: area: Area; rows: list[Row] = field(default_factory=list)
+def default(seen=[]): seen.append(0); return len(seen)
+def make(n=0):
+    def closure(): nonlocal n; n += 1; return n
+    return closure
+closure = make()
+@functools.cache
+def cached(): return []
+class Desk(Replicated):
+    seats: list[Seat]
+    calls: int = 0
+    def __init__(self): super().__init__(); self.step = 1
+    @command
+    def use(self) -> int: {}
+"""
+UNSAVED = [
+    "global total; total += 1; return total",
+    "items.append(0); return len(items)",
+    "return next(ids)",
+    "Counter.n += 1; return Counter.n",
+    "setattr(Counter, 'n', Counter.n + 1); return Counter.n",
+    "return default()",
+    "return closure()",
+    "cached().append(0); return len(cached())",
+]
+SAVED = [
+    "self.calls += self.step; log.debug(LIMITS); return self.calls",
+    "self.seats.append(Seat(Area.STALLS, [Row()])); return len(self.seats)",
+]
+
+
+@pytest.mark.parametrize("body", UNSAVED + SAVED)
+def test_restart_replays_only_for_data_outside_the_state(body, monkeypatch):
+    with Service(1) as service:
+        for expected in 1, 2, 3:
+            monkeypatch.setitem(sys.modules, "desk", module := ModuleType("desk"))
+            exec(PROGRAM.format(body), vars(module))  # noqa: S102 - new globals, as in a new process
+            assert service.deploy(module.Desk).ask(1, "use") == expected
+            assert service.stop(1).files(1, ".checkpoint")
+        assert bool(service.events("replaying")) == (body in UNSAVED)
+
+
+@pytest.mark.parametrize("error", [None, ValueError, RuntimeError])
+def test_restart_with_a_post_init_that_reads_the_time(error):
+    clock = [0]
+
+    @dataclass
+    class Offer:
+        until: int = 0
+
+        def __post_init__(self):
+            if 0 < self.until < clock[0]:
+                if error:
+                    raise error
+                self.until = 0
+
+    class Offers(Replicated):
+        offer: Offer | None = None
+
+        @command
+        def extend(self) -> int:
+            self.offer = self.offer or Offer()
+            self.offer.until += 5
+            return self.offer.until
+
+    with Service(1) as service:
+        service.deploy(Offers).ask(1, "extend")
+        service.stop(1)
+        clock[0] = 7
+        assert service.deploy(Offers).ask(1, "extend") == 10
+
+
+@pytest.mark.parametrize("skew", [1, 0.5, None, MemoryError])
+def test_checkpoint_outranks_a_replay_in_another_environment(skew):
+    class Bookings(release()):
+        def prepare(self):
+            self.is_prepared = True
+
+        @command
+        def book(self, seats: int) -> None:
+            if self.skew is MemoryError:
+                raise MemoryError
+            self.reserve.direct(seats)
+
+    with Service(1) as service:
+        service.deploy(Bookings).ask(1, "book", 8)
+        assert service.stop(1).deploy(Bookings, skew=skew).seats() == [[8]]
+        assert service.events("replaying")
 
 
 def test_log_of_a_cycle_is_compacted_after_the_upgrade(monkeypatch):

@@ -25,9 +25,7 @@ from totora.storage.snapshots import snapshot_name
 def opened(disk: Disk | None, restore=None) -> Opened:
     ports: Any = SimpleNamespace(disk=disk, random=random.Random(1))
     settings = replace(Settings(), segment_bytes=SEGMENT_BYTES)
-    return open_store(
-        ports, 1, CONFIGURATION, ENTRIES, settings, restore=restore and Restore(restore, 0, None)
-    )
+    return open_store(ports, 1, CONFIGURATION, ENTRIES, settings, restore=restore and Restore(restore, 0))
 
 
 class Machine:

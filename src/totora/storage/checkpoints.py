@@ -34,11 +34,13 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
     program: the fingerprint of the program that wrote it.
     quarantine: how the state differs from that of a majority; None: it is not known to differ.
     mismatch: how the replay that led to the state differed from the log's notes; None: it did not.
+    base_index: the program has executed all entries after this one itself.
     """
 
     program: int
     quarantine: str | None = None
     mismatch: str | None = None
+    base_index: LogIndex = 0
 
 
 class Labelled(NamedTuple):

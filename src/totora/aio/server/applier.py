@@ -42,7 +42,8 @@ from ...wire.entries import EntryCodec
 from ...wire.results import encode_with_digests
 from ..api.backend import Deliver
 from ..api.execution import Run, marked
-from ..system.program import fingerprint_of
+from ..system.completeness import is_saved_completely
+from ..system.program import LIBRARY_ONLY, fingerprint_of
 from ..system.rate_limit import RateLimiter
 from .calls import Calls, KeptResults
 from .local_failures import is_local
@@ -125,7 +126,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         signature: Signature,
         settings: Settings | None = None,
     ) -> None:
-        settings = settings or Settings()
+        self._settings = settings = settings or Settings()
         self._skipped = frozenset(settings.skip_entries)
         self._slice_steps, self._whole_count, self._portion_count, self._chunk_bytes = map(
             settings.threshold, (SLICE_STEPS_MAX, WHOLE_MAX, PORTION, CHUNK_BYTES)
@@ -222,6 +223,17 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     # -- snapshots
 
+    def is_saved_completely(self) -> bool:
+        """Whether snapshots are known to restore all data. Those of a custom state machine are not."""
+        if self.program == LIBRARY_ONLY:
+            return True
+        objects = cast("Objects", self.machine)
+        return self.signature.has_objects and is_saved_completely(objects.objects, self.signature.classes)
+
+    def duplicate(self) -> AnyApplier:
+        """Another applier for the same state machine, for use before this one starts."""
+        return Applier(self.machine, self._codec, self.signature, self._settings)
+
     def require_restorable(self, log: Callable[..., None], *, is_new: bool) -> None:
         """Warn about state that a snapshot may not restore.
 
@@ -268,6 +280,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             raise ConfigurationError(
                 "there is a snapshot, and this machine has no restore(): start the node with the one that wrote it"
             )
+        self._restore_machine(machine, self.restore_head(pieces))
+
+    def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        """Restore the time and the kept results. Returns the parts of the state machine."""
         parts = parts_of(pieces)
         time = next(parts, None)
         if time is None:
@@ -280,9 +296,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         kept = KeptResults()
         kept.restore(takewhile(_BETWEEN.__ne__, parts))
         if self.signature.has_objects and self._codec.stored is not None:
-            cast("Objects", machine).assume(self._codec.stored)
-        self._restore_machine(machine, parts)
+            cast("Objects", self.machine).assume(self._codec.stored)
         self._kept = kept
+        return parts
 
     def _restore_machine(self, machine: SnapshotMachine[Any, Any, Any, Any], parts: Iterator[bytes]) -> None:
         self.state_bytes, last = 0, deque[bytes](maxlen=1)

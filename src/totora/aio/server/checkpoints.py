@@ -18,6 +18,7 @@ from ...types import FAR_NS, LogIndex
 from ..system.rate_limit import RateLimiter
 from .context import Context
 from .opening import Opened
+from .restoring import index_of
 from .taking import Job, ignore
 
 __all__ = ["Checkpoints"]
@@ -59,6 +60,8 @@ class Checkpoints:
         label = opened.origin.label or Label(context.program)
         self.quarantine = label.quarantine
         self.mismatch = label.mismatch if context.raft.neighbours else None
+        is_inherited = label.program != context.program
+        self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
         self._saved_label = self._label
         self.newest = opened.checkpoint
         self._former = opened.origin.former_checkpoints
@@ -75,14 +78,12 @@ class Checkpoints:
 
     @property
     def index(self) -> LogIndex:
-        """The last entry that a restart need not execute."""
-        return max(
-            self._context.snapshot_index, 0 if self.newest is None else self.newest.last_included_index
-        )
+        """The last entry whose effect is saved."""
+        return max(self._context.snapshot_index, index_of(self.newest))
 
     @property
     def _label(self) -> Label:
-        return Label(self._context.program, self.quarantine, self.mismatch)
+        return Label(self._context.program, self.quarantine, self.mismatch, self._base_index)
 
     @property
     def interval_ns(self) -> int:
@@ -213,4 +214,5 @@ class Checkpoints:
         """The checkpoint of another member has replaced all of this node."""
         self.newest, self._former, self._lossy_index = checkpoint, (), 0
         self.quarantine = self.mismatch = None
+        self._base_index = checkpoint.last_included_index
         self._saved_label = self._label

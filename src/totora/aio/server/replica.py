@@ -57,8 +57,6 @@ class Replica:
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
-        if self._opened.origin.failure is not None:
-            context.log("warning", "not_restorable", cause=self._opened.origin.failure)
         later = (batch for batch in recovered.tail if batch.first_index > self._applier.applied_index)
         notes = {batch.first_index: note for batch in later if (note := note_in(batch)) is not None}
         self.auditor.wrote_last_note = bool(notes) and notes[max(notes)].program == context.program

@@ -2,35 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Final, NamedTuple
 
 from ...core.summary import Snapshot
-from ...errors import RaftError
 from ...storage.checkpoints import CheckpointFiles, Label, Labelled, state_of
 from ...storage.snapshots import SnapshotFiles
-from .parts import StateParts
+from ...types import LogIndex
 
-__all__ = ["Origin", "Restore", "Restorer"]
+__all__ = ["Origin", "Replay", "Restore", "Restorer", "explained", "index_of"]
 
 FORMER_PROGRAMS_MAX: Final = 3
 """The last checkpoints of this many earlier programs are kept, so that a node can go back to them."""
-
-INITIAL_BYTES_MAX: Final = 1 << 20
-"""A larger initial state is not copied to undo a failed restore."""
 
 
 class Restore(NamedTuple):
     """A state machine for a start.
 
     restore: takes the parts of a snapshot, which was verified before.
-    program: the fingerprint of its program. capture: begins a snapshot; None: it has no snapshots.
+    program: the fingerprint of its program. has_snapshots: it can read checkpoints.
+    is_saved_completely: they are known to restore all its data.
     """
 
     restore: Callable[[Iterator[bytes]], None]
     program: int
-    capture: Callable[[], StateParts] | None
+    has_snapshots: bool = False
+    is_saved_completely: bool = True
+
+
+class Replay(NamedTuple):
+    """The entries that lead from a saved state to a checkpoint. read_base: None: from the initial state."""
+
+    base_index: LogIndex
+    read_base: Callable[[], Iterator[bytes]] | None
+    last_index: LogIndex
+    read_checkpoint: Callable[[], Iterator[bytes]]
 
 
 class Origin(NamedTuple):
@@ -38,13 +46,30 @@ class Origin(NamedTuple):
 
     checkpoint: the one that was restored; None: the snapshot was, if there is one.
     label: of that checkpoint, or else of the newest. former_checkpoints: the last ones of other programs.
-    failure: why the program executes the log although it has a checkpoint.
+    replay: nothing is restored yet, because this must lead to the checkpoint.
     """
 
     checkpoint: Snapshot | None = None
     label: Label | None = None
     former_checkpoints: tuple[Snapshot, ...] = ()
-    failure: str | None = None
+    replay: Replay | None = None
+
+
+def index_of(saved: Snapshot | None) -> LogIndex:
+    return 0 if saved is None else saved.last_included_index
+
+
+@contextmanager
+def explained(files: CheckpointFiles) -> Generator[None]:
+    """Add the remedy to an error from the restore of the program's own checkpoint."""
+    try:
+        yield
+    except Exception as error:
+        error.add_note(
+            "this program cannot restore its own checkpoint: correct it, or move "
+            f"{files.disk.path}/*.checkpoint elsewhere to execute the log again"
+        )
+        raise
 
 
 class Restorer:
@@ -66,7 +91,10 @@ class Restorer:
         own = last_of.pop(self._machine.program, None)
         former = tuple(each.checkpoint for each in last_of.values())[:FORMER_PROGRAMS_MAX]
         if own is newest and self._replaces_snapshot(newest.checkpoint):
-            return self._restore_own(newest, former)
+            if (replay := self._plan_replay(newest, usable)) is None:
+                with explained(self._files):
+                    self._restore(newest.checkpoint)
+            return Origin(newest.checkpoint, newest.label, former, replay)
         try:
             return Origin(self._restore(newest.checkpoint), newest.label, former)
         except Exception:
@@ -76,53 +104,28 @@ class Restorer:
             return Origin(self._restore(own.checkpoint), own.label, former)
 
     def _replaces_snapshot(self, checkpoint: Snapshot) -> bool:
-        index = 0 if self._snapshot is None else self._snapshot.last_included_index
-        return self._machine.capture is not None and checkpoint.last_included_index >= index
+        return self._machine.has_snapshots and index_of(checkpoint) >= index_of(self._snapshot)
+
+    def _read(self, checkpoint: Snapshot) -> Iterator[bytes]:
+        return state_of(self._files.parts(checkpoint))
 
     def _restore(self, checkpoint: Snapshot | None) -> Snapshot | None:
         """Restore this checkpoint and return it, or the snapshot if that is newer."""
         if checkpoint is not None and self._replaces_snapshot(checkpoint):
-            self._machine.restore(state_of(self._files.parts(checkpoint)))
+            self._machine.restore(self._read(checkpoint))
             return checkpoint
         if self._snapshot is not None:
             self._machine.restore(self._snapshots.parts(self._snapshot))
         return None
 
-    def _restore_own(self, own: Labelled, former: tuple[Snapshot, ...]) -> Origin:
-        """After an error in the user's code, leave the state to a replay, unless another program has used the log."""
-        initial = None if former or self._snapshot is not None else self._pieces()
-        try:
-            return Origin(self._restore(own.checkpoint), own.label, former)
-        except Exception as error:
-            failure = "this program cannot restore its own checkpoint"
-            is_bug = not isinstance(error, RaftError | OSError | MemoryError)
-            if is_bug and not former and self._reset(initial):
-                return Origin(failure=f"{failure}, and executes the log instead: {error!r:.200}")
-            error.add_note(
-                f"{failure}: correct it, or move {self._files.disk.path}/*.checkpoint elsewhere to execute "
-                "the log again"
-            )
-            raise
-
-    def _reset(self, initial: list[bytes] | None) -> bool:
-        """Undo a failed restore. False: a part of it may remain."""
-        if initial is None:
-            self._restore(None)
-            return self._snapshot is not None
-        with suppress(Exception):  # It may fail in the same way, before it changes anything.
-            self._machine.restore(iter(initial))
-        return self._pieces() == initial
-
-    def _pieces(self) -> list[bytes] | None:
-        """A snapshot of the present state. None: it fails, or is too large."""
-        assert self._machine.capture is not None, "only a machine with snapshots reads checkpoints"
-        pieces: list[bytes] = []
-        try:
-            state = self._machine.capture()
-            for piece in state.pieces():
-                if state.size_bytes > INITIAL_BYTES_MAX:
-                    return None
-                pieces.append(piece.data)
-        except Exception:  # The user's `snapshot()` may raise anything.
+    def _plan_replay(self, own: Labelled, usable: list[Labelled]) -> Replay | None:
+        """None: no replay is needed, or the state that the program began with is gone."""
+        snapshot, last_index = self._snapshot, index_of(own.checkpoint)
+        base_index = max(own.label.base_index, index_of(snapshot))
+        states: dict[LogIndex, Callable[[], Iterator[bytes]] | None] = {
+            index_of(checkpoint): partial(self._read, checkpoint) for checkpoint, _ in usable
+        }
+        states[index_of(snapshot)] = None if snapshot is None else partial(self._snapshots.parts, snapshot)
+        if self._machine.is_saved_completely or base_index >= last_index or base_index not in states:
             return None
-        return None if state.capture.losses else pieces
+        return Replay(base_index, states[base_index], last_index, partial(self._read, own.checkpoint))

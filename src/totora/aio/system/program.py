@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 import sys
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -18,14 +18,14 @@ from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, Final
 from zipimport import zipimporter
 
-__all__ = ["LIBRARY_ONLY", "fingerprint_of"]
+__all__ = ["LIBRARIES", "LIBRARY_ONLY", "Walk", "fingerprint_of", "is_reserved"]
 
 LIBRARY_ONLY: Final = 1
 """The fingerprint of a state machine without code of the user. The rules of totora keep its behaviour."""
 
 VISITED_MAX: Final = 20_000
 
-_LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
+LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
 _INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 _CONSTANTS: Final = (NoneType, bool, int, float, str, bytes)
 _WRAPPED: Final = ("function", "__func__", "__wrapped__", "fget", "func")
@@ -36,27 +36,31 @@ _IMPORT: Final = re.compile(rb"^\s*from\s+(\.*)([\w.]*)\s+import\b", re.MULTILIN
 
 def fingerprint_of(classes: Iterable[type]) -> int:
     """The fingerprint of a state machine that consists of these classes. Never 0."""
-    facts = _Walk(list(classes)).facts()
+    facts = Walk(list(classes)).facts
     return zlib.crc32(ascii(sorted(facts)).encode()) | 1 << 31 if facts else LIBRARY_ONLY
 
 
-class _Walk:
-    """Follows the references of classes and functions within the user's code."""
+class Walk:
+    """Follows the references of classes and functions within the user's code.
 
-    def __init__(self, classes: list[type]) -> None:
+    classes, functions, modules: those of the user. variables: the globals, closures and defaults of the functions.
+    """
+
+    def __init__(self, classes: Sequence[type]) -> None:
         self._packages = {kind.__module__.partition(".")[0] for kind in classes}
         self._waiting: list[object] = [*classes]
-        self._facts: set[str] = set()
+        self.facts: set[str] = set()
         self._source_of, self._imports_of = cache(_source_of), cache(_imports_of)
-
-    def facts(self) -> set[str]:
+        self.classes: list[type] = []
+        self.functions: list[FunctionType] = []
+        self.modules: list[ModuleType] = []
+        self.variables: list[object] = []
         visited: dict[int, object] = {}
         while self._waiting and len(visited) < VISITED_MAX:
             value = self._waiting.pop()
             if id(value) not in visited:
                 visited[id(value)] = value
                 self._visit(value)
-        return self._facts
 
     def _visit(self, value: Any) -> None:
         kind: type = type(value)  # `isinstance` would make a lazy proxy load its target.
@@ -74,12 +78,13 @@ class _Walk:
 
     def _visit_class(self, kind: type) -> None:
         if self._add_module(kind.__module__):
+            self.classes.append(kind)
             members = dict(vars(kind))
             if "_field_defaults" in members:
                 # That of a named tuple has no source, so its defaults would count even if they are computed.
                 members.pop("__new__", None)
             self._waiting += (*kind.__bases__, *members.values())
-            own = {name: value for name, value in members.items() if not _is_reserved(name)}
+            own = {name: value for name, value in members.items() if not is_reserved(name)}
             self._add_parameters(kind, own)
 
     def _visit_function(self, function: FunctionType) -> None:
@@ -95,22 +100,27 @@ class _Walk:
         used = {name: scope[name] for name in _names_in(code) if name in scope}
         is_generated = code.co_filename.startswith("<")
         if self._source_of(module) and not is_generated:
-            self._facts.add(f"{code.co_name} {code.co_firstlineno}")
+            self.facts.add(f"{code.co_name} {code.co_firstlineno}")
             self._add_parameters(function, parameters)
-        elif not (self._source_of(module) and _is_reserved(code.co_name)):  # Skip what `dataclass` adds.
-            self._facts.add(_describe(code))
+        elif not (self._source_of(module) and is_reserved(code.co_name)):  # Skip what `dataclass` adds.
+            self.facts.add(_describe(code))
             self._add_parameters(function, parameters if self._source_of(module) else parameters | used)
-        self._waiting += (*parameters.values(), *used.values())
+        variables = [*parameters.values(), *used.values()]
         for name, value in used.items():
             self._add_origins(module, name, value)
             if type(value) is ModuleType and self._add_module(value.__name__):
-                self._waiting += map(vars(value).get, _names_in(code))
+                self.modules.append(value)
+                variables += map(vars(value).get, _names_in(code))
+        self._waiting += variables
+        if not (is_generated and is_reserved(code.co_name)):
+            self.functions.append(function)
+            self.variables += variables
 
     def _add_parameters(self, owner: type | FunctionType, values: Mapping[str, object]) -> None:
         """Add the constants of a definition that a function or `exec` has made, because no source shows them."""
         if "<locals>" in owner.__qualname__ or not self._source_of(owner.__module__):
             described = ((name, _describe(value)) for name, value in values.items())
-            self._facts.update(f"{owner.__qualname__} {name} {text}" for name, text in described if text)
+            self.facts.update(f"{owner.__qualname__} {name} {text}" for name, text in described if text)
 
     def _add_origins(self, module: str, name: str, value: object) -> None:
         """Add the modules from which this one has imported a value."""
@@ -125,13 +135,13 @@ class _Walk:
         """Add the source of a module if it is one of the user. Returns whether it is."""
         package = name.partition(".")[0]
         is_installed = not _INSTALLED.isdisjoint(Path(_attribute(name, "__file__") or "").parts)
-        if package in _LIBRARIES or (is_installed and package not in self._packages):
+        if package in LIBRARIES or (is_installed and package not in self._packages):
             return False
-        self._facts.add(str(zlib.crc32(self._source_of(name))))
+        self.facts.add(str(zlib.crc32(self._source_of(name))))
         return True
 
 
-def _is_reserved(name: str) -> bool:
+def is_reserved(name: str) -> bool:
     """Whether this is a name of Python, such as `__init__` or the `_use_args_` of an enum."""
     return name.startswith("_") and name.endswith("_")
 

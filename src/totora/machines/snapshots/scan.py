@@ -222,8 +222,8 @@ def _lost_field(records: Sequence[Any], variant: Variant) -> str | None:
         return None
     try:
         copies = msgspec.msgpack.decode(_ENCODE(records), type=list[variant.record])  # type: ignore[name-defined]
-    except msgspec.ValidationError:
-        return None  # The verification of the snapshot reports this.
+    except Exception:  # `__post_init__` may raise anything. The verification of the snapshot reports it.
+        return None
     return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
 
 

@@ -1,0 +1,108 @@
+"""Reaches the state of a checkpoint by executing the log, because the file may not contain all data.
+
+    the state that the program began with -> its commands -> compare with the checkpoint -> restore that if it differs
+
+This happens before the node listens. Afterwards it continues as if it had restored the checkpoint.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+
+from ...core.log import RaftLog
+from ...errors import StorageError
+from ...machines.snapshots.capture import Capture
+from ...ports import Ports
+from ...types import LogIndex
+from ..system.worker import on_worker
+from .applier import AnyApplier
+from .opening import Opened
+from .reading import LogReader
+from .restoring import Replay, explained
+
+__all__ = ["replay"]
+
+
+async def replay(
+    plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports, log: Callable[..., None]
+) -> None:
+    """Give an applier that has not started the state of the checkpoint. Raises the errors of `restore()`."""
+    log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
+    temporary, replayed = applier.duplicate(), None
+    with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
+        if plan.read_base is not None:
+            await on_worker(ports.keeper, partial(temporary.restore, plan.read_base()))
+        await _execute(plan, temporary, opened, ports)
+        replayed = await _parts(temporary, ports)
+    saved = await on_worker(ports.keeper, lambda: applier.restore_head(plan.read_checkpoint()))
+    if replayed is not None and await on_worker(ports.keeper, partial(_agree, applier, replayed, saved)):
+        applier.state_bytes = sum(map(len, replayed))
+        return
+    with explained(opened.checkpoints):
+        try:
+            await on_worker(ports.keeper, partial(applier.restore, plan.read_checkpoint()))
+        except Exception as error:
+            if replayed is None or replayed != await _parts(temporary, ports):
+                raise
+            log("warning", "not_restorable", cause=f"it cannot restore its own checkpoint: {error!r:.200}")
+
+
+async def _execute(plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports) -> None:
+    done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def fail(error: BaseException) -> None:
+        if not done.done():
+            done.set_exception(error)
+
+    def guard(work: Callable[[], None]) -> None:
+        try:
+            if not done.done():
+                work()
+        except Exception as error:
+            fail(error)
+
+    def rested(index: LogIndex) -> None:
+        if index >= plan.last_index:
+            done.set_result(None)
+
+    reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, _ignore)
+    applier.start(reader, ports.clock, guard, _ignore, rested, _ignore, plan.base_index)
+    applier.committed(plan.last_index)
+    try:
+        await done
+    finally:
+        await reader.finish()
+
+
+async def _parts(applier: AnyApplier, ports: Ports) -> list[bytes]:
+    capture = applier.capture().capture
+    if isinstance(capture, Capture):
+        return await on_worker(ports.keeper, lambda: list(capture.parts()))
+    return list(capture.parts())  # A custom `snapshot()` always runs on the event loop.
+
+
+def _agree(applier: AnyApplier, replayed: list[bytes], saved: Iterator[bytes]) -> bool:
+    """Whether a restore would correct nothing. That includes a checkpoint that can no longer be decoded."""
+    if not applier.signature.has_objects:
+        return replayed == list(saved)
+    return _checksums(applier, saved) in (None, _checksums(applier, replayed))
+
+
+def _checksums(applier: AnyApplier, parts: Iterable[bytes]) -> dict[str, int] | None:
+    """None: the parts cannot be decoded."""
+    capture = applier.capture().capture
+    try:
+        for part in parts:
+            capture.verify(part)
+    except (StorageError, MemoryError):
+        raise
+    except Exception:  # `__post_init__` may raise anything.
+        return None
+    return capture.checksums
+
+
+def _ignore(*_: object, **__: object) -> None:
+    """The events were logged at the first execution."""
