@@ -264,3 +264,17 @@ def test_node_takes_the_state_from_before_its_baseline():
         whole.bind(service.start(4).host(4).running)
         service.call(lambda node: node.members.add(4, address), at=1)
         assert service.call(lambda _: bookings.all(), at=host.id) == [8]
+
+
+def test_late_mark_does_not_cancel_a_snapshot():
+    async def snapshot_before_a_mark(node):
+        writer = node._runtime._replica._writer
+        writer.request_mark(node.status().commit_index)
+        writer.write()
+        await node.snapshot()
+
+    with Service(1) as service:
+        service.deploy(release(is_exact=False)).ask(1, "book", 8)
+        service.stop(1).deploy(release(9, is_exact=False)).ask(1, "book", 1)
+        service.call(snapshot_before_a_mark, at=1)
+        assert service.events("snapshotted")

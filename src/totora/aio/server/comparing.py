@@ -97,7 +97,8 @@ class Comparer:
         applier, must_wait = self._applier, self.is_replayed
         self.mark_index, self.checksums, self._recorded = index, {}, None
         is_outdated = any(note.mark_index > index for note in filter(None, map(note_in, applier.upcoming)))
-        is_occupied = self._context.taker.is_busy and not (must_wait and self.is_changed)
+        is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
+        is_occupied = self._context.taker.is_busy and not is_urgent
         if is_outdated or is_occupied or not applier.takes_snapshots:
             return
 
