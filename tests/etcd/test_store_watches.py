@@ -8,12 +8,10 @@ import pytest
 
 from tests.etcd.recorded.requests import ask, put, restored
 from totora.etcd.store import Store
-from totora.etcd.store.watching import next_changes
 from totora.etcd.wire import kv
 from totora.etcd.wire.protobuf import decode
 from totora.etcd.wire.status import EtcdError
 from totora.machines.objects import Objects
-from totora.machines.steps import finish
 
 
 def events(store: Store, after: int, *, prev_kv: bool = True) -> list[kv.Event]:
@@ -97,10 +95,9 @@ def test_a_python_watch_needs_little_more_memory_than_its_answer() -> None:
     for number in range(2_000):
         put(store, b"%d" % number, b"")
     ask(store, "delete_range", kv.DeleteRangeRequest(b"\0", b"\0"))
-    changes = store.events(store.revision - 1)
     tracemalloc.start()
     try:
-        answer = finish(next_changes(changes, kv.WatchCreateRequest(b"\0", b"\0"), store.event))
+        answer = ask(store, "watch", kv.WatchCreateRequest(b"\0", b"\0", store.revision))
         _, peak_bytes = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

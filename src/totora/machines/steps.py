@@ -133,4 +133,5 @@ def sort(
         yield len(portion)
     if len(runs) <= 1:
         return runs[0] if runs else []
-    return (yield from collect(merge(*runs, key=key, reverse=reverse), limit))
+    merged = merge(*runs, key=key, reverse=reverse)
+    return (yield from collect(merged, limit))

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final, TypeAlias
 
-from ...machines.steps import Steps, collect, sort, total
+from ...machines.steps import Steps, sort, total
 from ..wire.kv import (
     CompareTarget,
     DeleteRangeRequest,
@@ -99,7 +99,7 @@ def _range_bytes(history: History, request: RangeRequest, changes: _Changes, now
 def _candidate_sizes(history: History, request: RangeRequest, changes: _Changes) -> Iterator[int]:
     """The sizes of the existing and the new versions that a range may return after the changes."""
     begin, end = bounds(request.key, request.range_end)
-    count = len(history.live) + len(changes.puts)
+    count = history.key_count + len(changes.puts)
     if limit := read_limit(request):
         count = min(count, limit + changes.deleted)
     reverse = request.sort_order == SortOrder.DESCEND
@@ -113,11 +113,11 @@ def _candidate_sizes(history: History, request: RangeRequest, changes: _Changes)
 
 def examines_too_much(history: History, request: TxnRequest, *, is_command: bool) -> Steps[bool]:
     """Whether the conditions and ranges in all branches would keep a node busy for too long."""
-    scans = yield from collect(_scans(request, is_command))
+    scans = list(_scans(request, is_command))
     if not scans or not are_in_force():
         return False
     puts = yield from sort((put.key.decode("latin-1"), len(put.value)) for put in _puts(request))
-    room = EXAMINED_MAX + PASSES_MAX * (len(history.live) + len(puts) + (history.size_bytes >> 12))
+    room = EXAMINED_MAX + PASSES_MAX * (history.key_count + len(puts) + (history.size_bytes >> 12))
     for key, range_end, is_past, needs_values in scans:
         begin, end = bounds(key, range_end)
         added = _within(puts, begin, end)  # A range also reads what its transaction has put.

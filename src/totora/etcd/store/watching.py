@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from io import BytesIO
 from typing import Annotated, Final
 
 from ...errors import NotYet
+from ...machines.containers.buffer import BytesIO
 from ...machines.steps import Steps
 from ..wire.kv import Event, WatchCreateRequest, WatchResponse
 from ..wire.protobuf import decode, encode, varint

@@ -50,6 +50,11 @@ class Buckets(MutableMapping[str, V]):
     def __contains__(self, key: Any) -> bool:
         return key in self._buckets[crc32(key.encode()) % BUCKETS]
 
+    def values_of(self, keys: Iterable[str]) -> Iterator[V]:
+        """The values of existing keys. This is faster than a call for each."""
+        buckets = self._buckets
+        return (buckets[crc32(key.encode()) % BUCKETS][key] for key in keys)
+
     def __setitem__(self, key: str, value: V) -> None:
         self.exchange(key, value)
 

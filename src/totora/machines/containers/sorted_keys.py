@@ -75,11 +75,14 @@ class SortedKeys(Generic[K]):
 
     def within(self, begin: K, end: K, *, reverse: bool = False) -> Iterator[K]:
         """The keys from `begin` on that are less than `end`, in order."""
+        return chain.from_iterable(self._spans(begin, end, reverse))
+
+    def _spans(self, begin: K, end: K, reverse: bool) -> Iterator[Iterable[K]]:
         indexes = range(bisect_right(self._bounds, begin), bisect_right(self._bounds, end) + 1)
         for index in reversed(indexes) if reverse else indexes:
             keys = self._chunks[index]
             found = keys[bisect_left(keys, begin) : bisect_left(keys, end)]
-            yield from reversed(found) if reverse else found
+            yield reversed(found) if reverse else found
 
     def count(self, begin: K, end: K) -> int:
         """The number of keys that `within` returns. Only the ends of the range are read."""

@@ -1,0 +1,7 @@
+"""`BytesIO`, the only part of `io` for state machines. Unlike a bytearray, it becomes bytes without a copy."""
+
+from __future__ import annotations
+
+from io import BytesIO
+
+__all__ = ["BytesIO"]
