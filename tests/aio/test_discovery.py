@@ -21,10 +21,10 @@ from totora import ConfigurationError, Discovery, Node, NodeStopped, Settings, i
 from totora.aio.server.discovery import UNIDENTIFIED_MAX, BootstrapRunner
 from totora.core.configuration import Member
 from totora.types import Address, NodeId
-from totora.wire.entry_types import NodeTypes
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.wire.handshake import Refusal
 from totora.wire.presence import seeking
+from totora.wire.types.entry_types import NodeTypes
 
 SHORT = Settings(
     heartbeat_s=0.05, election_min_s=0.3, election_max_s=0.6, handshake_timeout_s=0.5, segment_bytes=1 << 20

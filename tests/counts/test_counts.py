@@ -14,7 +14,7 @@ from totora.sim.env.disk import MemoryFile
 from totora.sim.env.network import _End
 from totora.sim.world import Host, World
 from totora.wire.entries import EntryCodec
-from totora.wire.faithful import Losses
+from totora.wire.types.lossless import Losses
 
 COMMITS: Final = 2_048
 LARGE_BYTES: Final = 60_000

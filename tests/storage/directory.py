@@ -21,7 +21,7 @@ from totora.storage.record import RECORD_HEADER_BYTES, RecordType
 from totora.storage.segment import FIRST_RECORD, FOOTER_PAIR_BYTES, SegmentHeader, is_shortage, read_header
 from totora.storage.wal import WriteAheadLog
 from totora.wire.entries import EntryCodec
-from totora.wire.entry_types import EntryTypes
+from totora.wire.types.entry_types import EntryTypes
 
 SEGMENT_BYTES: Final = 8 << 10
 ENTRIES: Final = EntryCodec(bytes)

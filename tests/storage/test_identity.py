@@ -34,7 +34,7 @@ from totora.errors import ConfigurationError, RaftError, StorageError
 from totora.sim.env.disk import MemoryDisk
 from totora.storage.identity import open_directory, read_identity, require_same_list
 from totora.wire.entries import EntryCodec
-from totora.wire.entry_types import EntryTypes
+from totora.wire.types.entry_types import EntryTypes
 
 FILES, MODEL = closed_directory()
 

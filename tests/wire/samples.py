@@ -17,10 +17,10 @@ from totora.types import Membership, MemberStatus, NodeStatus, PeerStatus, Repai
 from totora.wire import client as c
 from totora.wire import codec
 from totora.wire.codec import WireMessage
-from totora.wire.entry_types import Summary
 from totora.wire.frames import FRAME_BYTES_MAX, FrameReader
 from totora.wire.handshake import Hello, Refusal, Welcome
 from totora.wire.results import Raised, Results
+from totora.wire.types.entry_types import Summary
 
 __all__ = [
     "HANDSHAKES",

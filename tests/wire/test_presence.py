@@ -16,7 +16,6 @@ from tests.levels import by_level
 from tests.wire.samples import bits_flipped
 from totora.core.configuration import Configuration, Member
 from totora.errors import ProtocolError
-from totora.wire.entry_types import NodeTypes
 from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from totora.wire.handshake import Hello, Local, Refusal, decode_hello, encode_handshake, hash_of_list, judge
 from totora.wire.presence import (
@@ -28,6 +27,7 @@ from totora.wire.presence import (
     present_of,
     seeking,
 )
+from totora.wire.types.entry_types import NodeTypes
 
 EXAMPLES: Final = by_level(quick=50, ci=500)
 TYPE: Final = NodeTypes(b"t" * 16)

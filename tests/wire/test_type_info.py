@@ -8,8 +8,8 @@ import pytest
 from msgspec import inspect as mi
 
 from totora.machines.encoding.values import custom_types
-from totora.wire.schema_reader import schema_of
-from totora.wire.type_info import fields_of, types_in
+from totora.wire.types.schema_reader import schema_of
+from totora.wire.types.type_info import fields_of, types_in
 
 RECORDS = {
     "dataclass": make_dataclass,

@@ -7,10 +7,10 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 import pytest
 
-from totora.wire.entry_types import COMMANDS_NAMED_MAX, RECENT_BYTES, RECENT_MAX, SHORT_BYTES, Summary
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.wire.handshake import MAGIC, Hello, encode_handshake
-from totora.wire.value_forms import OBJECTS_MAX, Form, conflict, encode_forms, form_of
+from totora.wire.types.entry_types import COMMANDS_NAMED_MAX, RECENT_BYTES, RECENT_MAX, SHORT_BYTES, Summary
+from totora.wire.types.value_forms import OBJECTS_MAX, Form, conflict, encode_forms, form_of
 
 
 class Price(msgspec.Struct):

@@ -16,11 +16,11 @@ import msgspec
 
 from ..core.version_numbers import joined
 from ..errors import ConfigurationError
-from ..wire.evolution import evolved
-from ..wire.schema import Schema
-from ..wire.schema_reader import schema_of
-from ..wire.translation import ToStored
-from ..wire.type_info import types_in
+from ..wire.types.evolution import evolved
+from ..wire.types.schema import Schema
+from ..wire.types.schema_reader import schema_of
+from ..wire.types.translation import ToStored
+from ..wire.types.type_info import types_in
 from .encoding.generics import arguments, filled_in
 from .encoding.values import custom_types, may_change, refused, resolved, spelled
 from .own import is_ready_made

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from ..errors import ConfigurationError
-from ..wire.evolution import require_version
+from ..wire.types.evolution import require_version
 
 __all__ = ["migration", "migrations_of"]
 

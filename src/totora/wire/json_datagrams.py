@@ -23,8 +23,8 @@ from ..core.batch import Batch
 from ..core.messages import AppendEntries, Message
 from ..errors import ProtocolError
 from ..types import Address, NodeId, Number
-from .entry_types import Summary
 from .handshake import MAGIC, Hello, Refusal, RefusalCode
+from .types.entry_types import Summary
 
 __all__ = ["DATAGRAM_BYTES_MAX", "Datagram", "decode_datagram", "encode_datagram"]
 

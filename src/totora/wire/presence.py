@@ -17,7 +17,6 @@ from ..config import check_member
 from ..core.configuration import Member
 from ..errors import ConfigurationError, ProtocolError
 from ..types import NodeId, Number
-from .entry_types import NodeTypes
 from .frames import frame
 from .handshake import (
     MAGIC,
@@ -31,6 +30,7 @@ from .handshake import (
     type_refusal,
     version_refusal,
 )
+from .types.entry_types import NodeTypes
 
 __all__ = [
     "Acquaintance",

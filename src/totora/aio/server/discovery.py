@@ -22,9 +22,9 @@ from ...storage.identity import DataDirectory, open_directory
 from ...types import Address, NodeId, format_address
 from ...wire import codec
 from ...wire.client import BackupBegun, BeginBackup
-from ...wire.entry_types import EntryTypes, NodeTypes
 from ...wire.handshake import VERSION_MAX, Hello, Refusal, certificate_refusal, encode_handshake
 from ...wire.presence import Present, decode_presence, encode_presence, judge_seeker, seeking
+from ...wire.types.entry_types import EntryTypes, NodeTypes
 from ..api.discovery_names import Discovery
 from ..links.streams import Accepted, StreamEnd
 from ..remote.client_stream import Greeting, probe

@@ -9,7 +9,7 @@ import msgspec
 
 from ...core.skipping import unknown_position
 from ...errors import Compacted
-from ...wire.value_forms import Form
+from ...wire.types.value_forms import Form
 from ..containers.buckets import Buckets
 from ..containers.deadlines import Deadlines
 from ..containers.pages import page_of

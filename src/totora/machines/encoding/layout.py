@@ -22,8 +22,8 @@ import msgspec
 from msgspec import UNSET
 from msgspec import inspect as mi
 
-from ...wire.evolution import evolution_of
-from ...wire.type_info import RecordInfo, class_of
+from ...wire.types.evolution import evolution_of
+from ...wire.types.type_info import RecordInfo, class_of
 
 __all__ = ["Access", "Branch", "Layout", "Variant", "layout_of", "positions_by_class"]
 

@@ -11,9 +11,9 @@ from typing import Any, ClassVar, Final, get_args, get_origin
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ...wire.defaults import encode_default
-from ...wire.schema_reader import schema_of
-from ...wire.translation import FromStored, ToStored
+from ...wire.types.defaults import encode_default
+from ...wire.types.schema_reader import schema_of
+from ...wire.types.translation import FromStored, ToStored
 from ..containers.buckets import Buckets
 from .generics import arguments, filled_in
 from .layout import layout_of
@@ -130,7 +130,7 @@ class Attribute:
 
     @property
     def encoded_initial(self) -> bytes:
-        """The initial value as a schema stores it (`wire.defaults`)."""
+        """The initial value as a schema stores it (`wire.types.defaults`)."""
         return encode_default(self._default)
 
     def is_at_beginning(self, value: Any) -> bool:

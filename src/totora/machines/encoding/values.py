@@ -13,7 +13,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...errors import ConfigurationError
-from ...wire.type_info import fields_of, types_in
+from ...wire.types.type_info import fields_of, types_in
 
 __all__ = [
     "custom_types",

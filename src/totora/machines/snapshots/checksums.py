@@ -16,7 +16,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...wire.results import canonical_number
-from ...wire.type_info import RecordInfo, children, types_in
+from ...wire.types.type_info import RecordInfo, children, types_in
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 
 __all__ = ["add_checksums", "differing", "fingerprint"]

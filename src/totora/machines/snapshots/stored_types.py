@@ -10,12 +10,12 @@ import msgspec
 
 from ...core.version_numbers import program_of
 from ...errors import ConfigurationError
-from ...wire.catalog import Catalog, ObjectTypes
-from ...wire.compatibility import Comparison, Difference, Use
-from ...wire.defaults import are_equal
-from ...wire.schema import Compound, Record, Schema
-from ...wire.translation import Rewriter, ToStored, is_default
-from ...wire.upgrade import Upgrade
+from ...wire.types.catalog import Catalog, ObjectTypes
+from ...wire.types.compatibility import Comparison, Difference, Use
+from ...wire.types.defaults import are_equal
+from ...wire.types.schema import Compound, Record, Schema
+from ...wire.types.translation import Rewriter, ToStored, is_default
+from ...wire.types.upgrade import Upgrade
 from ..encoding.state import PART, Attribute, state_of
 from ..migrations import migrations_of
 from ..own import is_ready_made

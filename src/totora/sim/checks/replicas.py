@@ -26,7 +26,7 @@ from ...machines.signature import signature_of
 from ...machines.snapshots.capture import Capture
 from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ...types import NodeId
-from ...wire.catalog import Catalog
+from ...wire.types.catalog import Catalog
 from ..determinism.instrumentation import instrument
 from ..world import Machine
 

@@ -14,8 +14,8 @@ from typing import Final
 
 import msgspec
 
-from ..core.version_numbers import PROGRAM_VERSION_MAX
-from ..errors import VersionTooNew
+from ...core.version_numbers import PROGRAM_VERSION_MAX
+from ...errors import VersionTooNew
 from .defaults import are_equal
 from .schema import Compound, Field, Kind, Record, Schema, members_of
 

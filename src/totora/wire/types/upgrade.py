@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ..core.version_numbers import includes, joined, program_of
+from ...core.version_numbers import includes, joined, program_of
 from .catalog import Catalog, Command, ObjectTypes, ValueType
 from .compatibility import Comparison, Difference, Use
 

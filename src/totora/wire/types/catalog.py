@@ -8,8 +8,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from ..core.version_numbers import includes, program_of
-from ..errors import ConfigurationError
+from ...core.version_numbers import includes, program_of
+from ...errors import ConfigurationError
 from .compatibility import Use
 from .schema import Schema
 

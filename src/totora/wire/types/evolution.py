@@ -7,8 +7,8 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from ..core.version_numbers import PROGRAM_VERSION_MAX
-from ..errors import ConfigurationError
+from ...core.version_numbers import PROGRAM_VERSION_MAX
+from ...errors import ConfigurationError
 
 __all__ = ["Evolution", "evolution_of", "evolved", "require_version"]
 

@@ -15,8 +15,8 @@ from typing import Annotated, Any, Final, TypeAlias
 
 import msgspec
 
-from ..core.version_numbers import includes, library_of, program_of
-from ..errors import ConfigurationError
+from ...core.version_numbers import includes, library_of, program_of
+from ...errors import ConfigurationError
 from .catalog import Catalog, Command, ObjectTypes
 from .schema import Schema
 from .schema_reader import schema_of

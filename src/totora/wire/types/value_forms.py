@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, TypeAlias
 
 import msgspec
 
-from ..errors import ConfigurationError
+from ...errors import ConfigurationError
 from .schema import Kind, Schema
 from .schema_reader import schema_of
 

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import inspect as mi
 from msgspec.structs import replace
 
-from ..errors import ConfigurationError
+from ...errors import ConfigurationError
 from .defaults import COMPUTED, default_of
 from .evolution import Evolution, evolution_of
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
