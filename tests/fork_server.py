@@ -69,7 +69,7 @@ def serve(control: socket.socket) -> Request | None:
         ready, _, _ = select.select([control, woken], [], [])
         if woken in ready:
             woken.recv(4_096)
-            tell_ends(running)
+            report_exits(running)
         if control not in ready:
             continue
         _, descriptors, _, _ = socket.recv_fds(control, 1, 4)
@@ -89,15 +89,15 @@ def serve(control: socket.socket) -> Request | None:
             os.close(descriptor)
 
 
-def tell_ends(running: dict[int, socket.socket]) -> None:
+def report_exits(running: dict[int, socket.socket]) -> None:
     """Send the exit code and the processor time of each child that has ended."""
     while running:
         pid, status, used = os.wait4(-1, os.WNOHANG)
         if not pid:
             break
-        told = b"%d %f\n" % (os.waitstatus_to_exitcode(status), used.ru_utime + used.ru_stime)
+        report = b"%d %f\n" % (os.waitstatus_to_exitcode(status), used.ru_utime + used.ru_stime)
         with running.pop(pid) as connection, contextlib.suppress(BrokenPipeError):
-            connection.sendall(told)
+            connection.sendall(report)
 
 
 def run(request: Request) -> None:

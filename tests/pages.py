@@ -15,5 +15,5 @@ PORT: Final = re.compile(r"\b700\d\b")
 def with_free_ports(text: str) -> str:
     ports = sorted(set(PORT.findall(text)))
     free = [str(port) for _, port in free_addresses(max(1, len(ports))).values()]
-    places = dict(zip(ports, free, strict=False))
-    return PORT.sub(lambda found: places[found[0]], text)
+    replacements = dict(zip(ports, free, strict=False))
+    return PORT.sub(lambda found: replacements[found[0]], text)

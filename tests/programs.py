@@ -241,10 +241,10 @@ class _Forked:
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
         self._lines = connection.makefile("rb")
-        (pid,) = self._told()
+        (pid,) = self._read_report()
         self.pid = int(pid)
 
-    def _told(self) -> list[bytes]:
+    def _read_report(self) -> list[bytes]:
         line = self._lines.readline()
         assert line, "the fork server has ended; its stderr says why"
         return line.split()
@@ -253,7 +253,7 @@ class _Forked:
         ready, _, _ = select.select([self._connection], [], [], timeout)
         if not ready:
             raise subprocess.TimeoutExpired(str(self.pid), timeout or 0)
-        code, used_s = self._told()
+        code, used_s = self._read_report()
         self._lines.close()
         self._connection.close()
         _USED_S.append(float(used_s))

@@ -93,11 +93,11 @@ EXAMPLES: Final[list[RaftError]] = [
 ]
 
 
-def told(error: Any) -> Any:
+def describe(error: Any) -> Any:
     """Return everything that an error contains: its type, message and fields, and those of its cause."""
     if not isinstance(error, BaseException):
         return error
-    return type(error), str(error), error.args, {name: told(value) for name, value in vars(error).items()}
+    return type(error), str(error), error.args, {name: describe(value) for name, value in vars(error).items()}
 
 
 def example_id(error: RaftError) -> str:
@@ -123,13 +123,13 @@ def test_every_public_name_is_documented(name: str) -> None:
     assert thing.__doc__ not in inherited, f"{name} has no docstring of its own"
 
 
-FACES: Final = [
+API_CLASSES: Final = [
     totora.Node, totora.Client, totora.RaftNode, totora.Requests, totora.Responses,
     *(getattr(module, name) for module in (totora.objects, totora.machines) for name in module.__all__),
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize("kind", FACES, ids=lambda kind: f"{kind.__module__}.{kind.__name__}")
+@pytest.mark.parametrize("kind", API_CLASSES, ids=lambda kind: f"{kind.__module__}.{kind.__name__}")
 def test_every_public_method_is_documented(kind: type[Any]) -> None:
     assert kind.__doc__
     members = inspect.getmembers(
@@ -198,7 +198,7 @@ def test_error_messages_are_sentences(error: RaftError) -> None:
 def test_errors_can_be_copied(error: RaftError, duplicate: Any) -> None:
     again = duplicate(error)
     assert again is not error
-    assert told(again) == told(error)
+    assert describe(again) == describe(error)
 
 
 @pytest.mark.parametrize("error", EXAMPLES, ids=example_id)
@@ -207,7 +207,7 @@ def test_errors_can_be_pickled(error: RaftError) -> None:
     ours, theirs = multiprocessing.Pipe()
     with ours, theirs:
         ours.send(error)
-        assert told(theirs.recv()) == told(error)
+        assert describe(theirs.recv()) == describe(error)
 
 
 def test_error_notes_survive_pickling() -> None:
@@ -226,7 +226,7 @@ class _OfAUser(LogMismatch):
 
 def test_user_subclass_can_be_pickled() -> None:
     error = _OfAUser("stock", LogMismatch(7, 2))
-    assert told(copy.copy(error)) == told(error)
+    assert describe(copy.copy(error)) == describe(error)
 
 
 def _fail(error: RaftError) -> None:

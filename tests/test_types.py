@@ -21,7 +21,7 @@ ROOT: Final = Path(__file__).parents[1]
 HERE: Final = ROOT / "tests" / "typing"
 MARK: Final = re.compile(r"#\s*E(?=\s*$|:)")
 
-Place: TypeAlias = tuple[str, int]
+Location: TypeAlias = tuple[str, int]
 """A file, relative to `tests/typing`, and a line number."""
 
 
@@ -29,30 +29,30 @@ def sources() -> list[Path]:
     return sorted([*HERE.glob("accepted/*.py"), *HERE.glob("rejected/*.py")])
 
 
-def marked() -> set[Place]:
-    places: set[Place] = set()
+def marked() -> set[Location]:
+    locations: set[Location] = set()
     for path in sources():
         for number, line in enumerate(path.read_text().splitlines(), start=1):
             if MARK.search(line):
-                places.add((path.relative_to(HERE).as_posix(), number))
-    return places
+                locations.add((path.relative_to(HERE).as_posix(), number))
+    return locations
 
 
-def mypy(scratch: Path) -> dict[Place, str]:
+def mypy(scratch: Path) -> dict[Location, str]:
     files = [str(path.relative_to(ROOT)) for path in sources()]
     cache = ["--cache-dir", str(ROOT / ".mypy_cache" / "typing")]
     output = _run(["-m", "mypy", "--strict", "--output", "json", *cache, *files])
-    found: dict[Place, str] = {}
+    found: dict[Location, str] = {}
     for line in output.splitlines():
         if not line.startswith("{"):
             pytest.fail(f"mypy says: {line}", pytrace=False)
         report: dict[str, Any] = json.loads(line)
         if report["severity"] == "error":
-            found[_place(ROOT / report["file"], report["line"])] = report["message"]
+            found[_location(ROOT / report["file"], report["line"])] = report["message"]
     return found
 
 
-def pyright(scratch: Path) -> dict[Place, str]:
+def pyright(scratch: Path) -> dict[Location, str]:
     """Run pyright: in strict mode for accepted files, and in standard mode for rejected files."""
     config = {
         "include": [str(HERE / "accepted"), str(HERE / "rejected")],
@@ -65,10 +65,10 @@ def pyright(scratch: Path) -> dict[Place, str]:
     project.write_text(json.dumps(config))
     interpreter = ["--pythonpath", sys.executable]
     output = _run(["-m", "basedpyright", "--outputjson", "--project", str(project), *interpreter])
-    found: dict[Place, str] = {}
+    found: dict[Location, str] = {}
     for report in json.loads(output)["generalDiagnostics"]:
         if report["severity"] == "error":
-            found[_place(Path(report["file"]), report["range"]["start"]["line"] + 1)] = report["message"]
+            found[_location(Path(report["file"]), report["range"]["start"]["line"] + 1)] = report["message"]
     return found
 
 
@@ -80,7 +80,7 @@ def _run(arguments: list[str]) -> str:
     return ended.stdout
 
 
-def _place(path: Path, line: int) -> Place:
+def _location(path: Path, line: int) -> Location:
     try:
         return path.relative_to(HERE).as_posix(), line
     except ValueError:
@@ -88,7 +88,7 @@ def _place(path: Path, line: int) -> Place:
 
 
 @pytest.mark.parametrize("checker", [mypy, pytest.param(pyright, marks=pytest.mark.ci)])
-def test_type_checker_verdicts(checker: Callable[[Path], dict[Place, str]], tmp_path: Path) -> None:
+def test_type_checker_verdicts(checker: Callable[[Path], dict[Location, str]], tmp_path: Path) -> None:
     expected, found = marked(), checker(tmp_path)
     wrong = [
         f"{file}:{line}: rejected: {found[file, line]}" for file, line in sorted(found.keys() - expected)

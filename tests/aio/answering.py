@@ -10,12 +10,12 @@ from contextlib import asynccontextmanager
 
 from totora import Address
 
-__all__ = ["Answer", "answering", "says"]
+__all__ = ["Answer", "answering", "responds_with"]
 
 Answer = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 
-def says(data: bytes, *, then: str = "waits") -> Answer:
+def responds_with(data: bytes, *, then: str = "waits") -> Answer:
     """Return a server that answers any data with the same bytes, and then waits or closes the connection."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -16,7 +16,7 @@ KINDS = pytest.mark.parametrize("kind", ["node", "client"])
 
 
 @asynccontextmanager
-async def face_of(kind: str) -> AsyncGenerator[LogApi[bytes]]:
+async def open_api(kind: str) -> AsyncGenerator[LogApi[bytes]]:
     nodes = free_addresses(1)
     async with Node(1, nodes, entry_type=bytes, settings=QUICK) as node:
         if kind == "node":

@@ -18,7 +18,7 @@ from totora import Address, Node, NodeId, PeerStatus
 from totora.aio.system.loops import new_event_loop
 from totora.aio.system.tls import tls_contexts
 
-__all__ = ["Authority", "Contexts", "complaints", "peer", "refusal", "run_on", "with_tls"]
+__all__ = ["Authority", "Contexts", "connection_warnings", "peer", "refusal", "run_on", "with_tls"]
 
 T = TypeVar("T")
 
@@ -79,10 +79,10 @@ async def refusal(node: Node[str], id: NodeId) -> str:
     return await eventually(f"node {node.status().id} says why", lambda: peer(node, id).refused)
 
 
-def complaints(records: Iterable[logging.LogRecord]) -> list[tuple[str, str]]:
+def connection_warnings(records: Iterable[logging.LogRecord]) -> list[tuple[str, str]]:
     """Return the problems with peers that nodes have logged, as pairs of a peer and a reason."""
     fields = [record.__dict__["fields"] for record in records if record.__dict__["event"] == "peer_trouble"]
-    return [(said["peer"], said["why"]) for said in fields]
+    return [(event["peer"], event["why"]) for event in fields]
 
 
 def run_on(uvloop: bool, scenario: Coroutine[Any, Any, T]) -> T:

@@ -17,7 +17,7 @@ def null() -> int:
 
 
 @contextmanager
-def none_left() -> Generator[None]:
+def exhausted_descriptors() -> Generator[None]:
     """Use up all file descriptors that this process may open."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     highest = max(int(path.name) for path in Path("/proc/self/fd").iterdir())

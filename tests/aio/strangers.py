@@ -32,7 +32,7 @@ HANDSHAKE_S: Final = 0.6
 _SETTINGS: Final = Settings(
     heartbeat_s=0.005, election_min_s=0.01, election_max_s=0.02, handshake_timeout_s=HANDSHAKE_S
 )
-_PATIENT: Final = Settings(heartbeat_s=0.005, election_min_s=0.01, election_max_s=0.02)
+_LONG_TIMEOUTS: Final = Settings(heartbeat_s=0.005, election_min_s=0.01, election_max_s=0.02)
 _RESET_AT_CLOSE: Final = struct.pack("ii", 1, 0)
 
 
@@ -173,14 +173,14 @@ def streams_in_memory() -> int:
 
 @asynccontextmanager
 async def node_alone(
-    complaints: Iterable[logging.LogRecord], *, patient: bool = False
+    records: Iterable[logging.LogRecord], *, long_timeouts: bool = False
 ) -> AsyncGenerator[Host]:
     """Run a cluster of one node. At the end, check that it works, and that it keeps nothing about closed connections.
 
     complaints: the collected log. It must contain nothing worse than a warning. patient: whether to use the default deadlines.
     """
     nodes = free_addresses(1)
-    settings = _PATIENT if patient else _SETTINGS
+    settings = _LONG_TIMEOUTS if long_timeouts else _SETTINGS
     async with Node(1, nodes, entry_type=str, settings=settings) as node:
         await eventually("it leads", lambda: node.status().role == "leader")
         host = Host(node)
@@ -188,5 +188,5 @@ async def node_alone(
         yield host
         await host.append()
         await host.alone_again()
-    worse = [record for record in complaints if record.levelno > logging.WARNING or record.exc_info]
-    assert worse == []
+    errors = [record for record in records if record.levelno > logging.WARNING or record.exc_info]
+    assert errors == []

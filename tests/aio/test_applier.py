@@ -71,8 +71,8 @@ class Book:
             raise LookupError(f"{order.text} is refused")
         return len(self.notes)
 
-    def query(self, place: int) -> str:
-        return self.notes[place]
+    def query(self, position: int) -> str:
+        return self.notes[position]
 
 
 BookNode: TypeAlias = Node[Order, int, int, str]
@@ -96,7 +96,7 @@ def applier_of(node: Node[Any, Any, Any, Any]) -> applier.Applier[Any, Any, Any,
     return node._applier
 
 
-def owes_nothing(node: Node[Any, Any, Any, Any]) -> bool:
+def has_no_pending_calls(node: Node[Any, Any, Any, Any]) -> bool:
     """Return whether the node keeps no pending call and no result."""
     return not applier_of(node).calls.count
 
@@ -111,11 +111,11 @@ def test_each_call_gets_its_own_result_through_any_node() -> None:
     async def scenario() -> None:
         async with cluster(books) as nodes:
             orders = [(id, f"{id}/{n}") for n in range(100) for id in nodes]
-            places = await asyncio.gather(*(nodes[id].apply(Note(text)) for id, text in orders))
-            assert sorted(places) == list(range(1, len(orders) + 1))
-            for (id, text), place in zip(orders, places, strict=True):
-                assert await nodes[id].query(place - 1) == text
-            assert all(map(owes_nothing, nodes.values()))
+            positions = await asyncio.gather(*(nodes[id].apply(Note(text)) for id, text in orders))
+            assert sorted(positions) == list(range(1, len(orders) + 1))
+            for (id, text), position in zip(orders, positions, strict=True):
+                assert await nodes[id].query(position - 1) == text
+            assert all(map(has_no_pending_calls, nodes.values()))
         assert books[1].notes == books[2].notes == books[3].notes
         assert len(books[1].notes) == len(orders)
 
@@ -126,8 +126,8 @@ def test_query_sees_writes_through_other_nodes() -> None:
     async def scenario() -> None:
         async with cluster({id: Book() for id in (1, 2, 3)}) as nodes:
             for n in range(30):
-                place = await nodes[1 + n % 3].apply(Note(f"note {n}"))
-                answers = await asyncio.gather(*(node.query(place - 1) for node in nodes.values()))
+                position = await nodes[1 + n % 3].apply(Note(f"note {n}"))
+                answers = await asyncio.gather(*(node.query(position - 1) for node in nodes.values()))
                 assert answers == [f"note {n}"] * 3
 
     run(scenario())
@@ -140,44 +140,44 @@ def test_proposed_entries_are_applied() -> None:
     async def scenario() -> None:
         async with cluster({1: book}) as nodes:
             node = nodes[1]
-            entries, place, entry = await asyncio.gather(
+            entries, position, entry = await asyncio.gather(
                 node.append([Note("a"), Refuse("b"), Note("c")]),
                 node.apply(Note("d")),
                 node.propose(Note("e")),
             )
             assert [entry.value.text for entry in entries] == ["a", "b", "c"]
-            assert place == 4
+            assert position == 4
             assert entry.index == entries[0].index + 4
             assert await node.query(4) == "e"
-            assert owes_nothing(node)
+            assert has_no_pending_calls(node)
             assert [entry.value.text async for entry in node.entries()] == book.notes
 
     run(scenario())
 
 
 def test_calls_with_callbacks() -> None:
-    told: list[Result[Any]] = []
+    results: list[Result[Any]] = []
 
     async def scenario() -> None:
         async with cluster({1: Book()}) as nodes:
-            nodes[1].submit_command(Note("a"), told.append)
-            nodes[1].submit_command(Refuse("b"), told.append)
-            await eventually("both are answered", lambda: len(told) == 2)
-            nodes[1].submit_query(0, told.append)
-            nodes[1].submit_query(7, told.append)
-            await eventually("all are answered", lambda: len(told) == 4)
-        nodes[1].submit_command(Note("late"), told.append)
-        nodes[1].submit_query(0, told.append)
-        assert owes_nothing(nodes[1])
+            nodes[1].submit_command(Note("a"), results.append)
+            nodes[1].submit_command(Refuse("b"), results.append)
+            await eventually("both are answered", lambda: len(results) == 2)
+            nodes[1].submit_query(0, results.append)
+            nodes[1].submit_query(7, results.append)
+            await eventually("all are answered", lambda: len(results) == 4)
+        nodes[1].submit_command(Note("late"), results.append)
+        nodes[1].submit_query(0, results.append)
+        assert has_no_pending_calls(nodes[1])
 
     run(scenario())
-    assert told[0].unwrap() == 1
-    assert told[2].unwrap() == "a"
+    assert results[0].unwrap() == 1
+    assert results[2].unwrap() == "a"
     for result, kind in (
-        (told[1], CommandFailed),
-        (told[3], QueryFailed),
-        (told[4], NodeStopped),
-        (told[5], NodeStopped),
+        (results[1], CommandFailed),
+        (results[3], QueryFailed),
+        (results[4], NodeStopped),
+        (results[5], NodeStopped),
     ):
         with pytest.raises(kind):
             result.unwrap()
@@ -204,7 +204,7 @@ def test_follower_returns_result_despite_lost_response() -> None:
                 await asyncio.gather(
                     *(node.apply(Note(f"note {n}")) for node in nodes.values() for _ in range(5))
                 )
-            assert all(map(owes_nothing, nodes.values()))
+            assert all(map(has_no_pending_calls, nodes.values()))
 
     run(scenario())
 
@@ -261,7 +261,7 @@ def test_a_command_of_another_type_is_never_sent() -> None:
             wrong: Any = "text"
             with pytest.raises(InvalidRequest):
                 await nodes[1].apply(wrong)
-            assert owes_nothing(nodes[1])
+            assert has_no_pending_calls(nodes[1])
 
     run(scenario())
 
@@ -299,14 +299,14 @@ def test_memory_error_stops_node() -> None:
             with pytest.raises(OutcomeUnknown):
                 await nodes[1].apply(Note("much"))
             assert isinstance(await nodes[1].stopped(), MemoryError)
-            assert owes_nothing(nodes[1])
+            assert has_no_pending_calls(nodes[1])
 
     run(scenario())
 
 
 def test_calls_require_a_machine() -> None:
     """In all other ways, the node works as usual. Committed entries count as applied."""
-    told: list[Result[Any]] = []
+    results: list[Result[Any]] = []
 
     async def scenario() -> None:
         async with Node(1, free_addresses(1), entry_type=str, settings=QUICK) as node:
@@ -314,9 +314,9 @@ def test_calls_require_a_machine() -> None:
             for call in (untyped.apply, untyped.query):
                 with pytest.raises(ConfigurationError, match="machine="):
                     await call("x")
-            untyped.submit_command("x", told.append)
-            untyped.submit_query("x", told.append)
-            assert len(told) == 2
+            untyped.submit_command("x", results.append)
+            untyped.submit_query("x", results.append)
+            assert len(results) == 2
             entry = await node.propose("x")
             assert node.status().applied_index == node.status().commit_index == entry.index
 
@@ -449,12 +449,12 @@ def test_applied_index_is_accurate() -> None:
     seen: list[tuple[int, int]] = []
     nodes: dict[NodeId, BookNode] = {}
 
-    def look(order: Order) -> None:
+    def observe(order: Order) -> None:
         status = nodes[1].status()
         seen.append((status.applied_index, status.commit_index))
 
     async def scenario() -> None:
-        async with cluster({1: Book(look)}) as started:
+        async with cluster({1: Book(observe)}) as started:
             nodes.update(started)
             first = await started[1].append([Note("x")] * 5)
             await started[1].apply(Note("y"))
@@ -487,15 +487,15 @@ def test_calls_time_out_on_lagging_node() -> None:
             await node.append([Note("x")] * MANY)
             command = node.apply(Note("y"), timeout_s=0.2)
             query = node.query(0, timeout_s=0.2)
-            patient = node.apply(Note("z"), timeout_s=60)
+            long_timeouts = node.apply(Note("z"), timeout_s=60)
             await asyncio.gather(command, query, return_exceptions=True)
             with pytest.raises(OutcomeUnknown, match="committed at"):
                 await command
             with pytest.raises(Unavailable, match="has applied up to"):
                 await query
-            assert not patient.done()
-            assert await patient == MANY + 2
-            assert owes_nothing(node)
+            assert not long_timeouts.done()
+            assert await long_timeouts == MANY + 2
+            assert has_no_pending_calls(node)
 
     run(scenario())
 
@@ -513,7 +513,7 @@ def test_abandoned_calls_are_cleaned_up() -> None:
                     await asyncio.sleep(0)
                 for call in calls:
                     call.cancel()
-            await eventually("nothing is remembered", partial(owes_nothing, node))
+            await eventually("nothing is remembered", partial(has_no_pending_calls, node))
             assert await node.apply(Note("x"))
 
     run(scenario())
@@ -542,7 +542,7 @@ def test_stop_resolves_pending_calls() -> None:
             outcomes = await asyncio.gather(*calls, *queries, return_exceptions=True)
             assert [type(outcome) for outcome in outcomes[:3]] == [OutcomeUnknown] * 3
             assert [type(outcome) for outcome in outcomes[3:]] == [NodeStopped] * 3
-            assert owes_nothing(node)
+            assert has_no_pending_calls(node)
             await stopping[0]
 
     run(scenario())
@@ -562,7 +562,7 @@ def test_calls_fail_without_quorum() -> None:
             for call in waiting:
                 with pytest.raises(NodeStopped):
                     await call
-            assert owes_nothing(node)
+            assert has_no_pending_calls(node)
 
     run(scenario())
 

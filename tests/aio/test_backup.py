@@ -50,7 +50,7 @@ def test_restore_log_backup_and_add_members(keep_bytes: int | None, tmp_path: Pa
 
     The log is so long that a new node receives it in several messages.
     """
-    nodes, places = free_addresses(3), free_addresses(2)
+    nodes, new_addresses = free_addresses(3), free_addresses(2)
     settings = replace(QUICK, snapshot_bytes=keep_bytes)
 
     async def scenario() -> None:
@@ -58,26 +58,26 @@ def test_restore_log_backup_and_add_members(keep_bytes: int | None, tmp_path: Pa
             for n in range(60):
                 await members[1].append([f"{n} {k} " + "x" * 900 for k in range(10)])
             for id, member in members.items():
-                account = await copied({id: nodes[id]}, tmp_path)
+                report = await copied({id: nodes[id]}, tmp_path)
                 last = await member.read_index()
-                assert account.details.node_id == id
-                assert account.details.index == last
-                assert account.details.first_index == member.status().first_index
+                assert report.details.node_id == id
+                assert report.details.index == last
+                assert report.details.first_index == member.status().first_index
                 (tmp_path / "backup").rename(tmp_path / f"backup-{id}")
             first_index = members[2].status().first_index
             assert (first_index > 2) == (keep_bytes is not None)
             entries = [entry async for entry in members[2].entries(first_index)]
         (tmp_path / "backup-2").rename(tmp_path / "backup")
-        data = restored(tmp_path, 1, places[1])
-        joins = {2: places[2], 1: places[1]}
+        data = restored(tmp_path, 1, new_addresses[1])
+        joins = {2: new_addresses[2], 1: new_addresses[1]}
         async with (
-            Node(1, {1: places[1]}, entry_type=str, data_dir=data, settings=settings) as first,
+            Node(1, {1: new_addresses[1]}, entry_type=str, data_dir=data, settings=settings) as first,
             Node(
                 2, joins, entry_type=str, data_dir=tmp_path / "joined", settings=settings, join=True
             ) as joined,
         ):
             assert [entry async for entry in first.entries()] == entries
-            await first.members.add(2, places[2], timeout_s=30.0)
+            await first.members.add(2, new_addresses[2], timeout_s=30.0)
             assert [entry async for entry in joined.entries()] == entries
             await joined.propose("and on")
             assert first.status().cluster_id == joined.status().cluster_id
@@ -87,7 +87,7 @@ def test_restore_log_backup_and_add_members(keep_bytes: int | None, tmp_path: Pa
 
 def test_backup_includes_state_and_sessions(tmp_path: Path) -> None:
     """The backup contains the newest snapshot and the entries after it. A new node also receives the state."""
-    nodes, places = free_addresses(3), free_addresses(2)
+    nodes, new_addresses = free_addresses(3), free_addresses(2)
 
     async def scenario() -> None:
         async with machines(nodes, tmp_path) as (first, second, third):
@@ -95,23 +95,23 @@ def test_backup_includes_state_and_sessions(tmp_path: Path) -> None:
                 await first.apply(Put(f"key {n}", n))
             await second.snapshot()
             await third.apply(Append("text", "behind"))
-            account = await copied({2: nodes[2]}, tmp_path)
-            assert account.details.snapshot is not None
-            assert account.entries >= 1
-            assert len(list(account.summary.sessions)) == 2
-        data = restored(tmp_path, 1, places[1])
+            report = await copied({2: nodes[2]}, tmp_path)
+            assert report.details.snapshot is not None
+            assert report.entries >= 1
+            assert len(list(report.summary.sessions)) == 2
+        data = restored(tmp_path, 1, new_addresses[1])
         async with (
-            Node(1, {1: places[1]}, entry_type=Command, machine=KeyValue(), data_dir=data) as node,
+            Node(1, {1: new_addresses[1]}, entry_type=Command, machine=KeyValue(), data_dir=data) as node,
             Node(
                 2,
-                {1: places[1], 2: places[2]},
+                {1: new_addresses[1], 2: new_addresses[2]},
                 entry_type=Command,
                 machine=KeyValue(),
                 data_dir=tmp_path / "joined",
                 join=True,
             ) as joined,
         ):
-            await node.members.add(2, places[2], timeout_s=30.0)
+            await node.members.add(2, new_addresses[2], timeout_s=30.0)
             for each in (node, joined):
                 assert await each.query(Get("key 7")) == 7
                 assert await each.query(Get("text")) == "behind"
@@ -134,8 +134,8 @@ def test_backup_includes_acknowledged_entries(tmp_path: Path) -> None:
             appending = asyncio.ensure_future(append())
             for id in nodes:
                 acknowledged = (await members[1].propose("before")).index
-                account = await copied({id: nodes[id]}, tmp_path)
-                assert account.details.index >= acknowledged
+                report = await copied({id: nodes[id]}, tmp_path)
+                assert report.details.index >= acknowledged
                 (tmp_path / "backup").unlink()
             going = False
             await appending
@@ -186,12 +186,12 @@ def test_backup_restarts_when_snapshot_is_replaced(tmp_path: Path, monkeypatch: 
                 begun.append(details)
                 return Watched(RealDisk(str(tmp_path)), details, happens)
 
-            account = await copied(nodes, tmp_path, begin)
+            report = await copied(nodes, tmp_path, begin)
             assert len(begun) == 2
             first, second = (details.snapshot for details in begun)
             assert first is not None
             assert second is not None
-            assert first.last_included_index < second.last_included_index <= account.details.index
+            assert first.last_included_index < second.last_included_index <= report.details.index
 
     run(scenario())
 

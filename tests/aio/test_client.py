@@ -13,7 +13,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests.aio.answering import answering, says
+from tests.aio.answering import answering, responds_with
 from tests.aio.clients import at_least, begin_with, client_of, link
 from tests.levels import by_level
 from tests.nodes import QUICK, running
@@ -44,8 +44,8 @@ def test_finds_only_reachable_node(first: NodeId) -> None:
 
     async def scenario() -> None:
         async with (
-            answering(nodes[2], says(b"HTTP/1.1 400 Bad Request\r\n\r\n")),
-            answering(nodes[3], says(b"", then="closes")),
+            answering(nodes[2], responds_with(b"HTTP/1.1 400 Bad Request\r\n\r\n")),
+            answering(nodes[3], responds_with(b"", then="closes")),
             Node(1, {1: nodes[4]}, entry_type=str, settings=QUICK),
             client_of(nodes, first) as client,
         ):
@@ -65,8 +65,8 @@ def test_fails_over_from_silent_node(monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def scenario() -> None:
         async with (
-            answering(nodes[1], says(b"")),
-            answering(nodes[2], says(b"".join(encode_handshake(Welcome(1, None, 2, b"", 1, 0))))),
+            answering(nodes[1], responds_with(b"")),
+            answering(nodes[2], responds_with(b"".join(encode_handshake(Welcome(1, None, 2, b"", 1, 0))))),
             Node(1, {1: nodes[3]}, entry_type=str, settings=QUICK) as node,
             client_of(nodes, 1) as client,
         ):
@@ -85,27 +85,27 @@ def test_timeout_grows_when_all_nodes_are_slow(
     """Otherwise, a client could never connect if every handshake took longer than the first timeout."""
     monkeypatch.setattr(connection, "ATTEMPT_NS", 1_000_000)
     nodes = free_addresses(2)
-    patience: list[int] = []
+    timeouts: list[int] = []
 
-    def attempt(ports: Any, patience_ns: int, address: Address, *others: Any, ended: Any, **more: Any) -> Any:
-        patience.append(patience_ns // 1_000_000)
+    def attempt(ports: Any, timeout_ns: int, address: Address, *others: Any, ended: Any, **more: Any) -> Any:
+        timeouts.append(timeout_ns // 1_000_000)
         why = second if address == nodes[2] else LATE
-        return ClientEnd(ports, patience_ns, address, *others, ended=lambda end, _: ended(end, why), **more)
+        return ClientEnd(ports, timeout_ns, address, *others, ended=lambda end, _: ended(end, why), **more)
 
     monkeypatch.setattr(connection, "ClientEnd", attempt)
 
     async def scenario() -> None:
         async with (
-            answering(nodes[1], says(b"")),
-            answering(nodes[2], says(b"")),
+            answering(nodes[1], responds_with(b"")),
+            answering(nodes[2], responds_with(b"")),
             Client(nodes, entry_type=str) as client,
         ):
             request = client.propose("entry")
-            await eventually("three rounds", partial(at_least, patience, 6))
+            await eventually("three rounds", partial(at_least, timeouts, 6))
             request.cancel()
 
     run(scenario())
-    assert patience[:6] == expected
+    assert timeouts[:6] == expected
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_fails_over_after_protocol_error(answer: bytes) -> None:
 
     async def scenario() -> None:
         async with (
-            answering(nodes[1], says(welcome + answer)),
+            answering(nodes[1], responds_with(welcome + answer)),
             Node(1, {1: nodes[2]}, entry_type=str, settings=QUICK),
             client_of(nodes, 1) as client,
         ):
@@ -253,8 +253,8 @@ def test_statuses_report_status_or_error_per_node() -> None:
     async def scenario() -> None:
         async with (
             Node(1, {1: nodes[1]}, entry_type=str, settings=QUICK) as node,
-            answering(nodes[3], says(b"")),
-            answering(nodes[4], says(b"HTTP/1.1 400 Bad Request\r\n\r\n")),
+            answering(nodes[3], responds_with(b"")),
+            answering(nodes[4], responds_with(b"HTTP/1.1 400 Bad Request\r\n\r\n")),
             Node[bytes](5, {5: nodes[5]}, entry_type=bytes, settings=QUICK),
             client_of(nodes) as client,
         ):
@@ -265,13 +265,13 @@ def test_statuses_report_status_or_error_per_node() -> None:
             assert isinstance(ours, NodeStatus)
             assert (ours.id, ours.role, ours.commit_index) == (1, "leader", node.status().commit_index)
             assert isinstance(found[5], NodeStatus), "whoever asks for the status needs no entry type"
-            said = {id: str(status) for id, status in found.items() if isinstance(status, RaftError)}
-            assert said == {
+            errors = {id: str(status) for id, status in found.items() if isinstance(status, RaftError)}
+            assert errors == {
                 2: "unavailable: connection refused",
                 3: "unavailable: did not answer in time",
-                4: said[4],
+                4: errors[4],
             }
-            assert said[4].startswith("unavailable: sent what no node sends: ")
+            assert errors[4].startswith("unavailable: sent what no node sends: ")
 
     run(scenario())
 

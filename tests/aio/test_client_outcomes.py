@@ -14,7 +14,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests.aio.answering import Answer, answering, says
+from tests.aio.answering import Answer, answering, responds_with
 from tests.aio.clients import at_least, client_of, link
 from tests.nodes import QUICK, running
 from totora import (
@@ -153,7 +153,7 @@ def test_stop_resolves_pending_requests() -> None:
 
 
 def refusing(code: Any) -> Answer:
-    return says(b"".join(encode_handshake(Refusal(code, f"refuses for {code}"))))
+    return responds_with(b"".join(encode_handshake(Refusal(code, f"refuses for {code}"))))
 
 
 @pytest.mark.parametrize("code", ["version", "cluster", "entry_type", "certificate"])
@@ -263,7 +263,7 @@ def test_a_client_waits_for_a_node_that_does_not_know_its_cluster(tmp_path: Path
                 assert isinstance(status, NodeStatus)
                 # The client would learn this with its next connection.
                 link(client)._connection._cluster_id = bytes.fromhex(status.cluster_id or "")
-            async with answering(nodes[1], says(b"".join(encode_handshake(welcome)))):
+            async with answering(nodes[1], responds_with(b"".join(encode_handshake(welcome)))):
                 with pytest.raises(Unavailable, match="does not know yet which cluster it belongs to"):
                     await client.propose("second", timeout_s=0.3)
             async with running(nodes, tmp_path) as started:

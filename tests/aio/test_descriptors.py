@@ -10,7 +10,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import run
-from tests.aio.descriptors import none_left, null
+from tests.aio.descriptors import exhausted_descriptors, null
 from totora import Client, Node, Settings
 from totora.aio.system import descriptors
 from totora.aio.system.descriptors import FOR_FILES, KEPT, LIMITS, hold, opened, raise_limit, refill, release
@@ -30,15 +30,15 @@ def test_listening_node_reserves_descriptors() -> None:
     hold()
     hold()
     assert count() == before + KEPT
-    with none_left():
-        lent = [opened(null, leave=FOR_FILES) for _ in range(KEPT - FOR_FILES)]
+    with exhausted_descriptors():
+        borrowed = [opened(null, leave=FOR_FILES) for _ in range(KEPT - FOR_FILES)]
         with pytest.raises(OSError, match="Too many open files"):
             opened(null, leave=FOR_FILES)
-        lent += [opened(null) for _ in range(FOR_FILES)]
+        borrowed += [opened(null) for _ in range(FOR_FILES)]
         with pytest.raises(OSError, match="Too many open files"):
             opened(null)
         assert not refill()
-        for descriptor in lent:
+        for descriptor in borrowed:
             os.close(descriptor)
         assert refill()
     release()
@@ -79,7 +79,7 @@ def test_node_survives_descriptor_exhaustion(tmp_path: Path, monkeypatch: pytest
         async with Node(1, nodes, entry_type=bytes, data_dir=tmp_path, settings=settings) as node:
             first = await node.propose(b"first")
             client = Client(nodes, entry_type=bytes)
-            with none_left():
+            with exhausted_descriptors():
                 for _ in range(20):
                     await node.propose(bytes(20_000))
                 (again,) = await node.index_range(first.index, first.index)

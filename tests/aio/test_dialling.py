@@ -28,7 +28,7 @@ class Names:
     """Replaces `socket.getaddrinfo`."""
 
     def __init__(self) -> None:
-        self.places: dict[str, list[tuple[str, int]]] = {}
+        self.addresses: dict[str, list[tuple[str, int]]] = {}
         self.asked: list[str] = []
         self.silent = threading.Event()
         """While this is set, lookups wait for `answer`."""
@@ -40,9 +40,9 @@ class Names:
         self.asked.append(host)
         if self.silent.is_set():
             self.answer.wait()
-        if host not in self.places:
+        if host not in self.addresses:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-        return [(socket.AF_INET, kind, protocol, "", place) for place in self.places[host]]
+        return [(socket.AF_INET, kind, protocol, "", address) for address in self.addresses[host]]
 
 
 @pytest.fixture
@@ -75,8 +75,8 @@ async def connected(dialler: Dialler, address: Address) -> Any:
     """Connect, and return the address of the server that answered."""
     found: list[Any] = []
 
-    async def connect_to(place: Place) -> bool:
-        _, writer = await asyncio.open_connection(*place[4])
+    async def connect_to(target: Place) -> bool:
+        _, writer = await asyncio.open_connection(*target[4])
         found.append(writer.get_extra_info("peername"))
         writer.close()
         return True
@@ -88,7 +88,7 @@ async def connected(dialler: Dialler, address: Address) -> Any:
 @LOOPS
 def test_silent_address_does_not_block_the_next(uvloop: bool, names: Names) -> None:
     with silent() as dead, listening() as alive:
-        names.places["raft-1"] = [dead, alive]
+        names.addresses["raft-1"] = [dead, alive]
 
         async def scenario() -> None:
             assert await connected(Dialler(), ("raft-1", 7000)) == alive
@@ -99,7 +99,7 @@ def test_silent_address_does_not_block_the_next(uvloop: bool, names: Names) -> N
 def test_refused_address_falls_back_immediately(names: Names, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dialling, "HEAD_START_S", 3_600.0)
     with listening() as alive:
-        names.places["raft-1"] = [free_addresses(1)[1], alive]
+        names.addresses["raft-1"] = [free_addresses(1)[1], alive]
 
         async def scenario() -> None:
             assert await connected(Dialler(), ("raft-1", 7000)) == alive
@@ -109,7 +109,7 @@ def test_refused_address_falls_back_immediately(names: Names, monkeypatch: pytes
 
 def test_cached_address_is_used_during_dns_outage(names: Names) -> None:
     with listening() as alive:
-        names.places["raft-1"] = [alive]
+        names.addresses["raft-1"] = [alive]
 
         async def scenario() -> None:
             dialler = Dialler()
@@ -118,7 +118,7 @@ def test_cached_address_is_used_during_dns_outage(names: Names) -> None:
             assert await connected(dialler, ("raft-1", 7000)) == alive
             names.silent.clear()
             names.answer.set()
-            del names.places["raft-1"]
+            del names.addresses["raft-1"]
             assert await connected(dialler, ("raft-1", 7000)) == alive
 
         asyncio.run(scenario())

@@ -31,7 +31,7 @@ SHORT = Settings(
 )
 
 
-def looking(
+def discovering_node(
     id: NodeId,
     nodes: dict[NodeId, Address],
     folder: Path,
@@ -52,7 +52,7 @@ async def all_start(nodes: Sequence[Node[str]]) -> None:
 
 def test_bootstrap_over_tls(tmp_path: Path) -> None:
     authority, nodes = Authority(tmp_path / "authority"), free_addresses(3)
-    run(all_start([looking(id, nodes, tmp_path, tls=authority.of_node(id)) for id in nodes]))
+    run(all_start([discovering_node(id, nodes, tmp_path, tls=authority.of_node(id)) for id in nodes]))
 
 
 def test_wrong_certificate_prevents_bootstrap(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -61,18 +61,18 @@ def test_wrong_certificate_prevents_bootstrap(tmp_path: Path, caplog: pytest.Log
 
     async def scenario() -> None:
         caplog.set_level("INFO", "totora")
-        wrong = looking(1, nodes, tmp_path, tls=authority.of_node(3))
-        right = looking(2, nodes, tmp_path, tls=authority.of_node(2))
+        wrong = discovering_node(1, nodes, tmp_path, tls=authority.of_node(3))
+        right = discovering_node(2, nodes, tmp_path, tls=authority.of_node(2))
         starts = [asyncio.ensure_future(node.start()) for node in (wrong, right)]
 
-        def whys() -> str:
+        def reasons() -> str:
             return "\n".join(record.fields.get("why", "") for record in caplog.records)  # type: ignore[attr-defined]
 
         await eventually(
-            "node 2 says why", lambda: "shows a certificate for node-3, not for node-1" in whys()
+            "node 2 says why", lambda: "shows a certificate for node-3, not for node-1" in reasons()
         )
         await eventually(
-            "node 1 says why", lambda: "refuses this node: node 1 shows a certificate for" in whys()
+            "node 1 says why", lambda: "refuses this node: node 1 shows a certificate for" in reasons()
         )
         for node, start in zip((wrong, right), starts, strict=True):
             await node.stop()
@@ -99,17 +99,17 @@ def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr("totora.aio.node.BootstrapRunner", Search)
 
     async def scenario() -> None:
-        first = looking(1, nodes, tmp_path, settings=SHORT)
+        first = discovering_node(1, nodes, tmp_path, settings=SHORT)
         start = asyncio.ensure_future(first.start())
         gathering = await eventually("it looks", lambda: next(iter(searches), None))
         silent = socket.create_server(nodes[2])
         await eventually("it listens", lambda: gathering._listener)
         strangers = [await Stranger.connect(nodes[1]) for _ in range(UNIDENTIFIED_MAX + 20)]
         await eventually("the oldest are dropped", lambda: len(gathering._accepted) <= UNIDENTIFIED_MAX)
-        chance = random.Random(1)
+        rng = random.Random(1)
         for _ in range(20):
             stranger = await Stranger.connect(nodes[1])
-            await stranger.send(chance.randbytes(2 * HANDSHAKE_BYTES_MAX))
+            await stranger.send(rng.randbytes(2 * HANDSHAKE_BYTES_MAX))
             assert await stranger.rest() == b""
             stranger.close()
         await eventually("it has looked", lambda: gathering._told.startswith("1 of 2"))
@@ -127,7 +127,7 @@ def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: p
         for stranger in strangers:
             stranger.close()
         silent.close()
-        second = looking(2, nodes, tmp_path, settings=SHORT)
+        second = discovering_node(2, nodes, tmp_path, settings=SHORT)
         await asyncio.gather(start, second.start())
         await second.propose("begun")
         await first.stop()
@@ -142,14 +142,14 @@ def test_stop_during_discovery_releases_resources(tmp_path: Path) -> None:
 
     async def scenario() -> None:
         for _ in range(3):
-            node = looking(1, nodes, tmp_path)
+            node = discovering_node(1, nodes, tmp_path)
             start = asyncio.ensure_future(node.start())
             await asyncio.sleep(0)
             await node.stop()
             with pytest.raises(NodeStopped):
                 await start
             await node.stop()
-        node = looking(1, nodes, tmp_path)
+        node = discovering_node(1, nodes, tmp_path)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(0.3):
                 await node.start()
@@ -157,9 +157,9 @@ def test_stop_during_discovery_releases_resources(tmp_path: Path) -> None:
             await node.start()
         sock = socket.create_server(nodes[1])  # This succeeds because the node no longer listens.
         with pytest.raises(ConfigurationError, match="cannot listen on"):
-            await looking(1, nodes, tmp_path).start()
+            await discovering_node(1, nodes, tmp_path).start()
         sock.close()
-        await all_start([looking(id, nodes, tmp_path) for id in nodes])
+        await all_start([discovering_node(id, nodes, tmp_path) for id in nodes])
 
     run(scenario())
 
@@ -178,22 +178,22 @@ def test_system_resolver_is_used(tmp_path: Path) -> None:
 
 def test_invalid_settings_fail_early(tmp_path: Path) -> None:
     names = [("127.0.0.1", 7000)]
-    for wrong, says in (
+    for wrong, expected in (
         (lambda: Discovery([], 1), "names holds 1 to 62"),
         (lambda: Discovery("raft", 1), "names are pairs of a name and a port"),  # type: ignore[arg-type]
         (lambda: Discovery([("raft", 0)], 1), "a host and a port from 1 to 65535"),
         (lambda: Discovery(names, 0), "expect is a whole number from 1 to 31"),
         (lambda: Discovery(names, 3).own_address(), "give the address under which the others reach it"),
     ):
-        with pytest.raises(ConfigurationError, match=says):
+        with pytest.raises(ConfigurationError, match=expected):
             wrong()
     discovery = Discovery(names, 3, names[0])
-    for more, says in (
+    for more, expected in (
         ({}, "needs a data_dir"),
         ({"data_dir": tmp_path, "join": True}, "omit join"),
         ({"data_dir": tmp_path, "settings": Settings(transport="udp")}, "discovery needs tcp"),
     ):
-        with pytest.raises(ConfigurationError, match=says):
+        with pytest.raises(ConfigurationError, match=expected):
             Node(1, discovery, entry_type=str, **more)  # type: ignore[arg-type]
     away = Discovery([("raft.example", 7000)], 3, names[0])
     with pytest.raises(ConfigurationError, match="raft.example:7000 is not loopback".replace(".", "[.]")):

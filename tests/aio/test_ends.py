@@ -15,7 +15,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually
-from tests.aio.answering import answering, says
+from tests.aio.answering import answering, responds_with
 from tests.aio.certificates import run_on
 from tests.aio.strangers import Stranger, hello, streams_in_memory
 from tests.nodes import QUICK
@@ -145,7 +145,7 @@ def test_stop_closes_outgoing_connections(
     nodes = free_addresses(1)
 
     async def scenario() -> None:
-        async with answering(nodes[1], says(b"")) if answers else contextlib.nullcontext():
+        async with answering(nodes[1], responds_with(b"")) if answers else contextlib.nullcontext():
             for _ in range(3):
                 await use(nodes[1])
             await nothing_is_left()

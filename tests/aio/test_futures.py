@@ -11,7 +11,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
-from tests.aio.callers import KINDS, face_of
+from tests.aio.callers import KINDS, open_api
 from tests.nodes import QUICK
 from totora import EntryTooLarge, InvalidRequest, NodeStopped, RaftError
 from totora.aio import Client, Node
@@ -23,20 +23,20 @@ Ask = Callable[[LogApi[bytes]], "asyncio.Future[Any]"]
 @KINDS
 def test_requests_are_sent_eagerly_in_call_order(kind: str) -> None:
     async def scenario() -> None:
-        async with face_of(kind) as face:
-            one_by_one = [face.propose(b"%d" % n) for n in range(500)]
-            together = face.append([b"a", b"b"])
-            patient = [face.propose(b"patient", timeout_s=HANG_S) for _ in range(3)]
-            last = await face.propose(b"last")
+        async with open_api(kind) as api:
+            one_by_one = [api.propose(b"%d" % n) for n in range(500)]
+            together = api.append([b"a", b"b"])
+            long_timeouts = [api.propose(b"patient", timeout_s=HANG_S) for _ in range(3)]
+            last = await api.propose(b"last")
             entries = [
                 *await asyncio.gather(*one_by_one),
                 *await together,
-                *await asyncio.gather(*patient),
+                *await asyncio.gather(*long_timeouts),
                 last,
             ]
             first = entries[0].index
             assert [entry.index for entry in entries] == list(range(first, first + 506))
-            assert await face.index_range(first, last.index) == entries
+            assert await api.index_range(first, last.index) == entries
 
     run(scenario())
 
@@ -44,13 +44,13 @@ def test_requests_are_sent_eagerly_in_call_order(kind: str) -> None:
 @KINDS
 def test_cancel_does_not_withdraw_request(kind: str) -> None:
     async def scenario() -> None:
-        async with face_of(kind) as face:
-            given_up = face.propose(b"given up")
+        async with open_api(kind) as api:
+            given_up = api.propose(b"given up")
             given_up.cancel()
-            read = face.index_range(1, 1)
+            read = api.index_range(1, 1)
             read.cancel()
-            last = await face.propose(b"last")
-            (entry, _) = await face.index_range(last.index - 1, last.index)
+            last = await api.propose(b"last")
+            (entry, _) = await api.index_range(last.index - 1, last.index)
             assert entry.value == b"given up"
             assert given_up.cancelled()
             assert read.cancelled()
@@ -59,23 +59,23 @@ def test_cancel_does_not_withdraw_request(kind: str) -> None:
 
 
 WRONG: dict[str, tuple[Ask, type[RaftError]]] = {
-    "an entry of another type": (lambda face: face.propose("text"), InvalidRequest),  # type: ignore[arg-type]
-    "one of them": (lambda face: face.append([b"a", 5]), InvalidRequest),  # type: ignore[list-item]
-    "no entries": (lambda face: face.append([]), InvalidRequest),
-    "half a condition": (lambda face: face.append([b"a"], prev_log_index=1), InvalidRequest),
-    "an entry too large": (lambda face: face.propose(bytes(2 << 20)), EntryTooLarge),
-    "too large, with a deadline": (lambda face: face.propose(bytes(2 << 20), timeout_s=1), EntryTooLarge),
-    "a range that begins nowhere": (lambda face: face.index_range(0, 5), InvalidRequest),
-    "a range without a number": (lambda face: face.index_range(None, 5), InvalidRequest),  # type: ignore[arg-type]
+    "an entry of another type": (lambda api: api.propose("text"), InvalidRequest),  # type: ignore[arg-type]
+    "one of them": (lambda api: api.append([b"a", 5]), InvalidRequest),  # type: ignore[list-item]
+    "no entries": (lambda api: api.append([]), InvalidRequest),
+    "half a condition": (lambda api: api.append([b"a"], prev_log_index=1), InvalidRequest),
+    "an entry too large": (lambda api: api.propose(bytes(2 << 20)), EntryTooLarge),
+    "too large, with a deadline": (lambda api: api.propose(bytes(2 << 20), timeout_s=1), EntryTooLarge),
+    "a range that begins nowhere": (lambda api: api.index_range(0, 5), InvalidRequest),
+    "a range without a number": (lambda api: api.index_range(None, 5), InvalidRequest),  # type: ignore[arg-type]
 }
 
 
 @KINDS
 def test_invalid_request_fails_its_future(kind: str) -> None:
     async def scenario() -> None:
-        async with face_of(kind) as face:
+        async with open_api(kind) as api:
             for ask, error in WRONG.values():
-                asked = ask(face)
+                asked = ask(api)
                 with pytest.raises(error):
                     await asked
 
@@ -86,8 +86,8 @@ def test_invalid_request_fails_its_future(kind: str) -> None:
 def test_future_fails_when_not_running(ask: Ask) -> None:
     async def scenario() -> None:
         nodes = {1: ("127.0.0.1", 1)}
-        for face in (Node(1, nodes, entry_type=bytes), Client(nodes, entry_type=bytes)):
-            asked = ask(face)
+        for api in (Node(1, nodes, entry_type=bytes), Client(nodes, entry_type=bytes)):
+            asked = ask(api)
             with pytest.raises((NodeStopped, InvalidRequest, EntryTooLarge)):
                 await asked
 

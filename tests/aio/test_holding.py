@@ -99,7 +99,7 @@ def test_lock_can_be_released_by_another_task() -> None:
     run(scenario())
 
 
-async def in_vain(step: Callable[[], Awaitable[Any]]) -> None:
+async def expect_timeout(step: Callable[[], Awaitable[Any]]) -> None:
     """Check that the step does not finish within its timeout."""
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.05):
@@ -110,20 +110,20 @@ def test_a_step_that_times_out_does_not_end_an_iteration() -> None:
     async def scenario() -> None:
         flags, locks, jobs = Dict(str, "flags"), Locks(), Queue(str, "jobs")
         async with Node(1, free_addresses(1), objects=[flags, locks, jobs], settings=QUICK) as node:
-            office = locks.election("office")
+            election = locks.election("office")
 
             async def elected() -> None:
-                assert await office.try_acquire()
+                assert await election.try_acquire()
 
             cases: list[tuple[AsyncIterator[Any], Callable[[], Awaitable[Any]]]] = [
                 (flags.watch(), lambda: flags.put("a", "1")),
-                (office.observe(), elected),
+                (election.observe(), elected),
                 (aiter(jobs), lambda: jobs.put("mail")),
                 (node.watch(), lambda: flags.put("b", "2")),
             ]
             assert await anext(cases[1][0]) is None
             for steps, change in cases:
-                await in_vain(steps.__anext__)
+                await expect_timeout(steps.__anext__)
                 await change()
                 assert await asyncio.wait_for(anext(steps), 10)
 

@@ -100,7 +100,7 @@ def test_descriptor_limit_bounds_silent_connections(
     monkeypatch.setattr("totora.aio.system.real.has_spare", lambda: False)
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             silent = await host.strangers(3 * UNIDENTIFIED_FEW)
             await eventually("few are left", lambda: host.unidentified == UNIDENTIFIED_FEW)
             for stranger in silent:
@@ -163,7 +163,7 @@ def test_immediately_closed_connections(caplog: pytest.LogCaptureFixture) -> Non
     """Port scanners connect and disconnect, with or without sending a few bytes."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             for n in range(200):
                 stranger = await host.stranger()
                 if n % 3:
@@ -179,7 +179,7 @@ def test_client_count_is_limited(caplog: pytest.LogCaptureFixture, monkeypatch: 
     monkeypatch.setattr("totora.aio.links.tcp.CLIENTS_MAX", 3)
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             clients = [await host.stranger(hello()) for _ in range(3)]
             late = await host.stranger()
             answer = await late.greet(hello())
@@ -218,7 +218,7 @@ def test_invalid_frame_closes_connection(
     """The node does not wait for a deadline or for more data, because the other end may be waiting, too."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             garbage = host.links.counters.garbage
             stranger = await host.stranger(hello() if greeted else None)
             await stranger.send(data)
@@ -233,7 +233,7 @@ def test_frame_size_is_limited_before_handshake(caplog: pytest.LogCaptureFixture
     """Larger frames are allowed only after a valid Hello."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             for data in (
                 PREFIX.pack(HANDSHAKE_BYTES_MAX + 1, 16, 0),
                 framed(RequestStatus(1)),
@@ -261,7 +261,7 @@ def test_nesting_in_a_hello_ends_the_connection(caplog: pytest.LogCaptureFixture
     depths = range(HANDSHAKE_BYTES_MAX - len(fields) - 60, HANDSHAKE_BYTES_MAX - len(fields))
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             for depth in depths:
                 stranger = await host.stranger()
                 await stranger.send(b"".join(frame(longer + b"\x91" * depth + b"\x00")))
@@ -289,29 +289,27 @@ def test_largest_frame_may_arrive_slowly(caplog: pytest.LogCaptureFixture) -> No
 # -- random data -----------------------------------------------------------------------------------
 
 
-def random_frame(chance: random.Random) -> bytes:
+def random_frame(rng: random.Random) -> bytes:
     """Return random bytes, a valid frame with random content, random fields, or a valid message with a few changed bits."""
-    match chance.randrange(5):
+    match rng.randrange(5):
         case 0:
-            return chance.randbytes(chance.randrange(1, 200))
+            return rng.randbytes(rng.randrange(1, 200))
         case 1:
-            return b"".join(
-                frame(chance.randbytes(chance.randrange(40)), [chance.randbytes(chance.randrange(99))])
-            )
+            return b"".join(frame(rng.randbytes(rng.randrange(40)), [rng.randbytes(rng.randrange(99))]))
         case 2:
-            tag = chance.choice([*range(1, 6), *range(16, 26), *range(32, 38), 64, 65, 66])
-            fields = [any_value(chance) for _ in range(chance.randrange(14))]
+            tag = rng.choice([*range(1, 6), *range(16, 26), *range(32, 38), 64, 65, 66])
+            fields = [any_value(rng) for _ in range(rng.randrange(14))]
             return b"".join(frame(msgspec.msgpack.encode([tag, *fields])))
         case 3:
-            data = framed(chance.choice(SAMPLES))
-            return bits_flipped(data, (chance.randrange(8 * len(data)) for _ in range(3)))
+            data = framed(rng.choice(SAMPLES))
+            return bits_flipped(data, (rng.randrange(8 * len(data)) for _ in range(3)))
         case _:
-            header = msgspec.msgpack.encode(chance.choice([*SAMPLES, *HANDSHAKES]), enc_hook=lambda _: 99)
-            bits = [chance.randrange(8 * len(header)) for _ in range(chance.randrange(4))]
+            header = msgspec.msgpack.encode(rng.choice([*SAMPLES, *HANDSHAKES]), enc_hook=lambda _: 99)
+            bits = [rng.randrange(8 * len(header)) for _ in range(rng.randrange(4))]
             return b"".join(frame(bits_flipped(header, bits)))
 
 
-async def in_many_hands(count: int, one: Callable[[int], Any]) -> None:
+async def run_concurrently(count: int, one: Callable[[int], Any]) -> None:
     """Call `one` for each number, with at most AT_ONCE calls at a time."""
     numbers = iter(range(count))
 
@@ -329,7 +327,7 @@ def test_random_frames(greeted: bool, caplog: pytest.LogCaptureFixture) -> None:
     """Each frame has its own connection. The node continues to commit entries."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             sent = 0
 
             async def one(number: int) -> None:
@@ -342,7 +340,7 @@ def test_random_frames(greeted: bool, caplog: pytest.LogCaptureFixture) -> None:
                 if number % 100 == 0:
                     await host.append()
 
-            await in_many_hands(FRAMES, one)
+            await run_concurrently(FRAMES, one)
             assert sent == FRAMES
             assert host.links.counters.garbage > FRAMES // 4
 
@@ -352,30 +350,28 @@ def test_random_frames(greeted: bool, caplog: pytest.LogCaptureFixture) -> None:
 def test_random_requests_over_one_connection(caplog: pytest.LogCaptureFixture) -> None:
     """The requests have random numbers. Many of them are valid. Each gets a response or ends the connection."""
 
-    def numbers(chance: random.Random) -> int:
-        return chance.choice(
-            [0, 1, 2, 5, chance.getrandbits(64), -chance.getrandbits(63), 1 << 62, SECOND_NS]
-        )
+    def numbers(rng: random.Random) -> int:
+        return rng.choice([0, 1, 2, 5, rng.getrandbits(64), -rng.getrandbits(63), 1 << 62, SECOND_NS])
 
-    def request(chance: random.Random) -> WireMessage:
-        n = [numbers(chance) for _ in range(6)]
-        match chance.randrange(3):
+    def request(rng: random.Random) -> WireMessage:
+        n = [numbers(rng) for _ in range(6)]
+        match rng.randrange(3):
             case 0:
-                return ReadRanges(n[0], n[1], tuple(n[2 : 2 + chance.randrange(5)]))
+                return ReadRanges(n[0], n[1], tuple(n[2 : 2 + rng.randrange(5)]))
             case 1:
                 return RequestStatus(n[0])
             case _:
-                body = chance.choice([join_payloads([b"a", b"b"]), chance.randbytes(chance.randrange(30))])
-                condition = chance.choice([(None, None), (1, 1), (n[0], None), (n[1], n[2])])
+                body = rng.choice([join_payloads([b"a", b"b"]), rng.randbytes(rng.randrange(30))])
+                condition = rng.choice([(None, None), (1, 1), (n[0], None), (n[1], n[2])])
                 return Propose(n[0], n[1], n[2], n[3], n[4], n[5], body, *condition)
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
-            chance = random.Random(1)
+        async with node_alone(caplog.records, long_timeouts=True) as host:
+            rng = random.Random(1)
             for _ in range(by_level(quick=50, ci=400)):
                 client = await host.stranger(hello())
                 for _ in range(20):
-                    if not await client.send(framed(request(chance))):
+                    if not await client.send(framed(request(rng))):
                         break
                 client.finish()
                 await client.rest()
@@ -429,7 +425,7 @@ def test_foreign_peer_gets_refusal(
     """The node sends the reason and closes the connection. Data after the Hello is ignored."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             refused, received = host.links.counters.refused, host.links.counters.received
             stranger = await host.stranger()
             await stranger.send(
@@ -451,7 +447,7 @@ def test_refusal_logs_are_rate_limited(caplog: pytest.LogCaptureFixture) -> None
     """The node logs each cause at most once per minute and peer."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             for _ in range(50):
                 stranger = await host.stranger()
                 assert isinstance(await stranger.greet(hello(version_min=2, version_max=2)), Refusal)
@@ -465,7 +461,7 @@ def test_garbage_logs_are_rate_limited(caplog: pytest.LogCaptureFixture) -> None
     """The node logs each cause at most once per minute and peer, even if the message has different numbers."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             for n in range(50):
                 stranger = await host.stranger()
                 await stranger.send(PREFIX.pack(0xFFFF_0000 + n, 0, 0))
@@ -484,7 +480,7 @@ def test_garbage_logs_are_rate_limited(caplog: pytest.LogCaptureFixture) -> None
     [sample for sample in SAMPLES if isinstance(sample, Message) and not isinstance(sample, Propose)]
     + [RangesRead(1, 1, 1, ()), RequestFailed(1, "invalid", "")]
     + [
-        ReadRanges(1, 1, places) for places in ((0, 1), (2, 1), (1,), (1, 1, 2), (1, 1, 0, 1), (1, 1) * 1_025)
+        ReadRanges(1, 1, bounds) for bounds in ((0, 1), (2, 1), (1,), (1, 1, 2), (1, 1, 0, 1), (1, 1) * 1_025)
     ],
     ids=lambda message: type(message).__name__,
 )
@@ -492,7 +488,7 @@ def test_unexpected_message_closes_stream(message: WireMessage, caplog: pytest.L
     """This includes votes and entries, which only members may send."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             await refused_after_hello(host, framed(message))
 
     run(scenario())
@@ -511,7 +507,7 @@ def test_a_second_hello_ends_the_stream(caplog: pytest.LogCaptureFixture) -> Non
     """A connection cannot change its identity."""
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             await refused_after_hello(host, b"".join(encode_handshake(hello())))
 
     run(scenario())
@@ -538,11 +534,11 @@ def test_a_second_hello_ends_the_stream(caplog: pytest.LogCaptureFixture) -> Non
 )
 def test_invalid_proposal_closes_stream(fields: dict[str, Any], caplog: pytest.LogCaptureFixture) -> None:
     """Such a proposal would create a batch that cannot be decoded, or a number that the disk format does not support."""
-    sound = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"entry"]))
+    valid = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"entry"]))
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
-            await refused_after_hello(host, framed(msgspec.structs.replace(sound, **fields)))
+        async with node_alone(caplog.records, long_timeouts=True) as host:
+            await refused_after_hello(host, framed(msgspec.structs.replace(valid, **fields)))
 
     run(scenario())
 
@@ -564,11 +560,11 @@ def test_invalid_proposal_closes_stream(fields: dict[str, Any], caplog: pytest.L
 def test_unusual_proposal_numbers_get_response(
     fields: dict[str, Any], answer: type[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
-    sound = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"entry"]))
-    call = msgspec.structs.replace(sound, **fields)
+    valid = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"entry"]))
+    call = msgspec.structs.replace(valid, **fields)
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             client = await host.stranger(hello())
             await client.send(framed(call))
             answered = await client.message()
@@ -589,7 +585,7 @@ def test_stalled_client_is_disconnected(caplog: pytest.LogCaptureFixture) -> Non
     answers = 4 * BUFFERED_BYTES_MAX // (7 * len(entry))
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             first = host.node.status().last_index + 1
             for _ in range(7):
                 await host.node.propose(entry.decode()[128:])
@@ -608,7 +604,7 @@ def test_undecodable_entry_fails_only_its_reader(caplog: pytest.LogCaptureFixtur
     call = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"\xff"]))
 
     async def scenario() -> None:
-        async with node_alone(caplog.records, patient=True) as host:
+        async with node_alone(caplog.records, long_timeouts=True) as host:
             client: Stranger = await host.stranger(hello())
             await client.send(framed(call))
             accepted = await client.message()

@@ -13,8 +13,8 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
-from tests.aio.answering import Answer, answering, says
-from tests.aio.certificates import complaints, peer, refusal
+from tests.aio.answering import Answer, answering, responds_with
+from tests.aio.certificates import connection_warnings, peer, refusal
 from tests.aio.strangers import hello
 from tests.nodes import QUICK
 from tests.wire.samples import SAMPLES, framed
@@ -104,7 +104,7 @@ def test_a_wrong_answer_is_shown_and_logged_once(
     monkeypatch.setattr("totora.aio.links.tcp.BACKOFF_MAX_NS", 100_000_000)
 
     async def scenario() -> None:
-        async with with_an_impostor(says(answer)) as started:
+        async with with_an_impostor(responds_with(answer)) as started:
             # The cluster gets its ID with its first entry. Before that, IDs are not compared.
             await started[1].propose("one")
             for id, node in started.items():
@@ -116,9 +116,9 @@ def test_a_wrong_answer_is_shown_and_logged_once(
             await started[2].propose("two")
 
     run(scenario())
-    said = complaints(caplog.records)
-    assert said
-    assert len(set(said)) <= len(said) <= 8, "each witness, cause and minute once"
+    warnings = connection_warnings(caplog.records)
+    assert warnings
+    assert len(set(warnings)) <= len(warnings) <= 8, "each witness, cause and minute once"
 
 
 @pytest.mark.parametrize("then", ["waits", "closes"])
@@ -132,7 +132,7 @@ def test_silent_server_is_reported(then: str, monkeypatch: pytest.MonkeyPatch) -
 
     async def scenario() -> None:
         async with (
-            answering(nodes[3], says(b"", then=then)),
+            answering(nodes[3], responds_with(b"", then=then)),
             Node(1, nodes, entry_type=str, settings=IMPATIENT) as one,
             Node(2, nodes, entry_type=str, settings=IMPATIENT),
         ):
@@ -153,7 +153,7 @@ def test_real_node_replaces_impostor() -> None:
             Node(1, nodes, entry_type=str, settings=QUICK) as one,
             Node(2, nodes, entry_type=str, settings=QUICK),
         ):
-            async with answering(nodes[3], says(b"HTTP/1.1 400 Bad Request\r\n\r\n", then="closes")):
+            async with answering(nodes[3], responds_with(b"HTTP/1.1 400 Bad Request\r\n\r\n", then="closes")):
                 await refusal(one, 3)
             async with Node(3, nodes, entry_type=str, settings=QUICK):
                 await eventually("it is linked", lambda: peer(one, 3).linked)
@@ -184,10 +184,11 @@ def test_data_after_welcome_closes_link(
     """The receiver of a connection sends only a Welcome. If it sends more, it is not a node."""
 
     async def scenario() -> None:
-        async with with_an_impostor(says(welcome() + framed(SAMPLES[0]))) as started:
+        async with with_an_impostor(responds_with(welcome() + framed(SAMPLES[0]))) as started:
             await started[1].propose("one")
             await eventually(
-                "it is said", lambda: any("only receives" in why for _, why in complaints(caplog.records))
+                "it is said",
+                lambda: any("only receives" in why for _, why in connection_warnings(caplog.records)),
             )
             await started[2].propose("two")
 

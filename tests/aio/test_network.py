@@ -26,14 +26,14 @@ class Handler:
     """Records the calls that it gets, in order."""
 
     def __init__(self, *, fails: bool = False) -> None:
-        self.told: list[str] = []
+        self.events: list[str] = []
         self.error: Exception | None = None
         self.stream: Stream | None = None
         self.data = b""
         self._fails = fails
 
     def connected(self, stream: Stream) -> None:
-        self.told.append("connected")
+        self.events.append("connected")
         self.stream = stream
 
     def received(self, data: bytes | memoryview) -> None:
@@ -42,7 +42,7 @@ class Handler:
             raise RuntimeError("a fault in a handler")
 
     def lost(self, error: Exception | None) -> None:
-        self.told.append("lost")
+        self.events.append("lost")
         self.error = error
 
 
@@ -55,7 +55,7 @@ def are_open(handlers: list[Handler], count: int) -> bool:
 
 
 async def ended(handler: Handler) -> None:
-    await eventually("it ends", lambda: "lost" in handler.told)
+    await eventually("it ends", lambda: "lost" in handler.events)
 
 
 @LOOPS
@@ -91,7 +91,7 @@ def test_data_and_close_reach_both_ends(host: str, tls: bool, uvloop: bool, tmp_
             await ended(dialler)
             await ended(accepted[0])
             assert accepted[0].data == b"".join(data)
-            assert dialler.told == accepted[0].told == ["connected", "lost"]
+            assert dialler.events == accepted[0].events == ["connected", "lost"]
             assert (dialler.error, accepted[0].error) == (None, None)
             listener.close()
             listener.close()
@@ -109,7 +109,7 @@ def test_connect_failure_is_reported_once(uvloop: bool) -> None:
             handler = Handler()
             network.connect(address, handler)  # type: ignore[arg-type]
             await ended(handler)
-            assert handler.told == ["lost"]
+            assert handler.events == ["lost"]
             assert isinstance(handler.error, Exception)
 
     run_on(uvloop, scenario())
@@ -138,7 +138,7 @@ def test_handler_error_closes_only_its_stream(uvloop: bool, caplog: pytest.LogCa
         await ended(accepted[0])
         await ended(diallers[0])
         await eventually("the other one has it", lambda: accepted[1].data == b"data")
-        assert "lost" not in accepted[1].told
+        assert "lost" not in accepted[1].events
         assert diallers[1].stream is not None
         diallers[1].stream.close()
         await ended(accepted[1])
@@ -199,7 +199,7 @@ def test_partial_bind_failure_releases_all_addresses(uvloop: bool) -> None:
     """This applies to each address of the name. The other addresses are released."""
     port = free_addresses(1)[1][1]
     found = socket.getaddrinfo("localhost", port, type=socket.SOCK_STREAM)
-    hosts = [host for host in dict.fromkeys(str(place[4][0]) for place in found) if is_here(host)]
+    hosts = [host for host in dict.fromkeys(str(info[4][0]) for info in found) if is_here(host)]
     assert hosts
 
     async def scenario() -> None:
@@ -267,7 +267,7 @@ def test_connection_during_listener_close_is_closed(turns: int, uvloop: bool) ->
                 await asyncio.sleep(0)
             gc.collect()  # This triggers the warnings about unclosed sockets.
             for handler in handlers:
-                assert handler.told[0] == "connected"
+                assert handler.events[0] == "connected"
                 assert handler.stream is not None
                 handler.stream.close()
             with contextlib.suppress(ConnectionResetError):

@@ -12,7 +12,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
-from tests.aio.callers import KINDS, face_of
+from tests.aio.callers import KINDS, open_api
 from tests.nodes import QUICK
 from totora import Client, Entry, Node, OutOfRange, Overloaded, RangeTooLarge
 from totora.aio.api import log_api as face_module
@@ -28,19 +28,19 @@ def test_each_reader_gets_its_own_range(kind: str) -> None:
     """The ranges cover parts of batches, whole batches and several batches. Only ranges outside of the log get an error."""
 
     async def scenario() -> None:
-        async with face_of(kind) as face:
-            first = (await face.append([b"%d" % n for n in range(5)]))[0].index
-            await face.append([b"%d" % n for n in range(5, 8)])
-            await face.propose(b"8")
-            places = [(a, b) for a in range(9) for b in range(a, 9)]
-            reading = [face.index_range(first + a, first + b) for a, b in places]
-            beyond = [face.index_range(first, first + 9), face.index_range(first + 50, first + 51)]
+        async with open_api(kind) as api:
+            first = (await api.append([b"%d" % n for n in range(5)]))[0].index
+            await api.append([b"%d" % n for n in range(5, 8)])
+            await api.propose(b"8")
+            bounds = [(a, b) for a in range(9) for b in range(a, 9)]
+            reading = [api.index_range(first + a, first + b) for a, b in bounds]
+            beyond = [api.index_range(first, first + 9), api.index_range(first + 50, first + 51)]
             found = await asyncio.gather(*reading, *beyond, return_exceptions=True)
-            for (a, b), entries in zip(places, found, strict=False):
+            for (a, b), entries in zip(bounds, found, strict=False):
                 assert isinstance(entries, list)
                 assert [entry.value for entry in entries] == [b"%d" % n for n in range(a, b + 1)]
                 assert [entry.index for entry in entries] == list(range(first + a, first + b + 1))
-            for error in found[len(places) :]:
+            for error in found[len(bounds) :]:
                 assert isinstance(error, OutOfRange)
                 assert error.commit_index == first + 8
 
@@ -54,15 +54,15 @@ def test_large_range_spans_several_responses(kind: str) -> None:
     most = RANGE_BYTES_MAX // (len(entry) + 4 + HEADER_BYTES)
 
     async def scenario() -> None:
-        async with face_of(kind) as face:
-            first = (await face.propose(entry)).index
+        async with open_api(kind) as api:
+            first = (await api.propose(entry)).index
             for _ in range(39):
-                await face.propose(entry)
+                await api.propose(entry)
             found = await asyncio.gather(
-                face.index_range(first, first + 25),
-                face.index_range(first + 20, first + 39),
-                face.index_range(first, first + 39),
-                face.index_range(first + 2, first + 2),
+                api.index_range(first, first + 25),
+                api.index_range(first + 20, first + 39),
+                api.index_range(first, first + 39),
+                api.index_range(first + 2, first + 2),
                 return_exceptions=True,
             )
             assert [len(entries) for entries in found if isinstance(entries, list)] == [26, 20, 1]
@@ -86,7 +86,7 @@ def test_reads_in_one_iteration_share_a_request(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(Pending, "outgoing", watched)
 
     async def scenario() -> None:
-        async with face_of("client") as client:
+        async with open_api("client") as client:
             index = (await client.propose(b"entry")).index
             await asyncio.gather(*(client.index_range(index, index) for _ in range(100)))
             assert [question.places for question in asked] == [(index, index) * 100]
@@ -105,7 +105,7 @@ def test_the_reads_of_a_node_are_bounded(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr("totora.aio.server.reading.PENDING_READS_MAX", 10)
 
     async def scenario() -> None:
-        async with face_of("node") as node:
+        async with open_api("node") as node:
             index = (await node.propose(b"entry")).index
             reading = [node.index_range(index, index) for _ in range(11)]
             found = await asyncio.gather(*reading, return_exceptions=True)
@@ -192,7 +192,7 @@ def test_writer_wakeups_per_iteration_are_limited(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(face_module, "WAKE_MAX", 10)
 
     async def scenario() -> None:
-        async with face_of("node") as node:
+        async with open_api("node") as node:
             woken: list[Entry[bytes]] = []
             turns: list[int] = []
             loop = asyncio.get_running_loop()
@@ -222,23 +222,23 @@ def test_reader_wakeups_are_spread_over_iterations(kind: str, monkeypatch: pytes
     monkeypatch.setattr(ranges_module, "WAKE_MIN", 10)
 
     async def scenario() -> None:
-        async with face_of(kind) as face:
-            first = (await face.append([b"%d" % n for n in range(50)]))[0].index
+        async with open_api(kind) as api:
+            first = (await api.append([b"%d" % n for n in range(50)]))[0].index
             loop = asyncio.get_running_loop()
             woken: list[int] = []
             turns: list[int] = []
 
             async def read(n: int) -> None:
-                (entry,) = await face.index_range(first + n, first + n)
+                (entry,) = await api.index_range(first + n, first + n)
                 assert entry.value == b"%d" % n
                 woken.append(n)
                 if len(woken) == 1:
-                    look()
+                    observe()
 
-            def look() -> None:
+            def observe() -> None:
                 turns.append(len(woken))
                 if len(woken) < 50:
-                    loop.call_soon(look)
+                    loop.call_soon(observe)
 
             await asyncio.gather(*(read(n) for n in range(50)))
             assert woken == list(range(50))
@@ -252,14 +252,14 @@ def test_read_in_next_iteration_gets_new_request(kind: str) -> None:
     """The read must see entries that were acknowledged in the meantime, so it cannot join a group that has been sent."""
 
     async def scenario() -> None:
-        async with face_of(kind) as face:
-            index = (await face.propose(b"entry")).index
-            first = face.index_range(index, index)
-            group = face._readers.group  # type: ignore[union-attr]
+        async with open_api(kind) as api:
+            index = (await api.propose(b"entry")).index
+            first = api.index_range(index, index)
+            group = api._readers.group  # type: ignore[union-attr]
             assert group.room
             await asyncio.sleep(0)
             assert not group.room, "the turn is over"
-            second = face.index_range(index, index)
+            second = api.index_range(index, index)
             assert await asyncio.wait_for(second, HANG_S) == await first
             assert group.places == [index, index]
 

@@ -45,8 +45,8 @@ def test_numbers_issued_after_backup_are_not_reused(tmp_path: Path) -> None:
     """This also applies to a new member, to a second backup, and to another cluster from the same backup."""
 
     async def scenario() -> None:
-        places = free_addresses(2)
-        alone = {1: places[1]}
+        addresses = free_addresses(2)
+        alone = {1: addresses[1]}
         old = Objects()
         async with old.node(1, alone, tmp_path / "old") as node:
             first = await old.prices.put("pear", "first")
@@ -54,12 +54,12 @@ def test_numbers_issued_after_backup_are_not_reused(tmp_path: Path) -> None:
             given = max([await old.numbers() for _ in range(3)])
             position = await node.read_index()
 
-        data = restored(tmp_path, 1, places[1], "new", NOW_NS)
+        data = restored(tmp_path, 1, addresses[1], "new", NOW_NS)
         new, joined = Objects(), Objects()
         async with AsyncExitStack() as stack:
             node = await stack.enter_async_context(new.node(1, alone, data))
-            other = await stack.enter_async_context(joined.node(2, places, tmp_path / "joined", join=True))
-            await node.members.add(2, places[2], timeout_s=30.0)
+            other = await stack.enter_async_context(joined.node(2, addresses, tmp_path / "joined", join=True))
+            await node.members.add(2, addresses[2], timeout_s=30.0)
             for objects in (new, joined):
                 with pytest.raises(Compacted):
                     await anext(objects.prices.watch(revision=given[0]))
@@ -72,11 +72,11 @@ def test_numbers_issued_after_backup_are_not_reused(tmp_path: Path) -> None:
             assert min(later) > position > max(given)
             assert min(await joined.numbers()) > min(later)
             (tmp_path / "backup").unlink()
-            await copied(places, tmp_path)
+            await copied(addresses, tmp_path)
             later = await joined.numbers()
 
         for name, now_ns in (("second", NOW_NS + HOUR_NS), ("third", NOW_NS + 2 * HOUR_NS)):
-            data = restored(tmp_path, 1, places[1], name, now_ns)
+            data = restored(tmp_path, 1, addresses[1], name, now_ns)
             new = Objects()
             async with new.node(1, alone, data):
                 before, later = later, await new.numbers()
@@ -89,13 +89,13 @@ def test_reader_continues_or_gets_compacted(tmp_path: Path) -> None:
     """A reader that has read only entries of the backup misses nothing. Otherwise, it gets an error and must start again."""
 
     async def scenario() -> None:
-        places = free_addresses(1)
-        async with running(places, tmp_path) as nodes:
+        addresses = free_addresses(1)
+        async with running(addresses, tmp_path) as nodes:
             entries = [await nodes[1].propose(f"old {n}") for n in range(3)]
-            await copied(places, tmp_path)
+            await copied(addresses, tmp_path)
             lost = [await nodes[1].propose(f"lost {n}") for n in range(3)]
-        data = restored(tmp_path, 1, places[1], "new", NOW_NS)
-        async with Node(1, places, entry_type=str, data_dir=data, settings=QUICK) as node:
+        data = restored(tmp_path, 1, addresses[1], "new", NOW_NS)
+        async with Node(1, addresses, entry_type=str, data_dir=data, settings=QUICK) as node:
             added = await node.propose("new")
             going_on = node.watch(entries[-1].index + 1)
             assert await anext(going_on) == added
@@ -110,7 +110,7 @@ def test_reader_continues_or_gets_compacted(tmp_path: Path) -> None:
                     await node.index_range(entry.index + 1, added.index)
                 with pytest.raises(Compacted):
                     await anext(node.entries(entry.index + 1))
-        async with running(places, tmp_path / "another") as nodes:
+        async with running(addresses, tmp_path / "another") as nodes:
             with pytest.raises(Compacted, match="or replaced"):
                 await asyncio.wait_for(anext(nodes[1].watch(added.index + 1)), 10)
 
@@ -119,14 +119,14 @@ def test_reader_continues_or_gets_compacted(tmp_path: Path) -> None:
 
 def test_recovery_skips_numbers_of_lost_members(tmp_path: Path) -> None:
     async def scenario() -> None:
-        places = free_addresses(1)
+        addresses = free_addresses(1)
         objects = Objects()
-        async with objects.node(1, places, tmp_path / "node") as node:
+        async with objects.node(1, addresses, tmp_path / "node") as node:
             given = await objects.numbers()
             position = await node.read_index()
         rescue(RealDisk(str(tmp_path / "node")), random.Random(1), QUICK.segment_bytes, NOW_NS)
         objects = Objects()
-        async with objects.node(1, places, tmp_path / "node") as node:
+        async with objects.node(1, addresses, tmp_path / "node") as node:
             assert min(await objects.numbers()) > max(*given, position)
             with pytest.raises(Compacted):
                 await anext(node.watch(position + 3))
@@ -136,19 +136,19 @@ def test_recovery_skips_numbers_of_lost_members(tmp_path: Path) -> None:
 
 def test_watcher_detects_restore(tmp_path: Path) -> None:
     async def scenario() -> None:
-        places = free_addresses(1)
+        addresses = free_addresses(1)
         here, there = Objects(), Objects()
         objects: list[Handle] = [there.prices, there.locks, there.jobs]
         async with AsyncExitStack() as stack:
-            async with here.node(1, places, tmp_path / "old"):
+            async with here.node(1, addresses, tmp_path / "old"):
                 await here.prices.put("pear", "old")
-                await copied(places, tmp_path)
-                await stack.enter_async_context(Client(places, objects=objects, settings=QUICK))
+                await copied(addresses, tmp_path)
+                await stack.enter_async_context(Client(addresses, objects=objects, settings=QUICK))
                 changes = there.prices.watch(revision=0)
                 assert (await anext(changes)).value == "old"
                 waiting = asyncio.ensure_future(anext(changes))
-            data = restored(tmp_path, 1, places[1], "new", NOW_NS)
-            async with Objects().node(1, places, data):
+            data = restored(tmp_path, 1, addresses[1], "new", NOW_NS)
+            async with Objects().node(1, addresses, data):
                 with pytest.raises(
                     ConfigurationError, match="the former one was restored from a copy, or replaced"
                 ):

@@ -16,7 +16,7 @@ from support.waiting import HANG_S, eventually, run
 from tests.aio.certificates import (
     Authority,
     Contexts,
-    complaints,
+    connection_warnings,
     peer,
     refusal,
     run_on,
@@ -170,12 +170,12 @@ def test_wrong_certificate_excludes_only_that_node(
             assert not any(peer(started[id], 3).linked for id in (1, 2))
 
     run_on(uvloop, scenario())
-    said = complaints(caplog.records)
+    logged = connection_warnings(caplog.records)
     for id, why in ((1, at_the_third), (2, at_the_third), (3, at_the_others)):
         # Nodes 1 and 2 both connect to node 3. The message of a refusal comes from the other end.
-        count = sum(who == f"node {id}" and told.endswith(f" {why}") for who, told in said)
-        assert 1 <= count <= (2 if id == 3 else 1), said
-    assert len(said) < 16, said
+        count = sum(who == f"node {id}" and message.endswith(f" {why}") for who, message in logged)
+        assert 1 <= count <= (2 if id == 3 else 1), logged
+    assert len(logged) < 16, logged
 
 
 def test_a_dialler_without_a_certificate_is_refused(
@@ -200,9 +200,9 @@ def test_a_dialler_without_a_certificate_is_refused(
             await node.propose("entry")
 
     run(scenario())
-    (said,) = complaints(caplog.records)
-    assert said[0].startswith("127.0.0.1:")
-    assert said[1] == "was refused: it shows no certificate: give it one, in tls="
+    (logged,) = connection_warnings(caplog.records)
+    assert logged[0].startswith("127.0.0.1:")
+    assert logged[1] == "was refused: it shows no certificate: give it one, in tls="
 
 
 @LOOPS
@@ -236,7 +236,7 @@ def test_non_tls_data_closes_connection(
             assert not links(started[1])._unidentified
 
     run_on(uvloop, scenario())
-    assert len(complaints(caplog.records)) == 1
+    assert len(connection_warnings(caplog.records)) == 1
 
 
 def test_tls_on_plaintext_port_is_diagnosed(caplog: pytest.LogCaptureFixture) -> None:
@@ -252,7 +252,7 @@ def test_tls_on_plaintext_port_is_diagnosed(caplog: pytest.LogCaptureFixture) ->
             assert links(started[1]).counters.garbage == 1
 
     run(scenario())
-    assert complaints(caplog.records) == [
+    assert connection_warnings(caplog.records) == [
         ("127.0.0.1", "sent an invalid message: frame: this is TLS: give all nodes tls=, or none")
     ]
 
@@ -385,19 +385,21 @@ def test_client_rejects_certificate_of_other_node(authority: Authority) -> None:
 # -- contexts --------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("place", [0, 1])
+@pytest.mark.parametrize("position", [0, 1])
 @pytest.mark.parametrize("mode", [ssl.CERT_NONE, ssl.CERT_OPTIONAL])
-def test_contexts_must_require_certificates(place: int, mode: ssl.VerifyMode, authority: Authority) -> None:
+def test_contexts_must_require_certificates(
+    position: int, mode: ssl.VerifyMode, authority: Authority
+) -> None:
     """Nodes and clients check this before they listen or connect."""
     nodes = free_addresses(1)
     contexts = authority.of_node(1)
-    contexts[place].verify_mode = mode
+    contexts[position].verify_mode = mode
 
     async def scenario() -> None:
         node = Node(1, nodes, entry_type=str, tls=contexts)
         with pytest.raises(ConfigurationError, match=r"verify_mode = ssl\.CERT_REQUIRED"):
             await node.start()
-        client = Client(nodes, entry_type=str, tls=contexts[place])
+        client = Client(nodes, entry_type=str, tls=contexts[position])
         with pytest.raises(ConfigurationError, match=r"verify_mode = ssl\.CERT_REQUIRED"):
             await client.start()
 

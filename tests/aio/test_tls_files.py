@@ -18,7 +18,7 @@ from tests.aio.certificates import Authority
 from totora import ConfigurationError
 from totora.aio.system.tls import tls_contexts
 
-PLACES = {"certificate": 0, "key": 1, "authority": 2}
+POSITIONS = {"certificate": 0, "key": 1, "authority": 2}
 
 
 @pytest.fixture
@@ -47,22 +47,22 @@ def test_both_contexts_demand_a_certificate_and_the_newest_tls(files: list[Path]
         assert not client.check_hostname
 
 
-@pytest.mark.parametrize("name", PLACES)
+@pytest.mark.parametrize("name", POSITIONS)
 def test_missing_file_is_reported(name: str, files: list[Path]) -> None:
-    file = files[PLACES[name]]
+    file = files[POSITIONS[name]]
     file.unlink()
     assert (
         refusal(files) == f"tls: the {name} {file} cannot be read: No such file or directory: give a PEM file"
     )
 
 
-@pytest.mark.parametrize("name", PLACES)
+@pytest.mark.parametrize("name", POSITIONS)
 def test_directory_is_rejected(name: str, files: list[Path], tmp_path: Path) -> None:
-    files[PLACES[name]] = tmp_path
+    files[POSITIONS[name]] = tmp_path
     assert refusal(files) == f"tls: the {name} {tmp_path} cannot be read: Is a directory: give a PEM file"
 
 
-@pytest.mark.parametrize("name", PLACES)
+@pytest.mark.parametrize("name", POSITIONS)
 @pytest.mark.parametrize(
     "garbage",
     [b"", os.urandom(1_000), b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n", b"text"],
@@ -70,7 +70,7 @@ def test_directory_is_rejected(name: str, files: list[Path], tmp_path: Path) -> 
 )
 def test_invalid_file_is_reported(name: str, garbage: bytes, files: list[Path]) -> None:
     """The message does not name the other files."""
-    file = files[PLACES[name]]
+    file = files[POSITIONS[name]]
     file.write_bytes(garbage)
     assert refusal(files) == f"tls: the {name} {file} holds none that can be used: give a PEM file"
 

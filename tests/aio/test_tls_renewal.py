@@ -130,8 +130,8 @@ def test_a_certificate_that_is_about_to_expire_is_logged(
             watch.lost(watched)
 
     run(scenario())
-    told = [f"the certificate of node-2 expires on {certificate['notAfter']}: renew it"]
-    assert caplog.messages == (told if warned else [])
+    expected = [f"the certificate of node-2 expires on {certificate['notAfter']}: renew it"]
+    assert caplog.messages == (expected if warned else [])
 
 
 def test_certificate_error_includes_hint(tmp_path: Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 
-def spoil(path: Path, offset: int) -> None:
+def corrupt(path: Path, offset: int) -> None:
     with path.open("r+b") as file:
         file.seek(offset)
         byte = file.read(1)

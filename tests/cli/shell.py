@@ -99,7 +99,7 @@ class Cluster:
     ) -> None:
         self._command = command
         self.addresses = free_addresses(count)
-        self.spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in self.addresses.items())
+        self.node_list = ",".join(f"{id}={host}:{port}" for id, (host, port) in self.addresses.items())
         self._folder = folder
         self._options = options
         self._processes = Processes(folder, lambda words, **streams: Program(words, environment(), **streams))
@@ -109,7 +109,7 @@ class Cluster:
 
     def others(self, id: NodeId) -> list[str]:
         """Return the options that tell a node its ID and the other nodes."""
-        return ["--id", str(id), "--nodes", self.spelled]
+        return ["--id", str(id), "--nodes", self.node_list]
 
     def start(self, *ids: NodeId) -> None:
         """Start these nodes. Default: all nodes."""
@@ -121,7 +121,7 @@ class Cluster:
         """Return the events that a node has printed since its last start."""
         return [json.loads(line) for line in self._processes.lines(id)]
 
-    def complaints(self, id: NodeId) -> str:
+    def stderr(self, id: NodeId) -> str:
         """Return what a node has written to stderr since its last start."""
         return self._processes.stderr(id)
 
@@ -149,8 +149,8 @@ class Cluster:
 
     def failure(self, id: NodeId) -> str:
         """Wait until a node has failed, and return what it wrote to stderr."""
-        assert self._processes.wait(id) == 1, self.complaints(id)
-        return self.complaints(id)
+        assert self._processes.wait(id) == 1, self.stderr(id)
+        return self.stderr(id)
 
     def kill(self, id: NodeId) -> None:
         self._processes.kill(id)
@@ -166,7 +166,7 @@ class Cluster:
         self._processes.kill_all()
 
     def __call__(self, command: str, *words: str | Path, stdin: str | bytes = b"") -> Ended:
-        return totora(command, "--nodes", self.spelled, *words, stdin=stdin)
+        return totora(command, "--nodes", self.node_list, *words, stdin=stdin)
 
 
 @contextmanager

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from support.ports import free_addresses
-from tests.cli.damage import spoil
+from tests.cli.damage import corrupt
 from tests.cli.shell import Cluster, running_cluster, started, totora
 from totora.cli.support.text import NEW_NUMBERS
 
@@ -29,8 +29,8 @@ def test_restore_starts_new_cluster(tmp_path: Path) -> None:
         assert ", copied from node " in second
         assert third == f"3 entries from the first on: {file.stat().st_size:,} bytes, all checksums match"
         assert totora("backup", "--verify", file).lines == taken.lines
-        (told,) = totora("backup", "--verify", file, "--json").objects
-        assert (told["entries"], told["snapshot_index"], told["first_index"]) == (3, 0, 1)
+        (report,) = totora("backup", "--verify", file, "--json").objects
+        assert (report["entries"], report["snapshot_index"], report["first_index"]) == (3, 0, 1)
 
         dry = totora("restore", file, "--data", data, "--id", "1")
         assert (dry.code, dry.err) == (0, "nothing was changed: give --write to do it\n")
@@ -57,7 +57,7 @@ def test_restore_starts_new_cluster(tmp_path: Path) -> None:
             added = totora("members", "add", "--nodes", alone, "2", f"{new_host}:{new_port}")
             assert added.code == 0, added
             assert values("--nodes", joined) == ["one", "two", "three", "four"]
-        assert values("--nodes", cluster.spelled) == ["one", "two", "three"]
+        assert values("--nodes", cluster.node_list) == ["one", "two", "three"]
 
 
 def test_overwrite_is_opt_in(tmp_path: Path) -> None:
@@ -74,10 +74,10 @@ def test_overwrite_is_opt_in(tmp_path: Path) -> None:
             assert (
                 ended.failed() == f"totora backup: {tmp_path} is a directory: give the name of a file in it"
             )
-        (told,) = cluster("backup", "--force", "--id", "3", "--json", file).objects
-        assert (told["node"], told["entries"]) == (3, 1)
+        (report,) = cluster("backup", "--force", "--id", "3", "--json", file).objects
+        assert (report["node"], report["entries"]) == (3, 1)
         assert file.read_bytes() != before
-    ended = totora("backup", "--nodes", cluster.spelled, "--force", "--timeout", "1", file)
+    ended = totora("backup", "--nodes", cluster.node_list, "--force", "--timeout", "1", file)
     assert "no node answers" in ended.failed()
     assert [path.name for path in tmp_path.glob("copy*")] == ["copy"]
 
@@ -94,11 +94,11 @@ def test_corrupt_backup_is_not_restored(tmp_path: Path) -> None:
     finally:
         cluster.abandon()
     whole = file.read_bytes()
-    spoil(file, 3_000)
+    corrupt(file, 3_000)
     for words in (("backup", "--verify", file), ("restore", file, "--data", data, "--id", "1", "--write")):
-        said = totora(*words).failed()
-        assert f": {file} at offset " in said
-        assert said.endswith("the batch is damaged: take another backup")
+        error = totora(*words).failed()
+        assert f": {file} at offset " in error
+        assert error.endswith("the batch is damaged: take another backup")
     file.write_bytes(whole[:-100])
     assert "cut off" in totora("restore", file, "--data", data, "--id", "1", "--write").failed()
     assert not data.exists()
@@ -115,7 +115,7 @@ def test_invalid_arguments(tmp_path: Path) -> None:
     nowhere = tmp_path / "nowhere" / "copy"
     ended = totora("backup", "--nodes", "1=127.0.0.1:1", nowhere)
     assert ended.failed() == f"totora backup: {nowhere.parent} is not a directory"
-    for words, says in (
+    for words, expected in (
         (("backup", file), "Missing option '--nodes'"),
         (("backup", "--verify", "--force", file), "--verify only reads FILE"),
         (("backup", "--nodes", "1=127.0.0.1:1", "--id", "2", file), "2 is not in --nodes"),
@@ -123,7 +123,7 @@ def test_invalid_arguments(tmp_path: Path) -> None:
         (("restore", file, "--data", "x", "--id", "1", "--address", "here"), "is not host:port"),
     ):
         ended = totora(*words)
-        assert (ended.code, says in ended.err) == (2, True), ended
+        assert (ended.code, expected in ended.err) == (2, True), ended
 
 
 def test_nonempty_directory_is_untouched(tmp_path: Path) -> None:

@@ -27,12 +27,12 @@ def check(history: Lines, *words: str) -> Result:
     return CliRunner().invoke(group, ["check-history", *words], input=text, prog_name="totora")
 
 
-SOUND: Final = [op("put", 1, 1, 2), op("get", 1, 3, 4), op("get", None, 1, 2, key="y")]
+LINEARIZABLE: Final = [op("put", 1, 1, 2), op("get", 1, 3, 4), op("get", None, 1, 2, key="y")]
 STALE: Final = [op("put", 1, 1, 2), op("put", 2, 3, 4, client=10), op("get", 1, 5, 6.5)]
 
 
 def test_linearizable_history_exits_with_0() -> None:
-    ended = check(SOUND)
+    ended = check(LINEARIZABLE)
     assert (ended.exit_code, ended.stdout, ended.stderr) == (
         0,
         "linearizable: 3 operations on 2 keys\n",
@@ -41,7 +41,7 @@ def test_linearizable_history_exits_with_0() -> None:
 
 
 def test_minimal_counterexample_is_shown() -> None:
-    ended = check([*SOUND[2:], *STALE])
+    ended = check([*LINEARIZABLE[2:], *STALE])
     assert ended.exit_code == 1
     assert ended.stdout.splitlines() == [
         "NOT linearizable: 1 key of 2; 4 operations on 2 keys",
@@ -64,7 +64,7 @@ def test_each_operation_kind_is_formatted() -> None:
         op("put", "z" * 100, 1.5, 2, key="c"),
         op("cas", [1, 2], 3, 4, key="c", actual=3, **missed),
     ]
-    said = check(history).stdout
+    output = check(history).stdout
     for words in (
         "delete",
         "cas from 1 to 2",
@@ -73,7 +73,7 @@ def test_each_operation_kind_is_formatted() -> None:
         f'put "{"z" * 59}...',
         "cas from 1 to 2 failed: it was not 1, but 3",
     ):
-        assert f"  {words}\n" in said, words
+        assert f"  {words}\n" in output, words
 
 
 def test_at_most_three_failing_keys_are_detailed() -> None:
@@ -93,7 +93,7 @@ def test_json_output() -> None:
     (violation,) = report["violations"]
     assert [line["op"] for line in violation["operations"]] == ["put", "get"]
     assert violation["anything_before"]
-    assert json.loads(check(SOUND, "--json").stdout)["linearizable"] is True
+    assert json.loads(check(LINEARIZABLE, "--json").stdout)["linearizable"] is True
 
 
 def test_undecided_history_fails(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -107,7 +107,7 @@ def test_undecided_history_fails(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "says"),
+    ("line", "expected"),
     [
         ("{", "line 2: Input data was truncated"),
         ('{"client":0}', "line 2: Object missing required field `op`"),
@@ -116,14 +116,14 @@ def test_undecided_history_fails(monkeypatch: pytest.MonkeyPatch) -> None:
         ("\xff\x00", "line 2: "),
     ],
 )
-def test_invalid_line_exits_with_2(line: str, says: str, tmp_path: Path) -> None:
+def test_invalid_line_exits_with_2(line: str, expected: str, tmp_path: Path) -> None:
     file = tmp_path / "history"
-    file.write_bytes(json.dumps(SOUND[0]).encode() + b"\n" + line.encode("latin-1") + b"\n")
+    file.write_bytes(json.dumps(LINEARIZABLE[0]).encode() + b"\n" + line.encode("latin-1") + b"\n")
     ended = totora("check-history", file)
     assert ended.code == 2
     assert ended.out == ""
-    (said,) = ended.err.splitlines()
-    assert said.startswith(f"totora check-history: {file}: {says}")
+    (output,) = ended.err.splitlines()
+    assert output.startswith(f"totora check-history: {file}: {expected}")
 
 
 def test_missing_file_exits_with_2(tmp_path: Path) -> None:

@@ -28,11 +28,11 @@ def appended(cluster: Cluster, *words: str | Path, stdin: str | bytes = b"") -> 
     """Append lines, and return the first and last index."""
     ended = cluster("append", "--json", *words, stdin=stdin)
     assert (ended.code, ended.err) == (0, "")
-    (account,) = ended.objects
-    assert set(account) == {"appended", "unknown", "first_index", "last_index", "seconds"}
-    assert account["unknown"] == 0
-    assert account["appended"] == account["last_index"] - account["first_index"] + 1
-    return account["first_index"], account["last_index"]
+    (summary,) = ended.objects
+    assert set(summary) == {"appended", "unknown", "first_index", "last_index", "seconds"}
+    assert summary["unknown"] == 0
+    assert summary["appended"] == summary["last_index"] - summary["first_index"] + 1
+    return summary["first_index"], summary["last_index"]
 
 
 def values(cluster: Cluster, first: int, last: int | None = None) -> list[str]:
@@ -69,7 +69,7 @@ def test_append_summary(cluster: Cluster) -> None:
 def test_append_empty_input(cluster: Cluster, source: str) -> None:
     """/dev/null is neither a file nor a pipe, and standard input can be closed."""
     redirection = source if source == "<&-" else f"<{source}"
-    command = f"{' '.join(TOTORA)} append --json --nodes {cluster.spelled} {redirection}"
+    command = f"{' '.join(TOTORA)} append --json --nodes {cluster.node_list} {redirection}"
     ended = subprocess.run(
         ["/bin/sh", "-c", command], capture_output=True, env=environment(), timeout=HANG_S, check=False
     )
@@ -96,18 +96,18 @@ def test_append_longest_line(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("bad", "says"),
+    ("bad", "expected"),
     [
         (b"x" * (LARGEST + 1), "line 301 is longer than 1,048,576 bytes"),
         (b"abc\xff\xfe", "line 301 is not UTF-8: byte 4 of it is 0xff"),
     ],
 )
-def test_append_stops_at_invalid_line(cluster: Cluster, tmp_path: Path, bad: bytes, says: str) -> None:
+def test_append_stops_at_invalid_line(cluster: Cluster, tmp_path: Path, bad: bytes, expected: str) -> None:
     good = b"".join(b"%d\n" % n for n in range(300))
     file = tmp_path / "text"
     file.write_bytes(good + bad + b"\nnever\n")
     ended = cluster("append", file)
-    assert ended.failed() == f"totora append: {says}; 300 lines appended"
+    assert ended.failed() == f"totora append: {expected}; 300 lines appended"
     (marker, _) = appended(cluster, stdin="marker")
     assert values(cluster, marker - 301)[-2:] == ["299", "marker"]
     assert "never" not in values(cluster, marker - 301)
@@ -155,16 +155,16 @@ def test_following_the_log(cluster: Cluster) -> None:
     """`--follow` starts at the given index, and prints each new line as soon as it is committed."""
     first, last = appended(cluster, stdin="a\nb\nc")
     with started(
-        "log", "--follow", "--json", "--nodes", cluster.spelled, "--from", str(first + 1)
+        "log", "--follow", "--json", "--nodes", cluster.node_list, "--from", str(first + 1)
     ) as process:
         assert process.stdout is not None
         lines = process.stdout
         assert [json.loads(lines.readline())["value"] for _ in range(2)] == ["b", "c"]
         for line in ("d", "e"):
             last, _ = appended(cluster, stdin=line)
-            told = json.loads(lines.readline())
-            assert (told["index"], told["value"]) == (last, line)
-    with started("log", "-f", "--nodes", cluster.spelled, "--from", str(last + 2)) as process:
+            record = json.loads(lines.readline())
+            assert (record["index"], record["value"]) == (last, line)
+    with started("log", "-f", "--nodes", cluster.node_list, "--from", str(last + 2)) as process:
         assert process.stdout is not None
         appended(cluster, stdin="too early\nin time")
         assert process.stdout.readline().split()[2:] == [b"in", b"time"]
@@ -185,10 +185,10 @@ def test_control_characters_are_shown_in_rows_and_kept_in_json(cluster: Cluster)
 
 def test_unencodable_text_is_escaped(cluster: Cluster) -> None:
     first, _ = appended(cluster, stdin="zürich \N{THUMBS UP SIGN}")
-    shown = totora("log", "--nodes", cluster.spelled, "--from", str(first), PYTHONIOENCODING="ascii")
+    shown = totora("log", "--nodes", cluster.node_list, "--from", str(first), PYTHONIOENCODING="ascii")
     assert shown.out.endswith("z\\u00fcrich \\ud83d\\udc4d\n")
     shown = totora(
-        "log", "--nodes", cluster.spelled, "--from", str(first), "--json", PYTHONIOENCODING="ascii"
+        "log", "--nodes", cluster.node_list, "--from", str(first), "--json", PYTHONIOENCODING="ascii"
     )
     assert shown.objects[0]["value"] == "zürich \N{THUMBS UP SIGN}"
 
@@ -240,7 +240,7 @@ def test_broken_pipe_is_silent(cluster: Cluster, words: list[str]) -> None:
     os.close(reading)
     try:
         ended = subprocess.run(
-            [*TOTORA, *words, "--nodes", cluster.spelled],
+            [*TOTORA, *words, "--nodes", cluster.node_list],
             stdin=subprocess.DEVNULL,
             stdout=writing,
             stderr=subprocess.PIPE,
@@ -257,7 +257,7 @@ def test_broken_pipe_is_silent(cluster: Cluster, words: list[str]) -> None:
 def test_a_full_disk_is_an_error_in_one_line(cluster: Cluster, command: str) -> None:
     with Path("/dev/full").open("wb") as full:
         ended = subprocess.run(
-            [*TOTORA, command, "--nodes", cluster.spelled],
+            [*TOTORA, command, "--nodes", cluster.node_list],
             stdin=subprocess.DEVNULL,
             stdout=full,
             stderr=subprocess.PIPE,
@@ -274,12 +274,12 @@ def test_a_full_disk_is_an_error_in_one_line(cluster: Cluster, command: str) -> 
 
 def test_node_logs_events(cluster: Cluster) -> None:
     for id, (host, port) in cluster.addresses.items():
-        first, *_ = told = cluster.events(id)
+        first, *_ = events = cluster.events(id)
         assert first["event"] == "started"
         assert (first["node"], first["address"], first["last_index"]) == (id, f"{host}:{port}", 0)
-        assert all({"at", "level", "event", "node"} <= set(event) for event in told)
-        assert {"link_up"} <= {event["event"] for event in told}
-        assert cluster.complaints(id) == ""
+        assert all({"at", "level", "event", "node"} <= set(event) for event in events)
+        assert {"link_up"} <= {event["event"] for event in events}
+        assert cluster.stderr(id) == ""
 
 
 def test_appended_lines_reach_every_disk(tmp_path: Path) -> None:

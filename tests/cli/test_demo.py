@@ -21,7 +21,7 @@ from totora.cli.demo.logs import read_log
 from totora.cli.support.exits import Failed
 
 ENTRIES = by_level(quick=3_000, ci=30_000)
-STORY = [
+EXPECTED_EVENTS = [
     "started",
     "elected",
     "killed",
@@ -56,20 +56,22 @@ def test_json_output(folder: Path) -> None:
     ended = totora("demo", "--entries", str(ENTRIES), "--json", TMPDIR=str(folder))
     assert (ended.code, ended.err) == (0, ""), ended
     assert all({"event", "at_s"} <= set(event) for event in ended.objects)
-    story = {event["event"]: event for event in ended.objects if event["event"] != "progress"}
-    assert list(story) == STORY
-    assert (story["started"]["nodes"], story["started"]["total"]) == (3, ENTRIES)
-    leader, heir = story["killed"]["node"], story["took_over"]["node"]
-    assert leader == story["elected"]["node"] == story["restarted"]["node"] == story["caught_up"]["node"]
-    assert heir != leader
-    assert story["took_over"]["term"] > story["elected"]["term"]
-    assert story["took_over"]["failover_ms"] > 0
-    assert ENTRIES // 2 <= story["killed"]["acknowledged"] < ENTRIES
+    by_name = {event["event"]: event for event in ended.objects if event["event"] != "progress"}
+    assert list(by_name) == EXPECTED_EVENTS
+    assert (by_name["started"]["nodes"], by_name["started"]["total"]) == (3, ENTRIES)
+    leader, successor = by_name["killed"]["node"], by_name["took_over"]["node"]
     assert (
-        story["caught_up"]["entries"] >= 0
+        leader == by_name["elected"]["node"] == by_name["restarted"]["node"] == by_name["caught_up"]["node"]
+    )
+    assert successor != leader
+    assert by_name["took_over"]["term"] > by_name["elected"]["term"]
+    assert by_name["took_over"]["failover_ms"] > 0
+    assert ENTRIES // 2 <= by_name["killed"]["acknowledged"] < ENTRIES
+    assert (
+        by_name["caught_up"]["entries"] >= 0
     )  # On a busy machine, the node may have caught up before its first status.
-    assert story["acknowledged"]["acknowledged"] == ENTRIES
-    assert (story["verified"]["ok"], story["verified"]["entries"], story["verified"]["nodes"]) == (
+    assert by_name["acknowledged"]["acknowledged"] == ENTRIES
+    assert (by_name["verified"]["ok"], by_name["verified"]["entries"], by_name["verified"]["nodes"]) == (
         True,
         ENTRIES,
         3,
@@ -101,9 +103,9 @@ def test_plain_output_for_file(folder: Path) -> None:
         r"· all nodes are stopped",
         rf"✓ 3 logs of {count} entries are equal to each other and to the text: no acknowledged line is missing",
     ]
-    told = [line for line in lines if re.search(r" s  [·✓✗] ", line)]
-    assert len(told) == len(patterns)
-    for line, pattern in zip(told, patterns, strict=True):
+    output = [line for line in lines if re.search(r" s  [·✓✗] ", line)]
+    assert len(output) == len(patterns)
+    for line, pattern in zip(output, patterns, strict=True):
         assert re.search(pattern, line), line
     assert any("100%" in line for line in lines)
 
@@ -116,11 +118,11 @@ def test_short_input(folder: Path, tmp_path_factory: pytest.TempPathFactory, tex
     file.write_text(text)
     ended = totora("demo", file, "--json", TMPDIR=str(folder))
     assert (ended.code, ended.err) == (0, "")
-    assert [event["event"] for event in ended.objects if event["event"] != "progress"] == STORY
+    assert [event["event"] for event in ended.objects if event["event"] != "progress"] == EXPECTED_EVENTS
 
 
 @pytest.mark.parametrize(
-    ("data", "says"),
+    ("data", "expected"),
     [
         (b"", "it holds no line"),
         (b"a\n\xff", "line 2 is not UTF-8: byte 1 of it is 0xff"),
@@ -128,12 +130,12 @@ def test_short_input(folder: Path, tmp_path_factory: pytest.TempPathFactory, tex
     ],
 )
 def test_invalid_input(
-    folder: Path, tmp_path_factory: pytest.TempPathFactory, data: bytes, says: str
+    folder: Path, tmp_path_factory: pytest.TempPathFactory, data: bytes, expected: str
 ) -> None:
     file = tmp_path_factory.mktemp("text") / "bad"
     file.write_bytes(data)
     ended = totora("demo", file, TMPDIR=str(folder))
-    assert ended.failed() == f"totora demo: {file}: {says}"
+    assert ended.failed() == f"totora demo: {file}: {expected}"
     assert ended.out == ""
     missing = file.with_name("missing")
     assert totora("demo", missing).failed() == f"totora demo: {missing}: No such file or directory"
@@ -162,7 +164,7 @@ def doubled(log: Log) -> None:
 
 @pytest.mark.ci
 @pytest.mark.parametrize(
-    ("damage", "says"),
+    ("damage", "expected"),
     [
         (dropped, "node 2, index {index}: line 41 was acknowledged and is missing: expected 'line 41'"),
         (
@@ -177,7 +179,7 @@ def test_wrong_log_fails_demo(
     tmp_path_factory: pytest.TempPathFactory,
     capsys: pytest.CaptureFixture[str],
     damage: Callable[[Log], None],
-    says: str,
+    expected: str,
 ) -> None:
     file = tmp_path_factory.mktemp("text") / "text"
     file.write_text("".join(f"line {n}\n" for n in range(1, 101)))
@@ -193,15 +195,15 @@ def test_wrong_log_fails_demo(
 
     with pytest.raises(Failed) as raised:
         run_demo(file, entries=0, as_json=False, folder=folder, read=read)
-    finding = says.format(index=index)
+    finding = expected.format(index=index)
     assert str(raised.value) == f"the logs differ from the acknowledged lines: {finding}"
-    told = capsys.readouterr().out
-    assert f"✗ {finding}\n" in told
-    assert told.endswith(f"✗ the logs differ from the acknowledged lines: {finding}\n")
-    assert "verified" not in told
+    output = capsys.readouterr().out
+    assert f"✗ {finding}\n" in output
+    assert output.endswith(f"✗ the logs differ from the acknowledged lines: {finding}\n")
+    assert "verified" not in output
 
 
-PLANTED = """
+FAULTY_DEMO = """
 import sys
 from pathlib import Path
 from totora.cli.demo import command as demo
@@ -215,7 +217,7 @@ main()
 
 def test_failure_exits_with_1_and_one_line(folder: Path) -> None:
     """The first line is missing on node 3."""
-    ended = python("-c", PLANTED, TMPDIR=str(folder))
+    ended = python("-c", FAULTY_DEMO, TMPDIR=str(folder))
     assert re.search(
         r"^totora demo: the logs differ from the acknowledged lines: node 3, index \d+: line 1 was acknowledged and is missing",
         ended.failed(),

@@ -13,7 +13,7 @@ from totora import NodeStatus
 from totora.cli.demo.cluster import LocalCluster
 
 
-class Told(LocalCluster):
+class ScriptedCluster(LocalCluster):
     """A cluster whose nodes report the given statuses in turn."""
 
     def __init__(self, *words: list[NodeStatus]) -> None:
@@ -36,6 +36,8 @@ def test_logs_agree_once_all_of_them_are_committed_and_on_disk() -> None:
     behind = msgspec.structs.replace(whole, last_index=2, commit_index=2, durable_index=2)
     uncommitted = msgspec.structs.replace(whole, commit_index=2)
     in_memory = msgspec.structs.replace(whole, durable_index=2)
-    cluster = Told([whole], [whole, behind], [whole, uncommitted], [whole, in_memory], [whole, whole], [])
+    cluster = ScriptedCluster(
+        [whole], [whole, behind], [whole, uncommitted], [whole, in_memory], [whole, whole], []
+    )
     run(cluster.agreed(2))
     assert cluster.words == [[whole, whole], []]

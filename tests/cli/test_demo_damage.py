@@ -16,19 +16,19 @@ Log = list[Entry[str]]
 
 def whole_log() -> Log:
     """Return a correct log. Index 1 is the no-op of the first leader, index 5 that of the second one."""
-    places = [(2, 1), (3, 1), (4, 1), (6, 2), (7, 2)]
-    return [Entry(index, term, line) for (index, term), line in zip(places, LINES, strict=True)]
+    positions = [(2, 1), (3, 1), (4, 1), (6, 2), (7, 2)]
+    return [Entry(index, term, line) for (index, term), line in zip(positions, LINES, strict=True)]
 
 
-def judge(damaged: Log, *, unanswered: tuple[int, ...] = ()) -> list[str]:
+def check_log(damaged: Log, *, unanswered: tuple[int, ...] = ()) -> list[str]:
     acknowledged = {n: entry for n, entry in enumerate(whole_log()) if n not in unanswered}
     logs = {1: whole_log(), 2: damaged, 3: whole_log()}
     return [str(finding) for finding in compare(logs, LINES, acknowledged)]
 
 
 def test_intact_logs_are_accepted() -> None:
-    assert judge(whole_log()) == []
-    assert judge(whole_log(), unanswered=(1, 4)) == []
+    assert check_log(whole_log()) == []
+    assert check_log(whole_log(), unanswered=(1, 4)) == []
 
 
 def missing(log: Log) -> None:
@@ -56,7 +56,7 @@ def of_another_term(log: Log) -> None:
 
 
 @pytest.mark.parametrize(
-    ("damage", "says"),
+    ("damage", "expected"),
     [
         (missing, "node 2, index 6: line 4 was acknowledged and is missing: expected 'b'"),
         (missing_at_the_end, "node 2, index 7: line 5 was acknowledged and is missing: expected 'c'"),
@@ -66,15 +66,15 @@ def of_another_term(log: Log) -> None:
         (of_another_term, "node 2, index 7: line 5 was acknowledged in term 2, but is in term 3"),
     ],
 )
-def test_damage_is_reported(damage: Callable[[Log], None], says: str) -> None:
+def test_damage_is_reported(damage: Callable[[Log], None], expected: str) -> None:
     log = whole_log()
     damage(log)
-    assert judge(log)[0] == says
+    assert check_log(log)[0] == expected
 
 
 def test_difference_in_unacknowledged_entries_is_detected() -> None:
     """Line 5 got no response, so its result is unknown. The logs must still be the same on all nodes."""
-    findings = judge(whole_log()[:-1], unanswered=(4,))
+    findings = check_log(whole_log()[:-1], unanswered=(4,))
     assert findings == ["node 2, index 6: the log holds 4 entries, that of node 1 5"]
 
 

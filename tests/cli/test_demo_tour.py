@@ -21,7 +21,7 @@ def test_the_tour_loses_nothing() -> None:
     """The members change from one node to SIZE nodes, to SIZE others, and to LEFT of them. The logs of these are checked."""
     ended = python("-c", TOUR)
     assert (ended.code, ended.err) == (0, "")
-    events = [told["event"] for told in ended.objects]
+    events = [record["event"] for record in ended.objects]
     assert events == [
         "started",
         *["added"] * (SIZE - 1),
@@ -31,7 +31,7 @@ def test_the_tour_loses_nothing() -> None:
         "verified",
     ]
     left = [*range(2 * SIZE + 1 - LEFT, 2 * SIZE + 1)]
-    assert [told["members"] for told in ended.objects if "members" in told][-1] == left
+    assert [record["members"] for record in ended.objects if "members" in record][-1] == left
     assert ended.objects[-1]["entries"] >= ended.objects[-2]["acknowledged"] > 0
     assert ended.objects[-2]["longest_pause_s"] > 0
 

@@ -17,25 +17,25 @@ LINES = ["a", "b", "b", "c", "d", "e"]
 
 def whole() -> Log:
     """Return a correct log. Indexes 1 and 5 are the leaders' no-ops."""
-    places = [(2, 1), (3, 1), (4, 1), (6, 2), (7, 2), (8, 2)]
-    return [Entry(index, term, line) for (index, term), line in zip(places, LINES, strict=True)]
+    positions = [(2, 1), (3, 1), (4, 1), (6, 2), (7, 2), (8, 2)]
+    return [Entry(index, term, line) for (index, term), line in zip(positions, LINES, strict=True)]
 
 
-def judge(*logs: Log, unanswered: tuple[int, ...] = ()) -> list[str]:
+def check_logs(*logs: Log, unanswered: tuple[int, ...] = ()) -> list[str]:
     acknowledged = {n: entry for n, entry in enumerate(whole()) if n not in unanswered}
     return [str(finding) for finding in compare(dict(enumerate(logs, 1)), LINES, acknowledged)]
 
 
 def at_each_node(damage: Callable[[Log], None]) -> list[str]:
     """Damage the log of each node in turn, and return the first finding for each. It must name that node."""
-    said = []
+    messages = []
     for damaged in (0, 1, 2):
         logs = [whole(), whole(), whole()]
         damage(logs[damaged])
-        first, *_ = judge(*logs)
+        first, *_ = check_logs(*logs)
         assert first.startswith(f"node {damaged + 1}, ")
-        said.append(first.partition(", ")[2])
-    return said
+        messages.append(first.partition(", ")[2])
+    return messages
 
 
 def empty(log: Log) -> None:
@@ -69,7 +69,7 @@ def of_a_lower_term(log: Log) -> None:
 
 
 @pytest.mark.parametrize(
-    ("damage", "says"),
+    ("damage", "expected"),
     [
         (empty, "index 2: line 1 was acknowledged and is missing: expected 'a'"),
         (first_missing, "index 2: line 1 was acknowledged and is missing: expected 'a'"),
@@ -80,14 +80,14 @@ def of_a_lower_term(log: Log) -> None:
         (of_a_lower_term, "index 9: is a duplicate, or was never sent: found 'x'"),
     ],
 )
-def test_damage_is_detected_on_any_node(damage: Callable[[Log], None], says: str) -> None:
-    assert at_each_node(damage) == [says] * 3
+def test_damage_is_detected_on_any_node(damage: Callable[[Log], None], expected: str) -> None:
+    assert at_each_node(damage) == [expected] * 3
 
 
 def test_decreasing_term_is_detected() -> None:
     """Line 6 was not acknowledged, and its entry has an earlier term than the entry before it."""
     log = [*whole()[:-1], Entry(8, 1, "e")]
-    assert judge(log, unanswered=(5,)) == [
+    assert check_logs(log, unanswered=(5,)) == [
         "node 1, index 8: of term 1, follows an entry of term 2: found 'e'"
     ]
 
@@ -97,19 +97,19 @@ def test_identically_wrong_logs_are_detected() -> None:
     logs = [whole(), whole(), whole()]
     for log in logs:
         del log[2]
-    assert judge(*logs) == [
+    assert check_logs(*logs) == [
         f"node {node}, index 4: line 3 was acknowledged and is missing: expected 'b'" for node in (1, 2, 3)
     ]
 
 
 def test_unanswered_line_may_appear_once_in_order() -> None:
-    assert judge(whole(), unanswered=(1, 2)) == []
+    assert check_logs(whole(), unanswered=(1, 2)) == []
     without = [entry for entry in whole() if entry.index not in (3, 4)]
-    assert judge(without, unanswered=(1, 2)) == []
+    assert check_logs(without, unanswered=(1, 2)) == []
     one_of_two = [entry for entry in whole() if entry.index != 3]
-    assert judge(one_of_two, unanswered=(1, 2)) == []
+    assert check_logs(one_of_two, unanswered=(1, 2)) == []
     thrice = sorted([*whole(), Entry(5, 1, "b")], key=lambda entry: entry.index)
-    assert judge(thrice, unanswered=(1, 2)) == [
+    assert check_logs(thrice, unanswered=(1, 2)) == [
         "node 1, index 5: is a duplicate, or was never sent: found 'b'"
     ]
 

@@ -129,9 +129,9 @@ def test_view_fits_terminal(width: int) -> None:
 
 def test_short_window_shows_latest_events() -> None:
     """A live display must fit in the window, because it is redrawn in place. The final one shows all events."""
-    story = [Event(float(n), "e", f"event {n}") for n in range(20)]
+    events = [Event(float(n), "e", f"event {n}") for n in range(20)]
     low = scene()
-    low.story = story
+    low.story = events
     lines = picture(low, height=16, color_system=None)
     assert len(lines) <= 16
     assert "event 19" in lines[-1]
@@ -148,10 +148,10 @@ def test_control_characters_are_neutralized() -> None:
     lines = picture(evil, color_system=None)
     assert "of \\x1b[2J.txt [bold]" in lines[0]
     assert "found '\\x07' [red]" in lines[-1]
-    told: list[str] = []
-    with PlainView(evil, told.append) as view:
+    output: list[str] = []
+    with PlainView(evil, output.append) as view:
         view.happened(evil.story[0])
-    assert told == ["of \\x1b[2J.txt [bold]", "  1.00 s  ✗ found '\\x07' [red]"]
+    assert output == ["of \\x1b[2J.txt [bold]", "  1.00 s  ✗ found '\\x07' [red]"]
 
 
 def test_final_view_stays_on_screen() -> None:
@@ -172,19 +172,19 @@ def test_final_view_stays_on_screen() -> None:
 
 
 def test_plain_output_shows_events_and_progress() -> None:
-    told: list[str] = []
+    output: list[str] = []
     moving = scene()
     moving.acknowledged = 0
-    with PlainView(moving, told.append) as view:
+    with PlainView(moving, output.append) as view:
         view.moved()
         moving.acknowledged = 29_999
         view.moved()
-        assert told == [moving.title]
+        assert output == [moving.title]
         for acknowledged in (30_000, 59_999, 180_000):
             moving.acknowledged = acknowledged
             view.moved()
         view.happened(KILLED)
-    _, tenth, six_tenths, killed = told
+    _, tenth, six_tenths, killed = output
     assert "10%  30,000 acknowledged, 54,321/s; " in tenth
     assert tenth.endswith("committed: node 1 to 200,000, node 2 to 210,000, node 3 killed")
     assert "60%  180,000 acknowledged" in six_tenths
@@ -195,12 +195,12 @@ def test_plain_output_shows_events_and_progress() -> None:
 
 
 def test_json_output_has_events_and_counts() -> None:
-    told: list[str] = []
-    with JsonView(scene(), told.append) as view:
+    output: list[str] = []
+    with JsonView(scene(), output.append) as view:
         view.happened(TOOK_OVER)
         view.moved()
         view.moved()
-    event, progress = map(json.loads, told)
+    event, progress = map(json.loads, output)
     assert event == {"event": "took_over", "at_s": 5.31, "node": 2, "failover_ms": 40.2}
     assert progress.pop("at_s") >= 0
     assert progress == {

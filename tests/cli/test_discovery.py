@@ -28,15 +28,15 @@ class Discovering(Cluster):
         return ["--discover", self.names, "--expect", "3", *who]
 
     def roles(self) -> dict[NodeId, str]:
-        ended = totora("members", "list", "--nodes", self.spelled, "--json")
-        (told,) = ended.objects
-        return {member["id"]: member["role"] for member in told["members"]}
+        ended = totora("members", "list", "--nodes", self.node_list, "--json")
+        (record,) = ended.objects
+        return {member["id"]: member["role"] for member in record["members"]}
 
     def append(self, line: str) -> None:
-        assert totora("append", "--nodes", self.spelled, stdin=f"{line}\n").code == 0
+        assert totora("append", "--nodes", self.node_list, stdin=f"{line}\n").code == 0
 
     def log(self) -> list[str]:
-        return [told["value"] for told in totora("log", "--nodes", self.spelled, "--json").objects]
+        return [record["value"] for record in totora("log", "--nodes", self.node_list, "--json").objects]
 
 
 @pytest.fixture
@@ -56,7 +56,7 @@ def test_three_nodes_bootstrap_and_fourth_waits(cluster: Discovering) -> None:
     two = f"2 of 3 nodes are here (1, 2); {host}:{port}: no process listens there"
     for id in (1, 2):
         waits_for(cluster, id, two)
-    asked = totora("status", "--nodes", cluster.spelled)
+    asked = totora("status", "--nodes", cluster.node_list)
     assert f"its cluster has not begun: {two}" in asked.out
     cluster.kill(2)
     cluster.start(2, 3)
@@ -74,7 +74,7 @@ def test_three_nodes_bootstrap_and_fourth_waits(cluster: Discovering) -> None:
     cluster.wait_until(4, "started")
     assert 4 not in cluster.roles()
     host, port = cluster.addresses[4]
-    assert totora("members", "add", "--nodes", cluster.spelled, "4", f"{host}:{port}").code == 0
+    assert totora("members", "add", "--nodes", cluster.node_list, "4", f"{host}:{port}").code == 0
     assert cluster.roles() == dict.fromkeys((1, 2, 3, 4), "voter")
     assert cluster.log() == ["begun"]
 
@@ -89,17 +89,17 @@ def test_restart_refuses_wiped_node(cluster: Discovering) -> None:
     cluster.leader()
     cluster.append("after")
     assert cluster.log() == ["before", "after"]
-    assert not any(told["event"] == "looking" for id in (1, 2, 3) for told in cluster.events(id))
+    assert not any(record["event"] == "looking" for id in (1, 2, 3) for record in cluster.events(id))
     cluster.kill(2)
     shutil.rmtree(cluster.data_dir(2))
     cluster.start(2)
     assert "node 2 of the cluster that" in (why := cluster.failure(2))
     assert "remove the member and add it again" in why
-    assert totora("members", "remove", "--nodes", cluster.spelled, "2").code == 0
+    assert totora("members", "remove", "--nodes", cluster.node_list, "2").code == 0
     cluster.start(2)
     cluster.wait_until(2, "started")
     host, port = cluster.addresses[2]
-    assert totora("members", "add", "--nodes", cluster.spelled, "2", f"{host}:{port}").code == 0
+    assert totora("members", "add", "--nodes", cluster.node_list, "2", f"{host}:{port}").code == 0
     assert cluster.roles() == {1: "voter", 2: "voter", 3: "voter"}
     assert cluster.log() == ["before", "after"]
 
@@ -108,14 +108,14 @@ def test_signal_stops_discovery(cluster: Discovering) -> None:
     cluster.start(1)
     cluster.wait_until(1, "waiting")
     assert cluster.signal(1, signal.SIGTERM) == 0
-    assert cluster.complaints(1) == ""
+    assert cluster.stderr(1) == ""
     cluster.start(1)
     cluster.wait_until(1, "waiting")
     assert cluster.signal(1, signal.SIGINT) == 130
 
 
 def waits_for(cluster: Cluster, id: NodeId, what: str) -> None:
-    def told() -> bool:
+    def has_logged() -> bool:
         return any(event.get("why") == what for event in cluster.events(id) if event["event"] == "waiting")
 
-    eventually_in_thread(f"node {id} says: {what}", told)
+    eventually_in_thread(f"node {id} says: {what}", has_logged)

@@ -20,13 +20,13 @@ from totora import Client, NodeStatus
 CHUNK_LINES = 100
 
 
-class Torrent:
+class LineWriter:
     """Writes lines to a pipe from a separate thread without a pause, and keeps them."""
 
-    def __init__(self, pipe: IO[bytes], chance: random.Random) -> None:
+    def __init__(self, pipe: IO[bytes], rng: random.Random) -> None:
         self.lines: list[bytes] = []
         self._pipe = pipe
-        self._chance = chance
+        self._rng = rng
 
     @contextmanager
     def running(self) -> Generator[None]:
@@ -43,7 +43,7 @@ class Torrent:
         while not enough.is_set():
             lines = [
                 # Each line occurs twice, because a repeated line must not be mistaken for a repeated request.
-                b"%d " % ((len(self.lines) + n) // 2) + b"x" * self._chance.randrange(600)
+                b"%d " % ((len(self.lines) + n) // 2) + b"x" * self._rng.randrange(600)
                 for n in range(CHUNK_LINES)
             ]
             self.lines += lines
@@ -78,24 +78,24 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 def test_append_survives_kill_9_of_the_leader(cluster: Cluster) -> None:
     """In each round, the leader is killed while requests are in flight, and restarted afterwards."""
     leader, term = cluster.leader()
-    with started("append", "--json", "--nodes", cluster.spelled) as process:
+    with started("append", "--json", "--nodes", cluster.node_list) as process:
         assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
-        torrent = Torrent(process.stdin, random.Random(7))
+        writer = LineWriter(process.stdin, random.Random(7))
         for _ in range(by_level(quick=2, ci=10)):
-            with torrent.running():
+            with writer.running():
                 wait_for_more(cluster)
                 cluster.kill(leader)
-                heir, new_term = cluster.leader(not_in_term=term)
-                assert heir != leader
+                successor, new_term = cluster.leader(not_in_term=term)
+                assert successor != leader
             cluster.start(leader)
             cluster.wait_until(leader, "became_follower")
-            leader, term = heir, new_term
+            leader, term = successor, new_term
         process.stdin.close()
         assert process.wait(HANG_S) == 0, process.stderr.read()
-        assert b'"appended":%d,"unknown":0,' % len(torrent.lines) in process.stdout.read()
-    lines = [line.decode() for line in torrent.lines]
+        assert b'"appended":%d,"unknown":0,' % len(writer.lines) in process.stdout.read()
+    lines = [line.decode() for line in writer.lines]
     assert [entry["value"] for entry in cluster("log", "--json").objects] == lines
     cluster.stop()
     logs = [[entry.value for entry in read_log(cluster.data_dir(id))] for id in cluster.addresses]

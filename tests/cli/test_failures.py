@@ -73,11 +73,11 @@ QUORUM = "no quorum: 1 of 3 voters reachable from node 1, nodes 2, 3 are not"
 
 def test_append_without_leader(leaderless: Cluster) -> None:
     ended = leaderless("append", "--timeout", "0.5", "--json", stdin="a\nb\n")
-    (account,) = ended.objects
-    assert account["appended"] == 0
+    (summary,) = ended.objects
+    assert summary["appended"] == 0
     assert ended.failed() == (
         f"totora append: lines 1 to 2: no answer in time: there is no leader: {QUORUM}; nothing was appended"
-        + (f", the outcome of {account['unknown']} more is unknown" if account["unknown"] else "")
+        + (f", the outcome of {summary['unknown']} more is unknown" if summary["unknown"] else "")
     )
 
 
@@ -129,15 +129,15 @@ def test_cluster_with_other_entry_type_is_refused() -> None:
     """Appending text would create entries that the cluster's own programs cannot decode."""
     nodes = free_addresses(1)
     host, port = nodes[1]
-    spelled = f"1={host}:{port}"
+    node_list = f"1={host}:{port}"
 
     async def scenario() -> tuple[Ended, Ended, Ended]:
         async with Node(1, nodes, entry_type=bytes, settings=QUICK) as node:
             await node.propose(b"\xff")
             append, log, status = await asyncio.gather(
-                asyncio.to_thread(totora, "append", "--nodes", spelled, stdin="text"),
-                asyncio.to_thread(totora, "log", "--nodes", spelled),
-                asyncio.to_thread(totora, "status", "--json", "--nodes", spelled),
+                asyncio.to_thread(totora, "append", "--nodes", node_list, stdin="text"),
+                asyncio.to_thread(totora, "log", "--nodes", node_list),
+                asyncio.to_thread(totora, "status", "--json", "--nodes", node_list),
             )
             assert node.status().last_index == 2, "the no-op and the entry"
         return append, log, status
@@ -187,7 +187,7 @@ def test_an_address_or_a_directory_in_use(tmp_path: Path) -> None:
             "--id",
             "1",
             "--nodes",
-            cluster.spelled,
+            cluster.node_list,
             "--bind",
             f"{elsewhere[0]}:{elsewhere[1]}",
             "--data",
@@ -205,12 +205,12 @@ def test_invalid_data_directory(tmp_path: Path) -> None:
 
 def test_mismatched_member_list(tmp_path: Path) -> None:
     """This also applies before the cluster exists, because different lists could create two clusters."""
-    spelled = [f"{id}={host}:{port}" for id, (host, port) in free_addresses(3).items()]
+    node_list = [f"{id}={host}:{port}" for id, (host, port) in free_addresses(3).items()]
     data = tmp_path / "data"
-    with started("node", "--id", "1", "--nodes", ",".join(spelled[:2]), "--data", data) as node:
+    with started("node", "--id", "1", "--nodes", ",".join(node_list[:2]), "--data", data) as node:
         assert node.stderr is not None
         assert b"listens on" in node.stderr.readline()
-    ended = totora("node", "--id", "1", "--nodes", ",".join(spelled), "--data", data)
+    ended = totora("node", "--id", "1", "--nodes", ",".join(node_list), "--data", data)
     assert "was started with nodes 1, 2, now nodes are 1, 2, 3" in ended.failed()
 
 
@@ -222,5 +222,5 @@ def test_disk_failure_stops_node(tmp_path: Path) -> None:
     with segment.open("r+b") as file:
         file.seek(4_200)  # This is in the first records, because the header has 4 KiB.
         file.write(b"\xff" * 64)
-    ended = totora("node", "--id", "1", "--nodes", cluster.spelled, "--data", cluster.data_dir(1))
+    ended = totora("node", "--id", "1", "--nodes", cluster.node_list, "--data", cluster.data_dir(1))
     assert str(segment) in ended.failed()

@@ -21,26 +21,26 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def roles(cluster: Cluster) -> dict[NodeId, str]:
-    (told,) = totora("members", "list", "--nodes", cluster.spelled, "--json").objects
-    return {member["id"]: member["role"] for member in told["members"]}
+    (record,) = totora("members", "list", "--nodes", cluster.node_list, "--json").objects
+    return {member["id"]: member["role"] for member in record["members"]}
 
 
 def members(cluster: Cluster, *words: str) -> tuple[list[str], str]:
     """Run a command that succeeds, and return its output and what it wrote to stderr."""
-    ended = totora("members", *words[:1], "--nodes", cluster.spelled, *words[1:])
+    ended = totora("members", *words[:1], "--nodes", cluster.node_list, *words[1:])
     assert ended.code == 0, ended.err
     return ended.lines, ended.err
 
 
 def test_list_as_text_and_json(cluster: Cluster) -> None:
-    lines, said = members(cluster, "list")
-    assert (lines[0].split(), said) == (["node", "address", "member"], "")
+    lines, summary = members(cluster, "list")
+    assert (lines[0].split(), summary) == (["node", "address", "member"], "")
     host, port = cluster.addresses[1]
     assert lines[1].split() == ["1", f"{host}:{port}", "voter"]
-    ended = totora("members", "list", "--nodes", cluster.spelled, "--json")
-    (told,) = ended.objects
-    assert (told["version"], told["is_changing"]) == (0, False)
-    assert [set(member) for member in told["members"]] == [{"id", "host", "port", "role", "store_id"}] * 3
+    ended = totora("members", "list", "--nodes", cluster.node_list, "--json")
+    (record,) = ended.objects
+    assert (record["version"], record["is_changing"]) == (0, False)
+    assert [set(member) for member in record["members"]] == [{"id", "host", "port", "role", "store_id"}] * 3
 
 
 def test_addresses_that_differ_from_the_stored_ones_can_be_stored(cluster: Cluster) -> None:
@@ -76,8 +76,8 @@ def test_leases_are_switched_on_and_off(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         lines, _ = members(cluster, "lease", "0.25")
         assert lines[-1] == "leader lease: 0.25 s"
-        (told,) = totora("members", "list", "--nodes", cluster.spelled, "--json").objects
-        assert told["lease_s"] == 0.25
+        (record,) = totora("members", "list", "--nodes", cluster.node_list, "--json").objects
+        assert record["lease_s"] == 0.25
         leases = [each["lease_s"] for each in cluster("status", "--json").objects]
         assert 0.25 in leases
         lines, _ = members(cluster, "lease", "off")
@@ -95,12 +95,12 @@ def test_leases_are_switched_on_and_off(tmp_path: Path) -> None:
     ],
 )
 def test_rejected_change_is_reported(words: list[str], why: str, cluster: Cluster) -> None:
-    ended = totora("members", words[0], "--nodes", cluster.spelled, *words[1:])
+    ended = totora("members", words[0], "--nodes", cluster.node_list, *words[1:])
     assert ended.failed() == f"totora members {words[0]}: {why}"
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("words", "expected"),
     [
         (["add", "4"], "Missing argument 'ADDRESS'"),
         (["add", "4", "nowhere"], "'nowhere' is not host:port"),
@@ -111,16 +111,16 @@ def test_rejected_change_is_reported(words: list[str], why: str, cluster: Cluste
         (["lease", "on"], "'on' is not a number of seconds"),
     ],
 )
-def test_bad_usage_exits_with_2(words: list[str], says: str, cluster: Cluster) -> None:
-    ended = totora("members", words[0], *words[1:], "--nodes", cluster.spelled)
+def test_bad_usage_exits_with_2(words: list[str], expected: str, cluster: Cluster) -> None:
+    ended = totora("members", words[0], *words[1:], "--nodes", cluster.node_list)
     assert ended.code == 2
-    assert says in " ".join(ended.err.split())
+    assert expected in " ".join(ended.err.split())
 
 
 def test_unreachable_cluster_is_reported() -> None:
-    spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
+    node_list = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
     for words in (["list"], ["remove", "2"]):
-        ended = totora("members", words[0], "--nodes", spelled, "--timeout", "1", *words[1:])
+        ended = totora("members", words[0], "--nodes", node_list, "--timeout", "1", *words[1:])
         assert ended.failed().startswith(f"totora members {words[0]}: ")
         assert "connection refused" in ended.err
 
@@ -134,7 +134,7 @@ def test_replace_dead_member(tmp_path: Path) -> None:
         cluster.kill(leader)
         new = 4, f"{host}:{port}"
         early = totora(
-            "members", "replace", "--nodes", cluster.spelled, "--timeout", "6", str(leader), "4", new[1]
+            "members", "replace", "--nodes", cluster.node_list, "--timeout", "6", str(leader), "4", new[1]
         )
         assert early.code == 1
         assert "node 4 does not answer" in early.err
@@ -151,14 +151,14 @@ def test_replace_dead_member(tmp_path: Path) -> None:
             eventually_in_thread("node 4 votes", votes)
             left = [id for id in cluster.addresses if id != leader]
             assert roles(cluster) == dict.fromkeys((*left, 4), "voter")
-            _, said = members(cluster, "add", "5", "127.0.0.1:9", "--learner")
-            assert said == ""
+            _, summary = members(cluster, "add", "5", "127.0.0.1:9", "--learner")
+            assert summary == ""
             assert roles(cluster)[5] == "learner"
             members(cluster, "remove", "5")
             members(cluster, "remove", str(left[0]))
             assert cluster.wait_until(left[0], "removed")["remedy"] == "stop this node, or add it again"
             status = cluster("status", "--json").objects
-            removed = next(told for told in status if told["id"] == left[0])
+            removed = next(record for record in status if record["id"] == left[0])
             assert removed["member"] is None
             assert "was removed from the cluster" in removed["why"]
             assert "no member" in cluster("status").out
@@ -177,6 +177,6 @@ def test_a_node_of_another_cluster_cannot_join(tmp_path: Path) -> None:
         assert node.stderr is not None
         assert any(b"became the leader" in line for line in node.stderr)
         words = ("members", "add", "2", f"{host}:{port}", "--timeout", "3")
-        ended = totora(*words, TOTORA_NODES=cluster.spelled)
+        ended = totora(*words, TOTORA_NODES=cluster.node_list)
     assert ended.code == 1
     assert "node 2 belongs to another cluster: start it with --join and an empty directory\n" in ended.err

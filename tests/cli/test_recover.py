@@ -18,13 +18,13 @@ def test_recover_from_single_survivor(tmp_path: Path) -> None:
         leader, term = cluster.leader()
     data = cluster.data_dir(leader)
     others = [id for id in cluster.addresses if id != leader]
-    told = totora("recover", "--data", data)
-    assert told.code == 0
-    assert told.lines[0] == (
+    result = totora("recover", "--data", data)
+    assert result.code == 0
+    assert result.lines[0] == (
         f"node {leader} becomes the only member of a new cluster; nodes {others[0]}, {others[1]} "
         "can join it only with an empty directory"
     )
-    assert told.err == "nothing was changed: give --write to do it\n"
+    assert result.err == "nothing was changed: give --write to do it\n"
     (dry,) = totora("recover", "--data", data, "--json").objects
     assert (dry["written"], dry["node"], dry["others"]) == (False, leader, others)
     assert dry["term"] >= term

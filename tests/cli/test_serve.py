@@ -21,7 +21,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def ask(cluster: Cluster, *words: str | Path, stdin: str = "") -> Ended:
-    return totora(*words, stdin=stdin, TOTORA_NODES=cluster.spelled)
+    return totora(*words, stdin=stdin, TOTORA_NODES=cluster.node_list)
 
 
 def written(file: Path) -> list[str]:
@@ -75,7 +75,7 @@ def test_keys_and_values(cluster: Cluster) -> None:
 
 
 def test_non_text_value_is_rejected(cluster: Cluster) -> None:
-    refused = totora("kv", "put", "x", "-", stdin=b"ab\xff", TOTORA_NODES=cluster.spelled)
+    refused = totora("kv", "put", "x", "-", stdin=b"ab\xff", TOTORA_NODES=cluster.node_list)
     assert refused.failed() == "totora kv put: the standard input is not UTF-8: byte 3"
 
 
@@ -83,7 +83,7 @@ def test_watch_reports_changes_and_expiry(cluster: Cluster) -> None:
     (put,) = ask(cluster, "kv", "put", "watched/a", "1", "--json").objects
     since = str(put["revision"])
     words = ("kv", "watch", "watched/", "--json", "--since", since)
-    with started(*words, TOTORA_NODES=cluster.spelled) as watching:
+    with started(*words, TOTORA_NODES=cluster.node_list) as watching:
         assert ask(cluster, "kv", "put", "other", "1").code == 0
         assert ask(cluster, "kv", "put", "watched/b", "2", "--ttl", "0.2").code == 0
         assert watching.stdout is not None
@@ -112,7 +112,7 @@ def test_a_command_runs_under_a_lock_and_gives_its_exit_code(cluster: Cluster, t
     """Only one command at a time holds the lock, and fencing tokens increase."""
     out = tmp_path / "out"
     holds = ("lock", "nightly", "--", "sh", "-c", f"echo $TOTORA_TOKEN >{out}; read _; exit 7")
-    with started(*holds, TOTORA_NODES=cluster.spelled) as holding:
+    with started(*holds, TOTORA_NODES=cluster.node_list) as holding:
         (first,) = written(out)
         late = ask(cluster, "lock", "nightly", "--timeout", "2", "--", "true")
         assert late.failed() == "totora lock: 'nightly' is held by others"
@@ -146,9 +146,9 @@ def test_elected_commands_run_in_turn(cluster: Cluster, tmp_path: Path) -> None:
             f"trap 'exit 0' TERM; echo $TOTORA_TOKEN >{tmp_path / name}; while :; do read _ || sleep 1; done",
         )
 
-    with started(*stand("one"), TOTORA_NODES=cluster.spelled) as one:
+    with started(*stand("one"), TOTORA_NODES=cluster.node_list) as one:
         (first,) = written(tmp_path / "one")
-        with started(*stand("two"), TOTORA_NODES=cluster.spelled) as two:
+        with started(*stand("two"), TOTORA_NODES=cluster.node_list) as two:
             assert two.stderr is not None
             assert two.stderr.readline() == b"totora elect: waiting to win 'boss': held by others\n"
             assert not (tmp_path / "two").exists()
@@ -163,7 +163,7 @@ def test_elected_commands_run_in_turn(cluster: Cluster, tmp_path: Path) -> None:
 def test_elect_rejects_semaphore_name(cluster: Cluster, tmp_path: Path) -> None:
     out = tmp_path / "out"
     words = ("lock", "pool", "--places", "2", "--", "sh", "-c", f"echo in >{out}; read _")
-    with started(*words, TOTORA_NODES=cluster.spelled) as holding:
+    with started(*words, TOTORA_NODES=cluster.node_list) as holding:
         written(out)
         refused = ask(cluster, "elect", "pool", "--", "true")
         assert refused.failed() == "totora elect: 'pool' has 2 places, not 1"
@@ -174,8 +174,8 @@ def test_elect_rejects_semaphore_name(cluster: Cluster, tmp_path: Path) -> None:
 
 def test_wait_timeout_is_explained() -> None:
     """No node answers at these addresses."""
-    spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
-    with started("lock", "x", "--", "true", TOTORA_NODES=spelled) as waiting:
+    node_list = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
+    with started("lock", "x", "--", "true", TOTORA_NODES=node_list) as waiting:
         assert waiting.stderr is not None
         assert waiting.stderr.readline().startswith(b"totora lock: waiting for 'x': no node answers")
         waiting.terminate()
@@ -187,7 +187,7 @@ def test_lost_lock_terminates_command(tmp_path: Path) -> None:
     out = tmp_path / "out"
     with running_cluster(tmp_path, 1, command="serve") as alone:
         words = ("lock", "x", "--ttl", "1", "--", "sh", "-c", f"echo begun >{out}; exec sleep 600")
-        with started(*words, TOTORA_NODES=alone.spelled) as holding:
+        with started(*words, TOTORA_NODES=alone.node_list) as holding:
             written(out)
             alone.kill(1)
             assert holding.wait(HANG_S) == 1

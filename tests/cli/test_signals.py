@@ -43,13 +43,13 @@ def test_interrupted_append_prints_summary(
 ) -> None:
     """The command is waiting for more input when it gets the signal. The lines that it has read are appended."""
     before = log_ends_at(cluster)
-    with started("append", "--nodes", cluster.spelled) as process:
+    with started("append", "--nodes", cluster.node_list) as process:
         assert process.stdin is not None
         process.stdin.write(b"a\nb\nno end yet")
         process.stdin.flush()
         eventually_in_thread("both lines appended", lambda: log_ends_at(cluster) >= before + 2)
-        told = ended(process, number)
-    assert told == (code, f"totora append: {word}; 2 lines appended\n")
+        output = ended(process, number)
+    assert output == (code, f"totora append: {word}; 2 lines appended\n")
     assert [entry["value"] for entry in cluster("log", "--json", "--from", str(before + 1)).objects] == [
         "a",
         "b",
@@ -61,7 +61,7 @@ def test_append_preserves_input_flags(cluster: Cluster) -> None:
     reading, writing = os.pipe()
     before = fcntl.fcntl(reading, fcntl.F_GETFL)
     start = log_ends_at(cluster)
-    command = [*TOTORA, "append", "--nodes", cluster.spelled]
+    command = [*TOTORA, "append", "--nodes", cluster.node_list]
     try:
         with subprocess.Popen(
             command, stdin=reading, stdout=subprocess.DEVNULL, env=environment()
@@ -83,16 +83,16 @@ def test_append_preserves_input_flags(cluster: Cluster) -> None:
 
 def test_interrupted_append_prints_json_summary(cluster: Cluster) -> None:
     before = log_ends_at(cluster)
-    with started("append", "--json", "--nodes", cluster.spelled) as process:
+    with started("append", "--json", "--nodes", cluster.node_list) as process:
         assert process.stdin is not None
         assert process.stdout is not None
         process.stdin.write(b"a\n")
         process.stdin.flush()
         eventually_in_thread("the line appended", lambda: log_ends_at(cluster) >= before + 1)
         code, _ = ended(process, signal.SIGINT)
-        account = process.stdout.read()
+        summary = process.stdout.read()
     assert code == 130
-    assert b'"appended":1,"unknown":0,' in account
+    assert b'"appended":1,"unknown":0,' in summary
 
 
 def test_append_under_load_accounts_for_every_line(cluster: Cluster, tmp_path: Path) -> None:
@@ -100,7 +100,7 @@ def test_append_under_load_accounts_for_every_line(cluster: Cluster, tmp_path: P
     before = log_ends_at(cluster)
     file = tmp_path / "text"
     file.write_bytes(b"".join(b"%d\n" % n for n in range(2_000_000)))
-    with started("append", "--nodes", cluster.spelled, file) as process:
+    with started("append", "--nodes", cluster.node_list, file) as process:
         eventually_in_thread("it has begun", lambda: log_ends_at(cluster) > before + 1_000)
         code, words = ended(process, signal.SIGINT)
     assert code == 130
@@ -118,7 +118,7 @@ def test_log_exits_with_blocked_output(
     """The command is blocked while it writes to a full pipe, so its event loop does not run."""
     if log_ends_at(cluster) < 10_000:
         assert cluster("append", stdin="x\n" * 10_000).code == 0
-    with started(*words, "--nodes", cluster.spelled) as process:
+    with started(*words, "--nodes", cluster.node_list) as process:
         assert process.stdout is not None
         process.stdout.readline()
         state = Path(f"/proc/{process.pid}/wchan")
@@ -145,15 +145,15 @@ def test_node_shuts_down_cleanly(
 ) -> None:
     """SIGTERM is the usual way to stop a node, so it is a success. The node prints no errors."""
     cluster = Cluster(tmp_path, 1)
-    words = ["node", "--id", "1", "--nodes", cluster.spelled, "--data", str(cluster.data_dir(1)), *options]
+    words = ["node", "--id", "1", "--nodes", cluster.node_list, "--data", str(cluster.data_dir(1)), *options]
     with started(*words) as process:
-        told = process.stdout if options else process.stderr
-        assert told is not None
-        first = told.readline()
+        output = process.stdout if options else process.stderr
+        assert output is not None
+        first = output.readline()
         assert (b'"event":"started"' if options else b"listens on 127.0.0.1:") in first
         process.send_signal(number)
         assert process.wait(HANG_S) == code
-        lines = told.read().splitlines()
+        lines = output.read().splitlines()
         assert process.stderr is not None
         assert process.stderr.read() == b""
     assert (b'"event":"stopped"' if options else b" node 1 has stopped") in lines[-1]
@@ -162,7 +162,7 @@ def test_node_shuts_down_cleanly(
 
 def test_node_tolerates_unread_output(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, 1)
-    with started("node", "--id", "1", "--nodes", cluster.spelled, "--json") as process:
+    with started("node", "--id", "1", "--nodes", cluster.node_list, "--json") as process:
         assert process.stdout is not None
         assert b"started" in process.stdout.readline()
         process.stdout.close()

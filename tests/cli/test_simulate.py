@@ -18,7 +18,7 @@ from tests.cli.in_process import AGAIN, SEED, InThreads, invoke
 from tests.cli.shell import Ended, started, totora
 from tests.cli.terminal import terminal
 from tests.levels import by_level, level
-from tests.mutants.example import BREAKS, BROKEN, planted_everywhere
+from tests.mutants.example import BREAKS, BROKEN, seeded_bug_environment
 from totora.cli.simulate.view import replay_words
 from totora.sim.faults import FAULTS
 from totora.sim.simulation import Plan
@@ -60,12 +60,12 @@ def test_campaign_summary() -> None:
 def test_campaign_summary_as_json() -> None:
     ended = simulate("--seeds", "0:2", *SHORT, "--faults", "kill, cut", "--json")
     assert (ended.code, ended.err) == (0, "")
-    (told,) = ended.objects
-    assert told["ok"]
-    assert (told["played"], told["resumed"], told["violations"], told["failed"]) == (2, 0, [], [])
-    assert set(told["faults"]) <= {"kill", "cut"}
-    assert told["operations"]["ok"] > 0
-    assert told["simulated_s"] > 10
+    (record,) = ended.objects
+    assert record["ok"]
+    assert (record["played"], record["resumed"], record["violations"], record["failed"]) == (2, 0, [], [])
+    assert set(record["faults"]) <= {"kill", "cut"}
+    assert record["operations"]["ok"] > 0
+    assert record["simulated_s"] > 10
 
 
 def test_faults_can_be_disabled() -> None:
@@ -110,7 +110,7 @@ def test_minutes_limit_real_time() -> None:
 
 def test_violation_is_reported_shrunk_and_replayed(tmp_path: Path) -> None:
     """The printed commands reproduce the same violation."""
-    variables = planted_everywhere(tmp_path)
+    variables = seeded_bug_environment(tmp_path)
     ended = totora("simulate", "--seeds", SEED, *AGAIN, "--cases", tmp_path, **variables)
     assert ended.code == 1
     assert ended.err == "totora simulate: 1 run broke 1 property\n"
@@ -126,28 +126,28 @@ def test_violation_is_reported_shrunk_and_replayed(tmp_path: Path) -> None:
         assert again.code == 1
         assert again.err == f"totora simulate: seed {SEED} breaks {BROKEN}\n"
         assert f"broken: {BROKEN}, " in again.out
-    mended = totora(*shlex.split(commands[1]))
-    assert mended.code == 0
-    assert mended.out.endswith("all checks passed\n")
+    fixed = totora(*shlex.split(commands[1]))
+    assert fixed.code == 0
+    assert fixed.out.endswith("all checks passed\n")
 
 
 @pytest.mark.ci
 def test_violation_as_json(tmp_path: Path) -> None:
     """The JSON output contains the violation, the shrunk run and the summary."""
-    variables = planted_everywhere(tmp_path)
+    variables = seeded_bug_environment(tmp_path)
     ended = totora("simulate", "--seeds", SEED, *AGAIN, "--cases", tmp_path, "--json", **variables)
     assert ended.code == 1
-    violation, shrunk, account = ended.objects
+    violation, shrunk, summary = ended.objects
     assert (violation["event"], violation["seed"], violation["broken"]) == ("violation", BREAKS.seed, BROKEN)
     assert violation["last"][-1]["type"] == "step"
     assert violation["replay"].startswith(f"totora simulate --replay {SEED}")
     assert (shrunk["event"], shrunk["broken"]) == ("shrunk", BROKEN)
     case = json.loads(Path(shrunk["file"]).read_text())
     assert len(case["faults"]) == shrunk["faults"]
-    assert [found["seed"] for found in account["violations"]] == [BREAKS.seed]
-    assert not account["ok"]
+    assert [found["seed"] for found in summary["violations"]] == [BREAKS.seed]
+    assert not summary["ok"]
     whole = totora("simulate", "--seeds", SEED, *AGAIN, "--no-shrink", "--json", **variables)
-    assert [told["event"] for told in whole.objects] == ["violation", "summary"]
+    assert [record["event"] for record in whole.objects] == ["violation", "summary"]
 
 
 # -- one run
@@ -207,12 +207,12 @@ def test_the_kinds_of_faults_are_listed() -> None:
     assert names == list(FAULTS)
     assert max(map(len, listed.stdout.splitlines())) <= 100
     objects = [json.loads(line) for line in invoke("simulate", "--list-faults", "--json").stdout.splitlines()]
-    assert [told["kind"] for told in objects] == list(FAULTS)
-    assert all(told["about"] for told in objects)
+    assert [record["kind"] for record in objects] == list(FAULTS)
+    assert all(record["about"] for record in objects)
 
 
 @pytest.mark.parametrize(
-    ("words", "says"),
+    ("words", "expected"),
     [
         ("--faults boredom,kill", "'boredom' does not exist; the kinds are "),
         ("--faults kill,", "'' does not exist; the kinds are"),
@@ -237,10 +237,10 @@ def test_the_kinds_of_faults_are_listed() -> None:
         ("--cases nowhere/at/all", "Invalid value for '--cases'"),
     ],
 )
-def test_bad_usage_exits_with_2(words: str, says: str) -> None:
+def test_bad_usage_exits_with_2(words: str, expected: str) -> None:
     refused = invoke("simulate", *words.split())
     assert refused.exit_code == 2, refused.output
-    assert says in refused.stderr.replace("\n", " ")
+    assert expected in refused.stderr.replace("\n", " ")
     assert not refused.stdout
 
 
@@ -302,9 +302,9 @@ def test_signal_stops_workers_and_prints_summary(number: signal.Signals, words: 
         process.send_signal(number)
         out, err = (data.decode() for data in process.communicate(timeout=HANG_S))
     assert process.returncode == 128 + number
-    told = re.fullmatch(rf"totora simulate: {words}; (\d+) runs played, the ledger has them\n", err)
-    assert told, err
-    played = int(told[1])
+    match = re.fullmatch(rf"totora simulate: {words}; (\d+) runs played, the ledger has them\n", err)
+    assert match, err
+    played = int(match[1])
     assert out.startswith(f"{played} runs played: ")
     assert out.endswith("violations  none\n")
     assert len(workers) == 2
@@ -357,7 +357,7 @@ def test_ctrl_c_clears_progress_line() -> None:
 
 def test_broken_pipe_stops_command(tmp_path: Path) -> None:
     """The command ends when it prints the first violation. No worker remains, and nothing is printed on stderr."""
-    variables = planted_everywhere(tmp_path)
+    variables = seeded_bug_environment(tmp_path)
     with started("simulate", "--seeds", f"{SEED}:100000", *AGAIN, "--json", **variables) as process:
         assert process.stdout is not None
         process.stdout.close()
@@ -379,7 +379,7 @@ STARTS = [
 
 
 def step(node: int, event: str, role: str, term: int, voted_for: int | None, **more: object) -> str:
-    told = {
+    record = {
         "type": "step",
         "t_ns": 1,
         "node": node,
@@ -388,7 +388,7 @@ def step(node: int, event: str, role: str, term: int, voted_for: int | None, **m
         "term": term,
         "voted_for": voted_for,
     }
-    return json.dumps(told | {"commit_index": 0, "last_index": 0, "last_term": 0} | more)
+    return json.dumps(record | {"commit_index": 0, "last_index": 0, "last_term": 0} | more)
 
 
 def test_first_invalid_step_is_reported(tmp_path: Path) -> None:
@@ -408,10 +408,10 @@ def test_first_invalid_step_is_reported(tmp_path: Path) -> None:
         "  but      node 1 leads term 1 with the votes of []",
         "  allowed  a candidate becomes leader with the votes of a majority; its own vote counts once it is on stable storage",
     ]
-    told = totora("check-trace", "--json", file).objects[0]
-    assert (told["ok"], told["line"], told["rule"], told["node"]) == (False, 7, "BecomeLeader", 1)
-    assert told["before"]["role"] == "candidate"
-    assert told["record"]["role"] == "leader"
+    record = totora("check-trace", "--json", file).objects[0]
+    assert (record["ok"], record["line"], record["rule"], record["node"]) == (False, 7, "BecomeLeader", 1)
+    assert record["before"]["role"] == "candidate"
+    assert record["record"]["role"] == "leader"
 
 
 @pytest.mark.parametrize(

@@ -87,13 +87,13 @@ def test_exec_failure_is_reported() -> None:
         assert control.recv(100) == b"No such file or directory"
 
 
-@pytest.mark.parametrize("said", [b"5", b""], ids=["told to", "totora died"])
-def test_descendants_are_terminated(said: bytes, tmp_path: Path) -> None:
+@pytest.mark.parametrize("message", [b"5", b""], ids=["told to", "totora died"])
+def test_descendants_are_terminated(message: bytes, tmp_path: Path) -> None:
     out = tmp_path / "out"
     with supervised("sh", "-c", JOB.format(out=out)) as (process, control):
         running = pids(out)
-        control.sendall(said)
-        if not said:
+        control.sendall(message)
+        if not message:
             control.close()
         assert process.wait(HANG_S) == 143
         expect_gone(running)
@@ -128,7 +128,15 @@ def test_a_killed_lock_leaves_nothing_running(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1, command="serve") as cluster:
         for number in (signal.SIGKILL, signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
             with started(
-                "lock", "x", "--ttl", "1", "--", "sh", "-c", JOB.format(out=out), TOTORA_NODES=cluster.spelled
+                "lock",
+                "x",
+                "--ttl",
+                "1",
+                "--",
+                "sh",
+                "-c",
+                JOB.format(out=out),
+                TOTORA_NODES=cluster.node_list,
             ) as lock:
                 running = pids(out)
                 os.kill(lock.pid, number)

@@ -29,7 +29,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 def test_typed_lines_are_appended_one_by_one(cluster: Cluster) -> None:
     """The command prints the index of each line, and ends with Ctrl-D. It shows no bar, which would disturb typing."""
-    with terminal("append", "--nodes", cluster.spelled) as shell:
+    with terminal("append", "--nodes", cluster.node_list) as shell:
         shell.wait_for(r"each line becomes an entry; Ctrl-D ends\r\n")
         shell.keys("first\n")
         first = int(shell.wait_for(r"  index ([\d,]+)\r\n")[1])
@@ -44,7 +44,7 @@ def test_typed_lines_are_appended_one_by_one(cluster: Cluster) -> None:
 
 
 def test_ctrl_c_ends_typing(cluster: Cluster) -> None:
-    with terminal("append", "--nodes", cluster.spelled) as shell:
+    with terminal("append", "--nodes", cluster.node_list) as shell:
         shell.wait_for("Ctrl-D ends")
         shell.keys("only\n")
         shell.wait_for(r"index \d+\r\n")
@@ -54,7 +54,7 @@ def test_ctrl_c_ends_typing(cluster: Cluster) -> None:
 
 
 def test_typed_lines_show_wait_reason(tmp_path: Path) -> None:
-    nobody = Cluster(tmp_path, 1).spelled
+    nobody = Cluster(tmp_path, 1).node_list
     with terminal("append", "--nodes", nobody) as shell:
         shell.wait_for("Ctrl-D ends")
         shell.keys("into the void\n")
@@ -67,7 +67,7 @@ def test_typed_lines_show_wait_reason(tmp_path: Path) -> None:
 def test_file_shows_transient_progress_bar(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "text"
     file.write_text("x\n" * 400_000)
-    with terminal("append", "--nodes", cluster.spelled, file) as shell:
+    with terminal("append", "--nodes", cluster.node_list, file) as shell:
         shell.wait_for(r"\d+%[\x1b\[0-9m ]+[1-9][\d,]* lines  [\d,]+/s")
         assert shell.end() == 0
     assert "━" in shell.shown
@@ -81,7 +81,7 @@ def test_file_shows_transient_progress_bar(cluster: Cluster, tmp_path: Path) -> 
 def test_ctrl_c_clears_progress_bar(cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "text"
     file.write_text("x\n" * 5_000_000)
-    with terminal("append", "--nodes", cluster.spelled, file) as shell:
+    with terminal("append", "--nodes", cluster.node_list, file) as shell:
         shell.wait_for(r"[1-9][\d,]* lines  [\d,]+/s")
         shell.keys("\x03")
         assert shell.end() == 130
@@ -138,7 +138,7 @@ def test_wait_reason_is_printed_once(capsys: pytest.CaptureFixture[str]) -> None
 
 
 def test_status_fits_the_terminal_and_has_colours(cluster: Cluster) -> None:
-    with terminal("status", "--nodes", cluster.spelled, width=40) as shell:
+    with terminal("status", "--nodes", cluster.node_list, width=40) as shell:
         assert shell.end() == 0
     lines = shell.shown.splitlines()
     assert {"node", "role", "term", "commit"} <= set(STYLE.sub("", lines[0]).split())
@@ -152,7 +152,7 @@ def test_status_fits_the_terminal_and_has_colours(cluster: Cluster) -> None:
 )
 def test_colour_can_be_disabled(cluster: Cluster, command: str, variables: dict[str, str]) -> None:
     index = cluster("append", "--json", stdin="a").objects[0]["first_index"]
-    words = [command, "--nodes", cluster.spelled, *(["--from", str(index)] if command == "log" else [])]
+    words = [command, "--nodes", cluster.node_list, *(["--from", str(index)] if command == "log" else [])]
     with terminal(*words, variables=variables) as shell:
         assert shell.end() == 0
     assert shell.shown

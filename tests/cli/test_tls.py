@@ -37,7 +37,7 @@ def cluster(authority: Authority, tmp_path_factory: pytest.TempPathFactory) -> I
         yield cluster
 
 
-def shown(certified: Authority, *, trusts: Authority | None = None) -> list[str]:
+def tls_options(certified: Authority, *, trusts: Authority | None = None) -> list[str]:
     """Return the options of a client with a certificate of `certified`. trusts: the CA that it trusts. Default: the same one."""
     certificate, key = certified.files("client")
     authority = (trusts or certified).file
@@ -45,7 +45,7 @@ def shown(certified: Authority, *, trusts: Authority | None = None) -> list[str]
 
 
 def test_append_log_and_status_with_certificates(cluster: Cluster, authority: Authority) -> None:
-    client = shown(authority)
+    client = tls_options(authority)
     append = cluster("append", "--json", *client, stdin="a\nb")
     assert (append.code, append.err) == (0, "")
     log = cluster("log", "--json", *client)
@@ -57,7 +57,7 @@ def test_append_log_and_status_with_certificates(cluster: Cluster, authority: Au
 def test_the_environment_may_name_the_files(cluster: Cluster, authority: Authority) -> None:
     names = ("TOTORA_TLS_CERT", "TOTORA_TLS_KEY", "TOTORA_TLS_CA")
     ended = totora(
-        "status", "--nodes", cluster.spelled, **dict(zip(names, shown(authority)[1::2], strict=True))
+        "status", "--nodes", cluster.node_list, **dict(zip(names, tls_options(authority)[1::2], strict=True))
     )
     assert (ended.code, ended.err) == (0, "")
 
@@ -79,18 +79,18 @@ def test_plaintext_client_gets_hint(cluster: Cluster) -> None:
 
 def test_untrusted_client_certificate(cluster: Cluster, authority: Authority, stranger: Authority) -> None:
     """The nodes reject a client with a certificate of another CA, even if the client trusts their CA."""
-    assert "tls" in silent(cluster("status", *shown(stranger, trusts=authority)))
-    assert "tls" in cluster("log", "--timeout", "0.5", *shown(stranger, trusts=authority)).failed()
+    assert "tls" in silent(cluster("status", *tls_options(stranger, trusts=authority)))
+    assert "tls" in cluster("log", "--timeout", "0.5", *tls_options(stranger, trusts=authority)).failed()
 
 
 def test_untrusted_node_certificate(cluster: Cluster, authority: Authority, stranger: Authority) -> None:
-    why = silent(cluster("status", *shown(authority, trusts=stranger)))
+    why = silent(cluster("status", *tls_options(authority, trusts=stranger)))
     assert "certificate" in why
 
 
 def test_tls_to_nodes_in_plaintext(authority: Authority, tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as plain:
-        assert silent(plain("status", *shown(authority))).startswith("node 1: ")
+        assert silent(plain("status", *tls_options(authority))).startswith("node 1: ")
 
 
 # -- files
@@ -98,7 +98,7 @@ def test_tls_to_nodes_in_plaintext(authority: Authority, tmp_path: Path) -> None
 
 @pytest.mark.parametrize("missing", [0, 1, 2])
 def test_missing_file_is_reported(authority: Authority, tmp_path: Path, missing: int) -> None:
-    options = shown(authority)
+    options = tls_options(authority)
     options[2 * missing + 1] = str(tmp_path / "missing.pem")
     words = ["node", "--id", "1"] if missing else ["status"]
     ended = totora(*words, "--nodes", NODES, *options)
@@ -109,13 +109,13 @@ def test_missing_file_is_reported(authority: Authority, tmp_path: Path, missing:
 def test_invalid_file_is_reported(authority: Authority, tmp_path: Path, wrong: int) -> None:
     text = tmp_path / "text"
     text.write_text("no certificate\n")
-    options = shown(authority)
+    options = tls_options(authority)
     options[2 * wrong + 1] = str(text)
     assert str(text) in totora("status", "--nodes", NODES, *options).failed()
 
 
 def test_mismatched_key(authority: Authority) -> None:
-    options = shown(authority)
+    options = tls_options(authority)
     options[3] = str(authority.files("node-1")[1])
     failed = totora("status", "--nodes", NODES, *options).failed()
     assert options[1] in failed

@@ -41,8 +41,8 @@ def test_rejected_transfer_is_reported(cluster: Cluster) -> None:
 
 
 def test_unreachable_cluster_is_reported() -> None:
-    spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
-    ended = totora("transfer", "--nodes", spelled, "--timeout", "1")
+    node_list = ",".join(f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
+    ended = totora("transfer", "--nodes", node_list, "--timeout", "1")
     assert ended.failed().startswith("totora transfer: ")
     assert "connection refused" in ended.err
 
@@ -55,11 +55,14 @@ def test_stopping_leader_transfers_first(tmp_path: Path) -> None:
         others = [id for id in cluster.addresses if id != leader]
         known = {id: len(cluster.events(id)) for id in others}
         assert cluster.signal(leader, signal.SIGTERM) == 0
-        said = [told["event"] for told in cluster.events(leader)]
-        assert said[-2:] == ["became_follower", "stopped"] or said[-3:-1] == ["became_follower", "link_lost"]
+        events = [record["event"] for record in cluster.events(leader)]
+        assert events[-2:] == ["became_follower", "stopped"] or events[-3:-1] == [
+            "became_follower",
+            "link_lost",
+        ]
         successor, its_term = cluster.leader(not_in_term=term)
         assert its_term == term + 1
-        since = [told["event"] for id in others for told in cluster.events(id)[known[id] :]]
+        since = [record["event"] for id in others for record in cluster.events(id)[known[id] :]]
         assert "became_pre_candidate" not in since
         assert successor in others
         assert [entry["value"] for entry in cluster("log", "--json").objects] == ["kept"]

@@ -527,7 +527,7 @@ class Cluster:
         """Return all effects of one kind that a server has requested so far, except writes and messages."""
         return [effect for at, effect in self.other if at == id and isinstance(effect, kind)]
 
-    def under_way(self, kind: type[Message], to: int | None = None) -> list[Envelope]:
+    def in_flight(self, kind: type[Message], to: int | None = None) -> list[Envelope]:
         return [e for e in self.messages if isinstance(e.message, kind) and to in (None, e.to)]
 
     # -- actions

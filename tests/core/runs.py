@@ -32,7 +32,7 @@ class Request:
     payloads: tuple[bytes, ...]
     opened_at: int
     condition: tuple[int, int] | None = None
-    places: set[tuple[int, int, int]] = field(default_factory=set)
+    positions: set[tuple[int, int, int]] = field(default_factory=set)
     failed: bool = False
 
 
@@ -65,9 +65,9 @@ class Run:
     """One random run. Pass `WatchedCluster` to get a digest of all effects."""
 
     def __init__(self, seed: int, cluster: type[Cluster] = Cluster) -> None:
-        self.chance = random.Random(seed)
-        size = self.chance.choice((1, 2, 3, 3, 3, 4, 5, 5))
-        transport: Literal["tcp", "udp"] = self.chance.choice(("tcp", "udp"))
+        self.rng = random.Random(seed)
+        size = self.rng.choice((1, 2, 3, 3, 3, 4, 5, 5))
+        transport: Literal["tcp", "udp"] = self.rng.choice(("tcp", "udp"))
         settings = Settings(
             transport=transport,
             heartbeat_s=0.02,
@@ -83,8 +83,8 @@ class Run:
         self.number = 0
 
     def client(self) -> Client:
-        known = self.chance.choice(list(self.cluster.nodes.values())).commit_index
-        return Client(self.chance.getrandbits(63) | 1, known)
+        known = self.rng.choice(list(self.cluster.nodes.values())).commit_index
+        return Client(self.rng.getrandbits(63) | 1, known)
 
     # -- clients
 
@@ -107,23 +107,23 @@ class Run:
         leaders = c.leaders()
         if not leaders:
             return
-        client = self.chance.choice(self.clients)
+        client = self.rng.choice(self.clients)
         alone = not any(request.condition for request in client.waiting)
         if len(client.waiting) < WINDOW and alone:
             self.number += 1
             condition = None
-            if not client.waiting and self.chance.random() < 0.2:
-                node = c.nodes[self.chance.choice(leaders)]
+            if not client.waiting and self.rng.random() < 0.2:
+                node = c.nodes[self.rng.choice(leaders)]
                 condition = (node.log.summary.last_user_index, node.log.summary.last_user_term)
-            payloads = tuple(b"%d/%d" % (self.number, n) for n in range(self.chance.randint(1, 3)))
+            payloads = tuple(b"%d/%d" % (self.number, n) for n in range(self.rng.randint(1, 3)))
             request = Request(client.session, client.next_sequence, payloads, client.opened_at, condition)
             client.next_sequence += len(payloads)
             client.waiting.append(request)
             self.requests.append(request)
         for request in client.waiting:
-            self.ask(request, self.chance.choice(leaders))
-        if self.requests and self.chance.random() < 0.2:
-            self.ask(self.chance.choice(self.requests), self.chance.choice(leaders))  # a delayed duplicate
+            self.ask(request, self.rng.choice(leaders))
+        if self.requests and self.rng.random() < 0.2:
+            self.ask(self.rng.choice(self.requests), self.rng.choice(leaders))  # a delayed duplicate
         self.outcomes()
 
     def outcomes(self) -> None:
@@ -136,7 +136,7 @@ class Run:
                     # A request whose condition failed has no entry in the log, and its sequence numbers are free. A delayed
                     # duplicate of it may get the position of the request that uses these numbers now. No client waits for
                     # that response.
-                    request.places.add((effect.first_index, effect.last_index, effect.term))
+                    request.positions.add((effect.first_index, effect.last_index, effect.term))
             elif isinstance(effect, fx.Refused):
                 self.refused(self.asked[effect.key], effect)
         self.seen = len(c.other)
@@ -158,7 +158,7 @@ class Run:
 
     def done(self, request: Request) -> bool:
         """Return whether the entries are committed at the position in the response. If they are, check their bytes."""
-        for first_index, last_index, term in request.places:
+        for first_index, last_index, term in request.positions:
             batch = self.cluster.committed.get(first_index)
             if batch is not None and (batch.last_index, batch.term) == (last_index, term):
                 payloads = tuple(bytes(payload) for payload in batch.payloads())
@@ -169,73 +169,73 @@ class Run:
     # -- faults
 
     def fault(self) -> None:
-        c, chance = self.cluster, self.chance
+        c, rng = self.cluster, self.rng
         ids = list(c.nodes)
         up = [id for id in ids if id not in c.down]
-        kind = chance.randrange(14)
+        kind = rng.randrange(14)
         if kind == 0 and up:
-            c.crash(chance.choice(up), links_break=chance.random() < 0.7)
+            c.crash(rng.choice(up), links_break=rng.random() < 0.7)
         elif kind == 1 and c.down:
-            c.restart(chance.choice(sorted(c.down)))
+            c.restart(rng.choice(sorted(c.down)))
         elif kind == 2:
-            chance.shuffle(ids)
-            at = chance.randrange(len(ids) + 1)
+            rng.shuffle(ids)
+            at = rng.randrange(len(ids) + 1)
             c.partition(ids[:at], ids[at:])
         elif kind == 3:
-            c.cut = {(a, b) for a in ids for b in ids if a != b and chance.random() < 0.3}
+            c.cut = {(a, b) for a in ids for b in ids if a != b and rng.random() < 0.3}
         elif kind in (4, 5):
             c.heal()
         elif kind == 6:
-            id = chance.choice(ids)
+            id = rng.choice(ids)
             if id in c.held and id not in c.down:
                 c.release(id)
             elif id not in c.down:
                 c.hold(id)
         elif kind == 7 and c.held - c.down:
-            id = chance.choice(sorted(c.held - c.down))
+            id = rng.choice(sorted(c.held - c.down))
             if c.unwritten(id):
                 c.write(id)
         elif kind == 8 and len(ids) > 1:
-            one, other = chance.sample(ids, 2)
+            one, other = rng.sample(ids, 2)
             c.disconnect(one, other)
-            if chance.random() < 0.7 and not {one, other} & c.down:
+            if rng.random() < 0.7 and not {one, other} & c.down:
                 c.connect(one, other)
         elif c.messages:
             self.disorder()
 
     def disorder(self) -> None:
         """Duplicate, lose and reorder messages."""
-        c, chance = self.cluster, self.chance
-        c.messages.extend(chance.choices(c.messages, k=chance.randrange(4)))
-        chance.shuffle(c.messages)
-        del c.messages[: chance.randrange(len(c.messages) // 3 + 1)]
+        c, rng = self.cluster, self.rng
+        c.messages.extend(rng.choices(c.messages, k=rng.randrange(4)))
+        rng.shuffle(c.messages)
+        del c.messages[: rng.randrange(len(c.messages) // 3 + 1)]
 
     def go(self, steps: int) -> None:
-        c, chance = self.cluster, self.chance
+        c, rng = self.cluster, self.rng
         for _ in range(steps):
-            kind = chance.random()
+            kind = rng.random()
             if kind < 0.25:
-                c.advance(chance.random() * 100, deliver=chance.random() < 0.8)
+                c.advance(rng.random() * 100, deliver=rng.random() < 0.8)
             elif kind < 0.42:
                 self.work()
             elif kind < 0.45 and c.leaders():
-                c.step(chance.choice(c.leaders()), ev.AgeRequested())
+                c.step(rng.choice(c.leaders()), ev.AgeRequested())
             elif kind < 0.55 and c.leaders():
-                c.read(chance.choice(c.leaders()))
+                c.read(rng.choice(c.leaders()))
             elif kind < 0.75:
-                for _ in range(chance.randrange(1 + min(10, len(c.messages)))):
+                for _ in range(rng.randrange(1 + min(10, len(c.messages)))):
                     if c.messages:
-                        c.hand_over(c.messages.pop(chance.randrange(min(3, len(c.messages)))))
+                        c.hand_over(c.messages.pop(rng.randrange(min(3, len(c.messages)))))
             elif kind < 0.8:
                 c.deliver()
             else:
                 self.fault()
         c.check_logs()
-        self.peace()
+        self.heal()
 
     # -- the end
 
-    def peace(self) -> None:
+    def heal(self) -> None:
         """Stop all faults, and wait until there is one leader, every request has its outcome and all logs are equal."""
         c = self.cluster
         c.heal()

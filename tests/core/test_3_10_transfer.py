@@ -25,7 +25,7 @@ from .cluster import MS, Cluster, chosen, sent
 SETTINGS = Settings()
 
 
-def led(size: int = 3) -> Cluster:
+def elected_cluster(size: int = 3) -> Cluster:
     """Return a cluster that node 1 leads. All nodes have just received a heartbeat and hold all entries."""
     c = Cluster(size, is_founded=True)
     c.elect(1)
@@ -55,10 +55,10 @@ def refused(effects: list[fx.Effect]) -> list[str]:
 @pytest.mark.parametrize("named", [True, False])
 def test_the_target_leads_after_a_few_messages(size: int, named: bool) -> None:
     """The transfer needs no timeout. The term rises by one, and the no-op of the new leader commits."""
-    c = led(size)
+    c = elected_cluster(size)
     before = c.now
     ask(c, 2 if named else None)
-    assert [e.message for e in c.under_way(TimeoutNow)] == [TimeoutNow(1, 1, c.leader(1).round)]
+    assert [e.message for e in c.in_flight(TimeoutNow)] == [TimeoutNow(1, 1, c.leader(1).round)]
     c.deliver()
     (leader,) = c.leaders()
     assert leader == 2 if named else leader != 1
@@ -70,30 +70,30 @@ def test_the_target_leads_after_a_few_messages(size: int, named: bool) -> None:
 
 
 def test_transfer_waits_for_entries_in_flight():
-    c = led()
+    c = elected_cluster()
     propose(c, 1)
     ask(c, 2)
-    assert not c.under_way(TimeoutNow)
+    assert not c.in_flight(TimeoutNow)
     c.deliver()
     assert c.leaders() == [2]
 
 
 def test_target_campaigns_immediately_with_transfer_flag() -> None:
     """The target sends no pre-vote. Its term and vote are on disk before it requests votes."""
-    c = led()
+    c = elected_cluster()
     c.held.add(2)
     assert sent(c.receive(2, 1, TimeoutNow(1, 1))) == [
         (peer, RequestVote(2, 2, c.nodes[2].log.last_index, 1, True)) for peer in (1, 3)
     ]
-    assert c.under_way(RequestVote) == []
-    assert c.under_way(RequestPreVote) == []
+    assert c.in_flight(RequestVote) == []
+    assert c.in_flight(RequestPreVote) == []
     c.release(2)
-    assert len(c.under_way(RequestVote)) == 2
+    assert len(c.in_flight(RequestVote)) == 2
 
 
 def test_only_transfer_overrides_leader_stickiness() -> None:
     """The leader also votes for the target, and becomes a follower."""
-    c = led()
+    c = elected_cluster()
     last = c.nodes[3].log.last_index
     assert sent(c.receive(3, 2, RequestVote(2, 2, last, 1))) == [(2, VoteRejected(1, 1))]
     assert sent(c.receive(1, 2, RequestVote(2, 2, last, 1))) == [(2, VoteRejected(1, 1))]
@@ -108,7 +108,7 @@ def test_transfer_keeps_log_and_vote_checks(holds: int) -> None:
 
     A server that has voted for another candidate in this term does not vote again.
     """
-    c = led()
+    c = elected_cluster()
     last = c.nodes[3].log.last_index
     assert sent(c.receive(3, 2, RequestVote(2, 2, last - holds, 1 if holds else 0, True))) == [
         (2, VoteRejected(2, None))
@@ -119,7 +119,7 @@ def test_transfer_keeps_log_and_vote_checks(holds: int) -> None:
 
 def test_lagging_target_catches_up_first() -> None:
     """The leader accepts proposals until the target has been sent all entries. Then it refuses them until the transfer ends."""
-    c = led()
+    c = elected_cluster()
     c.cut = {(1, 2), (2, 1)}
     propose(c, 1)
     c.deliver()
@@ -128,7 +128,7 @@ def test_lagging_target_catches_up_first() -> None:
     c.disconnect(1, 2)
     c.connect(1, 2)
     ask(c, 2)
-    assert c.under_way(TimeoutNow) == [], "it lacks an entry"
+    assert c.in_flight(TimeoutNow) == [], "it lacks an entry"
     assert refused(propose(c, 2)) == [], "the probe is not answered, so not all has left"
     while not c.leader(1).is_leaving:
         c.hand_over(c.messages.pop(0))
@@ -141,7 +141,7 @@ def test_lagging_target_catches_up_first() -> None:
 
 def test_appended_entries_commit_during_transfer() -> None:
     """A retry adds no entry, so the leader can answer it."""
-    c = led()
+    c = elected_cluster()
     body = b"\1\0\0\0x"
     first = c.step(1, ev.Proposed(("test", 5), 7 << 20, 1, 1, 99, body))
     (appended,) = chosen(first, fx.Append)
@@ -157,7 +157,7 @@ def test_appended_entries_commit_during_transfer() -> None:
 
 def test_transfer_aborts_after_election_timeout() -> None:
     """The target does not receive messages. The leader repeats the request with each heartbeat, then accepts proposals again."""
-    c = led()
+    c = elected_cluster()
     c.cut = {(1, 2)}
     ask(c, 2)
     ask(c, 2, number=2)
@@ -165,7 +165,7 @@ def test_transfer_aborts_after_election_timeout() -> None:
     reminded = 0
     while not refusals(c):
         c.tick(1)
-        reminded += len(c.under_way(TimeoutNow))
+        reminded += len(c.in_flight(TimeoutNow))
         c.deliver()
         assert refused(propose(c, 0)) == ["transfer"] or refusals(c)
     assert c.now - start == SETTINGS.election_min_ns
@@ -176,7 +176,7 @@ def test_transfer_aborts_after_election_timeout() -> None:
 
 
 def test_transfer_aborts_when_target_disconnects() -> None:
-    c = led()
+    c = elected_cluster()
     ask(c, 2)
     c.step(1, ev.LinkLost(3))
     assert refusals(c) == []
@@ -186,7 +186,7 @@ def test_transfer_aborts_when_target_disconnects() -> None:
 
 
 def test_invalid_transfer_is_refused() -> None:
-    c = led()
+    c = elected_cluster()
     ask(c, 1)
     ask(c, 9)
     ask(c, None, id=2)
@@ -195,7 +195,7 @@ def test_invalid_transfer_is_refused() -> None:
     ask(c, 2)
     ask(c, 3)
     assert refusals(c)[2:] == ["node 2 is taking over"]
-    c = led()
+    c = elected_cluster()
     c.step(1, ev.LinkLost(2))
     ask(c, 2)
     c.step(1, ev.LinkLost(3))
@@ -208,25 +208,25 @@ def test_invalid_transfer_is_refused() -> None:
 
 
 def test_default_target_has_longest_log() -> None:
-    c = led(5)
+    c = elected_cluster(5)
     c.cut = {(1, peer) for peer in (2, 3, 5)}
     propose(c, 1)
     c.deliver()
     c.cut.clear()
     ask(c, None)
-    assert [e.to for e in c.under_way(TimeoutNow)] == [4]
+    assert [e.to for e in c.in_flight(TimeoutNow)] == [4]
 
 
 @pytest.mark.parametrize(("term", "leader"), [(0, 1), (1, 3)])
 def test_timeout_now_from_non_leader_is_ignored(term: int, leader: int) -> None:
     """The request is from an earlier term, or from a node that this node does not follow."""
-    c = led()
+    c = elected_cluster()
     assert sent(c.receive(2, leader, TimeoutNow(term, leader))) == []
     assert isinstance(c.nodes[2].role, Follower)
 
 
 def test_invalid_timeout_now_is_an_error() -> None:
-    c = led()
+    c = elected_cluster()
     with pytest.raises(ProtocolError, match="hands over for node 3"):
         c.receive(2, 1, TimeoutNow(1, 3))
     with pytest.raises(ProtocolError, match="which this node leads"):
@@ -235,9 +235,9 @@ def test_invalid_timeout_now_is_an_error() -> None:
 
 def test_stale_timeout_now_is_ignored() -> None:
     """The transfer was cancelled, and another server leads in a later term."""
-    c = led()
+    c = elected_cluster()
     ask(c, 2)
-    (late,) = c.under_way(TimeoutNow)
+    (late,) = c.in_flight(TimeoutNow)
     c.messages.remove(late)
     c.step(1, ev.LinkLost(2))
     c.step(1, ev.LinkUp(2, bytes([2]) * 16))
@@ -252,7 +252,7 @@ def test_stale_timeout_now_is_ignored() -> None:
 
 def test_losing_target_falls_back_to_pre_vote() -> None:
     """The candidate receives no response. After its timeout it starts again with pre-votes."""
-    c = led()
+    c = elected_cluster()
     c.receive(2, 1, TimeoutNow(1, 1))
     assert isinstance(c.nodes[2].role, Candidate)
     c.messages.clear()
@@ -264,7 +264,7 @@ def test_losing_target_falls_back_to_pre_vote() -> None:
 
 def test_leader_with_stalled_disk_steps_down() -> None:
     """Otherwise it would send heartbeats forever and never commit its own entries (hashicorp#683)."""
-    c = led()
+    c = elected_cluster()
     c.held.add(1)
     propose(c, 1)
     c.deliver()
@@ -282,7 +282,7 @@ def test_leader_with_stalled_disk_steps_down() -> None:
 
 def test_slow_disk_keeps_leadership() -> None:
     """Each write takes most of an election timeout, and another write always follows."""
-    c = led()
+    c = elected_cluster()
     c.held.add(1)
     for number in range(10):
         propose(c, number)
@@ -300,7 +300,7 @@ def test_slow_disk_keeps_leadership() -> None:
 @pytest.mark.parametrize(("size", "lost"), [(1, ()), (2, ()), (3, (3,))])
 def test_leader_needed_for_quorum_stays(size: int, lost: tuple[int, ...]) -> None:
     """The other servers could not elect a leader, so this one waits for its disk."""
-    c = led(size)
+    c = elected_cluster(size)
     for peer in lost:
         c.step(1, ev.LinkLost(peer))
     c.held.add(1)
@@ -315,7 +315,7 @@ def test_leader_needed_for_quorum_stays(size: int, lost: tuple[int, ...]) -> Non
 
 
 def test_idle_disk_is_not_stalled() -> None:
-    c = led()
+    c = elected_cluster()
     c.advance(20_000)
     c.held.add(1)
     propose(c, 1)
@@ -382,7 +382,7 @@ def test_failed_priority_transfer_backs_off() -> None:
     asked = 0
     for _ in range(600):
         c.advance(50, deliver=False)
-        asked += sum(e.to == 3 for e in c.under_way(TimeoutNow))
+        asked += sum(e.to == 3 for e in c.in_flight(TimeoutNow))
         c.drop(lambda e: isinstance(e.message, TimeoutNow))
         c.deliver()
     assert c.leaders() == [1]

@@ -155,9 +155,9 @@ def test_5_1_new_term_is_durable_before_response() -> None:
     c = Cluster(logs={1: [1, 3], 2: [1, 3], 3: [1]})
     c.hold(1)
     c.receive(1, 3, RequestVote(9, 3, 1, 1))
-    assert c.under_way(VoteRejected) == []
+    assert c.in_flight(VoteRejected) == []
     c.release(1)
-    assert [e.message for e in c.under_way(VoteRejected)] == [VoteRejected(9, None)]
+    assert [e.message for e in c.in_flight(VoteRejected)] == [VoteRejected(9, None)]
     assert c.disks[1].hard_state == HardState(9, None)
 
 

@@ -182,9 +182,9 @@ def test_5_2_candidate_retries_after_timeout() -> None:
 def test_5_2_split_vote_is_retried_early() -> None:
     """Both peers voted for another candidate, so this one cannot win. It starts another election after tens of milliseconds."""
     c = candidate()
-    patience = c.nodes[1].deadline()
+    deadline = c.nodes[1].deadline()
     c.receive(1, 2, VoteRejected(1, None))
-    assert c.nodes[1].deadline() == patience
+    assert c.nodes[1].deadline() == deadline
     c.receive(1, 3, VoteRejected(1, None))
     assert SETTINGS.failover_delay_ns <= c.nodes[1].deadline() - c.now <= 2 * SETTINGS.failover_delay_ns
 
@@ -223,7 +223,7 @@ def test_5_2_the_candidate_with_the_newer_log_goes_first() -> None:
     assert c.nodes[1].deadline() - c.now >= SETTINGS.election_min_ns
 
 
-def all_standing(size: int, seed: int) -> Cluster:
+def all_candidates(size: int, seed: int) -> Cluster:
     """Return a cluster whose servers all start an election at the same time, before they receive a request."""
     c = Cluster(size, seed=seed, settings=Settings(election_max_s=1.001))
     c.advance(1_001, deliver=False)
@@ -237,7 +237,7 @@ def test_5_2_split_votes_are_resolved() -> None:
     There is a leader within one election timeout.
     """
     for seed in range(20):
-        c = all_standing(5, seed)
+        c = all_candidates(5, seed)
         c.deliver(lambda e: isinstance(e.message, RequestPreVote | PreVoteAccepted | PreVoteRejected))
         assert [node.hard_state for node in c.nodes.values()] == [HardState(1, id) for id in c.nodes]
         c.deliver()
@@ -249,7 +249,7 @@ def test_5_2_vote_request_is_resent_after_reconnect() -> None:
     c = candidate()
     c.disconnect(1, 2)
     c.step(1, ev.LinkUp(2, b"2" * 16))
-    assert [e.message for e in c.under_way(RequestVote, to=2)] == [RequestVote(1, 1, 0, 0)]
+    assert [e.message for e in c.in_flight(RequestVote, to=2)] == [RequestVote(1, 1, 0, 0)]
 
 
 def test_5_2_a_cluster_of_one_elects_itself() -> None:
@@ -272,9 +272,9 @@ def test_5_2_votes_are_requested_after_own_vote_is_durable() -> None:
     c.tick(1)
     c.drop()
     c.receive(1, 2, PreVoteAccepted(1, None))
-    assert c.under_way(RequestVote) == []
+    assert c.in_flight(RequestVote) == []
     c.release(1)
-    assert len(c.under_way(RequestVote)) == 2
+    assert len(c.in_flight(RequestVote)) == 2
 
 
 def test_5_2_a_candidates_own_vote_counts_once_durable() -> None:
@@ -359,18 +359,18 @@ def test_crash_before_vote_persisted() -> None:
     c = Cluster()
     c.hold(1)
     c.receive(1, 2, RequestVote(1, 2, 0, 0))
-    assert c.under_way(VoteAccepted) == []
+    assert c.in_flight(VoteAccepted) == []
     c.crash(1)
     c.restart(1)
     c.drop()
     c.receive(1, 3, RequestVote(1, 3, 0, 0))
-    assert [e.to for e in c.under_way(VoteAccepted)] == [3]
+    assert [e.to for e in c.in_flight(VoteAccepted)] == [3]
     c.crash(1)
     c.restart(1)
     c.drop()
     c.receive(1, 2, RequestVote(1, 2, 0, 0))
-    assert c.under_way(VoteAccepted) == []
-    assert [e.message for e in c.under_way(VoteRejected)] == [VoteRejected(1, None)]
+    assert c.in_flight(VoteAccepted) == []
+    assert [e.message for e in c.in_flight(VoteRejected)] == [VoteRejected(1, None)]
 
 
 def test_duplicate_vote_response() -> None:
@@ -397,7 +397,7 @@ def test_5_2_at_most_one_leader_per_term() -> None:
     The test cluster checks every step.
     """
     for seed in range(50):
-        c = all_standing(4, seed)
+        c = all_candidates(4, seed)
         c.deliver(lambda e: isinstance(e.message, RequestPreVote | PreVoteAccepted | PreVoteRejected))
         while c.messages:
             c.random.shuffle(c.messages)

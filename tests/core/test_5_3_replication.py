@@ -306,9 +306,9 @@ def test_5_3_entries_are_sent_from_next_index() -> None:
     c.disconnect(1, 3)
     for payload in (b"x", b"y"):
         c.propose(1, payload)
-    assert c.under_way(AppendEntries, to=3) == []
+    assert c.in_flight(AppendEntries, to=3) == []
     c.connect(1, 3)
-    (envelope,) = c.under_way(AppendEntries, to=3)
+    (envelope,) = c.in_flight(AppendEntries, to=3)
     assert isinstance(envelope.message, AppendEntries)
     assert (envelope.message.prev_log_index, terms(envelope.message.batches)) == (1, [1, 1])
 

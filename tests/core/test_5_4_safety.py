@@ -229,7 +229,7 @@ def test_5_5_appends_are_retried_and_idempotent() -> None:
     c.propose(1, b"x")
     c.advance(2_000)
     c.restart(3)
-    c.messages.extend(c.under_way(AppendEntries, to=3))
+    c.messages.extend(c.in_flight(AppendEntries, to=3))
     c.advance(200)
     assert terms(c.log(3)) == [1, 1]
     assert c.leader(1).progress[3].match_index == 2

@@ -41,27 +41,27 @@ def set_lease(c: Cluster, lease_ms: int, id: int = 1) -> list[fx.Effect]:
     return c.step(id, ev.ChangeRequested(c.key(), Change(basis=basis, lease_ns=lease_ms * MS)))
 
 
-def led(size: int = 3, lease_ms: int = LEASE_MS, joiners: int = 0) -> Cluster:
+def elected_cluster(size: int = 3, lease_ms: int = LEASE_MS, joiners: int = 0) -> Cluster:
     """Return a cluster that node 1 leads, with a lease that all voters have just granted. The joiners wait."""
     c = Cluster(size, is_founded=True, joiners=joiners)
     c.elect(1)
     set_lease(c, lease_ms)
     c.deliver()
-    beat(c)
+    heartbeat(c)
     return c
 
 
-def beat(c: Cluster, id: int = 1) -> None:
+def heartbeat(c: Cluster, id: int = 1) -> None:
     """Send a round of heartbeats, and deliver the responses."""
     c.tick(id)
     c.deliver()
 
 
-def reads_alone(c: Cluster, id: int = 1) -> bool:
+def reads_locally(c: Cluster, id: int = 1) -> bool:
     """Return whether the leader answers a read immediately, without a message to other servers."""
-    under_way, found = len(c.messages), len(c.found(id, fx.ReadReady))
+    in_flight, found = len(c.messages), len(c.found(id, fx.ReadReady))
     c.read(id, leased=True)
-    return len(c.found(id, fx.ReadReady)) > found and len(c.messages) == under_way
+    return len(c.found(id, fx.ReadReady)) > found and len(c.messages) == in_flight
 
 
 def refusals(c: Cluster, id: int = 1) -> list[str]:
@@ -98,7 +98,7 @@ def votes(c: Cluster, id: int, candidate: int, *, consent_of: int | None = None)
 
 def test_6_4_1_a_leader_with_a_lease_reads_at_once() -> None:
     """The leader sends no message, and the read index is its commit index."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.deliver()
     key = c.read(1, leased=True)
@@ -107,7 +107,7 @@ def test_6_4_1_a_leader_with_a_lease_reads_at_once() -> None:
 
 
 def test_6_4_1_lease_reads_are_opt_in() -> None:
-    c = led()
+    c = elected_cluster()
     c.read(1)
     assert c.found(1, fx.ReadReady) == []
     c.deliver()
@@ -118,61 +118,61 @@ def test_6_4_1_without_leases_a_read_is_confirmed() -> None:
     """Leases are off by default. Without them reads are correct but slower."""
     c = Cluster(is_founded=True)
     c.elect(1)
-    beat(c)
-    assert not reads_alone(c)
+    heartbeat(c)
+    assert not reads_locally(c)
     c.deliver()
     assert len(c.found(1, fx.ReadReady)) == 1
 
 
 def test_6_4_1_lease_starts_when_round_is_sent() -> None:
     """The responses take a long time, and this time is subtracted from the lease."""
-    c = led()
+    c = elected_cluster()
     c.advance(2 * LEASE_MS, deliver=False)
     c.drop()
     c.tick(1)
     late = USED_MS - 50
     c.now += late * MS
     c.deliver()
-    assert reads_alone(c)
+    assert reads_locally(c)
     c.now += 49 * MS
-    assert reads_alone(c)
+    assert reads_locally(c)
     c.now += 1 * MS
-    assert not reads_alone(c)
+    assert not reads_locally(c)
     c.deliver()
-    assert reads_alone(c), "the round of a read renews it"
+    assert reads_locally(c), "the round of a read renews it"
 
 
 def test_6_4_1_lease_allows_for_clock_drift() -> None:
     """One clock is a tenth too slow, the other a tenth too fast. The lease ends for the leader first."""
     used, whole = LEASE_USED
     assert used / whole / 0.9 < 1 / 1.1
-    c = led()
+    c = elected_cluster()
     c.drop()
     c.now += USED_MS * MS - 1
-    assert reads_alone(c)
+    assert reads_locally(c)
     c.now += 1
-    assert not reads_alone(c)
+    assert not reads_locally(c)
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
 def test_6_4_1_lease_requires_majority(size: int) -> None:
     """The leader counts as one member of the majority. One grant less is not enough."""
-    c = led(size)
+    c = elected_cluster(size)
     c.now += LEASE_MS * MS
     c.tick(1)
     for peer in range(2, size // 2 + 1):
         c.deliver(lambda e, peer=peer: e.to == peer)  # type: ignore[misc]
         c.deliver(lambda e: e.to == 1)
     if size > 1:
-        assert not reads_alone(c)
+        assert not reads_locally(c)
         c.deliver(lambda e: e.to == size)
         c.deliver(lambda e: e.to == 1)
-    assert reads_alone(c)
+    assert reads_locally(c)
 
 
 def test_6_4_1_no_lease_before_an_entry_of_the_term_is_committed() -> None:
     """An earlier leader may have committed entries that the new leader does not know to be committed."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.deliver()
     c.crash(1)
@@ -183,12 +183,12 @@ def test_6_4_1_no_lease_before_an_entry_of_the_term_is_committed() -> None:
     c.receive(2, 3, AppendAccepted(c.nodes[2].current_term, 2, leader.first_index - 1, leader.round))
     assert leader.progress[3].match_index >= c.nodes[2].log.summary.configurations[-1][0]
     assert c.nodes[2].commit_index < leader.first_index
-    assert not reads_alone(c, 2)
+    assert not reads_locally(c, 2)
     c.drop()
     c.connect(2, 3)
     c.deliver()
-    beat(c, 2)
-    assert reads_alone(c, 2)
+    heartbeat(c, 2)
+    assert reads_locally(c, 2)
 
 
 def test_6_4_1_a_leader_that_was_replaced_has_no_lease() -> None:
@@ -196,22 +196,22 @@ def test_6_4_1_a_leader_that_was_replaced_has_no_lease() -> None:
 
     The others wait for the end of the lease, then elect a new leader without the old one's knowledge.
     """
-    c = led()
+    c = elected_cluster()
     began = c.now
     c.partition([1], [2, 3])
-    assert reads_alone(c)
+    assert reads_locally(c)
     c.disconnect(1, 2)
     c.disconnect(1, 3)
     while c.leaders() == [1]:
         c.advance(1)
     assert c.leaders() == [1, 2] or c.leaders() == [1, 3]
     assert LEASE_MS * MS <= c.now - began < (LEASE_MS + 100) * MS
-    assert not reads_alone(c)
+    assert not reads_locally(c)
 
 
 def test_6_4_1_tracked_rounds_are_bounded() -> None:
     """There are no responses. The lease ends long before the leader has started that many rounds."""
-    c = led()
+    c = elected_cluster()
     c.partition([1], [2, 3])
     for _ in range(LEASE_ROUNDS_MAX + 10):
         c.leader(1).heartbeat_ns = c.now
@@ -222,7 +222,7 @@ def test_6_4_1_tracked_rounds_are_bounded() -> None:
 
 
 def test_6_4_1_stale_response_grants_no_lease() -> None:
-    c = led()
+    c = elected_cluster()
     c.advance(1_000)
     late = AppendAccepted(1, 1, c.nodes[1].log.last_index, 1_000)
     c.elect(2)
@@ -231,7 +231,7 @@ def test_6_4_1_stale_response_grants_no_lease() -> None:
     c.now += LEASE_MS * MS
     for peer in (2, 3):
         c.receive(1, peer, late)
-    assert not reads_alone(c)
+    assert not reads_locally(c)
 
 
 # -- voting
@@ -239,7 +239,7 @@ def test_6_4_1_stale_response_grants_no_lease() -> None:
 
 def test_6_4_1_voter_refuses_votes_during_lease() -> None:
     """The server grants no pre-vote either, whether its link to the leader is up or down."""
-    c = led()
+    c = elected_cluster()
     c.disconnect(1, 2)
     c.now += LEASE_MS * MS - 1
     assert not votes(c, 2, 3)
@@ -248,7 +248,7 @@ def test_6_4_1_voter_refuses_votes_during_lease() -> None:
 
 
 def test_6_4_1_voter_lease_starts_at_last_leader_contact() -> None:
-    c = led()
+    c = elected_cluster()
     c.tick(1)
     c.now += 300 * MS
     c.deliver(lambda e: e.to == 2)
@@ -261,7 +261,7 @@ def test_6_4_1_voter_lease_starts_at_last_leader_contact() -> None:
 
 def test_6_4_1_voter_does_not_campaign_during_lease() -> None:
     """Its own vote counts too. With fast failover it starts an election soon after the end of the lease, not before."""
-    c = led()
+    c = elected_cluster()
     granted = c.now
     c.crash(1)
     c.advance(LEASE_MS - 1)
@@ -274,7 +274,7 @@ def test_6_4_1_voter_does_not_campaign_during_lease() -> None:
 
 def test_6_4_1_lease_survives_higher_term() -> None:
     """The server learns of the term from a response, and then receives a vote request for that term."""
-    c = led()
+    c = elected_cluster()
     c.receive(2, 3, AppendRejected(7, None, 0, 0, 0, 0))
     assert c.nodes[2].current_term == 7
     log = c.nodes[2].log
@@ -289,7 +289,7 @@ def test_6_4_1_restarted_server_waits_out_lease() -> None:
 
     Only its log shows that leases are on. The consent of a leader does not shorten the wait.
     """
-    c = led()
+    c = elected_cluster()
     c.crash(2)
     c.now += 10 * MS
     c.restart(2)
@@ -309,10 +309,10 @@ def test_6_4_1_no_restart_delay_without_leases() -> None:
     c.crash(2)
     c.restart(2)
     assert votes(c, 2, 3)
-    c = led()
+    c = elected_cluster()
     set_lease(c, 0)
     c.deliver()
-    beat(c)
+    heartbeat(c)
     c.propose(1, b"x")
     c.deliver()
     c.crash(2)
@@ -322,7 +322,7 @@ def test_6_4_1_no_restart_delay_without_leases() -> None:
 
 def test_6_4_1_connected_server_waits_out_lease_before_campaign() -> None:
     """All servers restart, so no server knows which leases were granted."""
-    c = led()
+    c = elected_cluster()
     for id in (1, 2, 3):
         c.crash(id)
     for id in (1, 2, 3):
@@ -335,22 +335,22 @@ def test_6_4_1_connected_server_waits_out_lease_before_campaign() -> None:
 
 def test_6_4_1_voter_without_lease_entry_does_not_count() -> None:
     """After a restart this voter would not know that it must wait."""
-    c = led()
+    c = elected_cluster()
     c.partition([1, 2], [3])
     set_lease(c, LEASE_MS // 2)
     c.deliver()
-    beat(c)
-    assert reads_alone(c)
+    heartbeat(c)
+    assert reads_locally(c)
     c.partition([1, 3], [2])
     c.disconnect(1, 3)
     c.now += LEASE_MS * MS
     c.tick(1)
     c.deliver()
     assert c.leader(1).progress[3].acked_round == c.leader(1).round
-    assert not reads_alone(c)
+    assert not reads_locally(c)
     c.connect(1, 3)
     c.deliver()
-    assert reads_alone(c)
+    assert reads_locally(c)
 
 
 # -- switched on, off, longer, shorter
@@ -360,42 +360,42 @@ def test_6_4_1_lease_applies_once_committed() -> None:
     """Rounds that began before the commit do not count."""
     c = Cluster(is_founded=True)
     c.elect(1)
-    beat(c)
+    heartbeat(c)
     (entry,) = [b for e in sent(set_lease(c, LEASE_MS)) for b in getattr(e[1], "batches", ()) if e[0] == 2]
     assert (entry.kind, Configuration.decode(entry.payloads()[0]).lease_ns) == (
         Kind.CONFIGURATION,
         LEASE_MS * MS,
     )
     assert {
-        e.message.lease_ns for e in c.under_way(AppendEntries) if isinstance(e.message, AppendEntries)
+        e.message.lease_ns for e in c.in_flight(AppendEntries) if isinstance(e.message, AppendEntries)
     } == {0}
-    assert not reads_alone(c)
+    assert not reads_locally(c)
     c.deliver()
     assert c.nodes[1].commit_index == c.nodes[1].log.last_index
     assert len(c.found(1, fx.Changed)) == 1
-    assert not reads_alone(c)
+    assert not reads_locally(c)
     c.deliver()
-    assert reads_alone(c)
+    assert reads_locally(c)
 
 
 def test_6_4_1_shorter_lease_applies_once_appended() -> None:
     """A voter that holds the entry and restarts waits only for the duration in the entry."""
-    c = led()
+    c = elected_cluster()
     set_lease(c, 100)
-    assert not reads_alone(c)
+    assert not reads_locally(c)
     c.drop()
     c.tick(1)
-    (beat_2,) = [e.message for e in c.under_way(AppendEntries, to=2)]
+    (beat_2,) = [e.message for e in c.in_flight(AppendEntries, to=2)]
     assert isinstance(beat_2, AppendEntries)
     assert beat_2.lease_ns == 100 * MS
 
 
 def test_6_4_1_a_voter_keeps_the_longer_lease_that_it_granted() -> None:
-    c = led()
+    c = elected_cluster()
     until = c.now + LEASE_MS * MS
     set_lease(c, 100)
     c.deliver()
-    beat(c)
+    heartbeat(c)
     c.disconnect(1, 2)
     c.now = until - 1
     assert not votes(c, 2, 3)
@@ -404,26 +404,26 @@ def test_6_4_1_a_voter_keeps_the_longer_lease_that_it_granted() -> None:
 
 
 def test_6_4_1_longer_lease_applies_once_committed() -> None:
-    c = led(lease_ms=100)
+    c = elected_cluster(lease_ms=100)
     set_lease(c, LEASE_MS)
     c.tick(1)
     assert {
-        e.message.lease_ns for e in c.under_way(AppendEntries) if isinstance(e.message, AppendEntries)
+        e.message.lease_ns for e in c.in_flight(AppendEntries) if isinstance(e.message, AppendEntries)
     } == {100 * MS}
     c.deliver()
-    beat(c)
+    heartbeat(c)
     c.now += 100 * MS
-    assert reads_alone(c)
+    assert reads_locally(c)
 
 
 def test_6_4_1_leases_can_be_disabled() -> None:
     """This applies from the entry on, committed or not."""
-    c = led()
+    c = elected_cluster()
     set_lease(c, 0)
-    assert not reads_alone(c)
+    assert not reads_locally(c)
     c.deliver()
-    beat(c)
-    assert not reads_alone(c)
+    heartbeat(c)
+    assert not reads_locally(c)
     assert c.nodes[2].configuration.lease_ns == 0
 
 
@@ -441,14 +441,14 @@ def test_6_4_1_leases_can_be_disabled() -> None:
     ],
 )
 def test_6_4_1_invalid_lease_is_refused(change: Change, why: str) -> None:
-    c = led()
+    c = elected_cluster()
     basis = c.nodes[1].configuration.version
     c.step(1, ev.ChangeRequested(c.key(), Change(change.add, change.remove, basis, change.lease_ns)))
     assert refusals(c) == [why]
 
 
 def test_6_4_1_disabling_disabled_leases() -> None:
-    c = led()
+    c = elected_cluster()
     set_lease(c, 0)
     c.deliver()
     set_lease(c, 0)
@@ -456,14 +456,14 @@ def test_6_4_1_disabling_disabled_leases() -> None:
 
 
 def test_6_4_1_duplicate_lease_change_applies_once() -> None:
-    c = led()
+    c = elected_cluster()
     version = c.nodes[1].configuration.version
     change = Change(basis=version, lease_ns=100 * MS)
     c.step(1, ev.ChangeRequested(("test", 1), change))
     c.step(1, ev.ChangeRequested(("test", 2), change))
     c.deliver()
     c.step(1, ev.ChangeRequested(("test", 3), change))
-    assert len(c.found(1, fx.Changed)) == 4  # including the one from `led`
+    assert len(c.found(1, fx.Changed)) == 4  # including the one from `elected_cluster`
     assert c.nodes[1].configuration.version == version + 1
 
 
@@ -472,7 +472,7 @@ def test_6_4_1_duplicate_lease_change_applies_once() -> None:
 
 def test_6_4_1_joint_lease_requires_both_majorities() -> None:
     """A new configuration also makes the leader start with a new lease."""
-    c = led(joiners=2)
+    c = elected_cluster(joiners=2)
     basis = c.nodes[1].configuration.version
     change = Change((Wanted(4, "host", 4), Wanted(5, "host", 5)), (2, 3), basis)
     c.step(1, ev.ChangeRequested(c.key(), change))
@@ -488,17 +488,17 @@ def test_6_4_1_joint_lease_requires_both_majorities() -> None:
             c.advance(20, deliver=False)
         c.deliver(lambda e: not is_joint(), limit=100_000)
     assert c.nodes[1].configuration.voters == {1, 4, 5}
-    assert not reads_alone(c)
+    assert not reads_locally(c)
     c.partition([1, 2, 3], [4, 5])
     c.deliver(lambda e: e.to in (1, 2, 3))
-    beat(c)
-    assert not reads_alone(c)
+    heartbeat(c)
+    assert not reads_locally(c)
     c.heal()
     settle(c, range(1, 6))
     assert c.nodes[1].configuration.voters == {1, 4, 5}
     assert not c.nodes[1].configuration.voters_old
-    beat(c)
-    assert reads_alone(c)
+    heartbeat(c)
+    assert reads_locally(c)
     assert c.nodes[4].configuration.lease_ns == LEASE_MS * MS
 
 
@@ -513,7 +513,7 @@ def settle(c: Cluster, ids: Iterable[int]) -> None:
 
 
 def test_6_4_1_learner_grant_does_not_count() -> None:
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     basis = c.nodes[1].configuration.version
     c.step(1, ev.ChangeRequested(c.key(), Change((Wanted(4, "host", 4, voter=False),), (), basis)))
     for peer in (1, 2, 3):
@@ -522,9 +522,9 @@ def test_6_4_1_learner_grant_does_not_count() -> None:
     assert c.nodes[1].configuration.member(4) is not None
     c.partition([1, 4], [2, 3])
     c.now += LEASE_MS * MS
-    beat(c)
+    heartbeat(c)
     assert c.leader(1).progress[4].acked_round == c.leader(1).round
-    assert not reads_alone(c)
+    assert not reads_locally(c)
 
 
 # -- transfer
@@ -532,51 +532,51 @@ def test_6_4_1_learner_grant_does_not_count() -> None:
 
 def test_6_4_1_leader_drops_lease_before_timeout_now() -> None:
     """After that the leader confirms reads with the other servers and requests no lease."""
-    c = led()
+    c = elected_cluster()
     c.step(1, ev.TransferRequested(c.key(), 2))
-    assert [e.message for e in c.under_way(TimeoutNow)] == [TimeoutNow(1, 1, c.leader(1).round)]
-    assert not reads_alone(c)
-    beats = [e.message for e in c.under_way(AppendEntries)]
+    assert [e.message for e in c.in_flight(TimeoutNow)] == [TimeoutNow(1, 1, c.leader(1).round)]
+    assert not reads_locally(c)
+    beats = [e.message for e in c.in_flight(AppendEntries)]
     assert [m.lease_ns for m in beats if isinstance(m, AppendEntries)] == [0, 0]
     c.deliver(lambda e: isinstance(e.message, AppendEntries | AppendAccepted))
-    assert not reads_alone(c)
+    assert not reads_locally(c)
 
 
 def test_6_4_1_transfer_overrides_lease() -> None:
     """The target becomes the leader immediately, and soon has its own lease."""
-    c = led()
+    c = elected_cluster()
     before = c.now
     c.step(1, ev.TransferRequested(c.key(), 2))
     c.deliver()
     assert (c.leaders(), c.now) == ([2], before)
-    beat(c, 2)
-    assert reads_alone(c, 2)
+    heartbeat(c, 2)
+    assert reads_locally(c, 2)
 
 
 def test_6_4_1_lease_resumes_after_failed_transfer() -> None:
     """The next round grants a new lease. The leases granted before the transfer stay invalid."""
-    c = led()
+    c = elected_cluster()
     c.partition([1, 3], [2])
     c.step(1, ev.TransferRequested(c.key(), 2))
     c.deliver()
     c.step(1, ev.LinkLost(2))
     assert c.leader(1).transfer is None
-    assert not reads_alone(c)
+    assert not reads_locally(c)
     c.drop()
-    beat(c)
-    assert reads_alone(c)
+    heartbeat(c)
+    assert reads_locally(c)
 
 
 def test_6_4_1_stale_timeout_now_is_harmless() -> None:
     """The request belongs to an earlier round than the target's lease, so the target ignores it."""
-    c = led()
+    c = elected_cluster()
     c.step(1, ev.TransferRequested(c.key(), 2))
     (late,) = c.drop(lambda e: isinstance(e.message, TimeoutNow))
     c.step(1, ev.LinkLost(2))
     c.step(1, ev.LinkUp(2, store_id(2)))
     c.deliver()
-    beat(c)
-    assert reads_alone(c)
+    heartbeat(c)
+    assert reads_locally(c)
     c.hand_over(late)
     assert isinstance(c.nodes[2].role, Follower)
     assert c.messages == []
@@ -587,24 +587,24 @@ def test_6_4_1_stale_timeout_now_is_harmless() -> None:
 
 def test_6_4_1_stale_transfer_does_not_override_newer_lease() -> None:
     """The target has granted no lease, so it starts an election. Voters that granted a lease since then refuse in every term."""
-    c = led()
+    c = elected_cluster()
     consent = c.leader(1).round
-    beat(c)
+    heartbeat(c)
     assert not votes(c, 3, 2, consent_of=consent)
-    assert reads_alone(c)
+    assert reads_locally(c)
     assert votes(c, 3, 2, consent_of=c.leader(1).round)
 
 
 def test_6_4_1_vote_requests_carry_transfer_round() -> None:
     """The candidate sends the round again when a link comes up again."""
-    c = led()
+    c = elected_cluster()
     c.step(1, ev.TransferRequested(c.key(), 2))
     consent = c.leader(1).round
     c.deliver(lambda e: isinstance(e.message, TimeoutNow))
-    asked = [e.message for e in c.under_way(RequestVote)]
+    asked = [e.message for e in c.in_flight(RequestVote)]
     assert [m.round for m in asked if isinstance(m, RequestVote)] == [consent, consent]
     c.drop()
     c.step(2, ev.LinkUp(3, store_id(3)))
-    (again,) = [e.message for e in c.under_way(RequestVote)]
+    (again,) = [e.message for e in c.in_flight(RequestVote)]
     assert isinstance(again, RequestVote)
     assert (again.transfer, again.round) == (True, consent)

@@ -14,7 +14,7 @@ from totora.core.messages import AppendAccepted, AppendEntries
 from .cluster import Cluster
 
 
-def led(size: int = 3) -> Cluster:
+def elected_cluster(size: int = 3) -> Cluster:
     c = Cluster(size, is_founded=True)
     c.elect(1)
     return c
@@ -22,7 +22,7 @@ def led(size: int = 3) -> Cluster:
 
 def test_6_4_read_index_requires_confirmed_leadership() -> None:
     """The leader sends a heartbeat and one follower responds. With the leader this is a majority of three."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.deliver()
     key = c.read(1)
@@ -34,7 +34,7 @@ def test_6_4_read_index_requires_confirmed_leadership() -> None:
 
 def test_6_4_answers_to_earlier_heartbeats_do_not_confirm() -> None:
     """The heartbeats were sent before the read arrived, so another leader may have been elected since then."""
-    c = led()
+    c = elected_cluster()
     c.tick(1)
     c.deliver(lambda e: e.to != 1)
     c.read(1)
@@ -46,7 +46,7 @@ def test_6_4_answers_to_earlier_heartbeats_do_not_confirm() -> None:
 
 def test_6_4_confirmation_requires_majority() -> None:
     """The leader and one of four followers are not enough. Two responses from one follower count once."""
-    c = led(5)
+    c = elected_cluster(5)
     c.read(1)
     c.deliver(lambda e: e.to == 2)
     (answer,) = c.drop(lambda e: e.sender == 2)
@@ -65,7 +65,7 @@ def test_read_before_noop() -> None:
     The previous leader committed entry 2 and crashed before the others knew. The commit_index of the new leader is 1, but a
     read must include entry 2.
     """
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.deliver()
     assert (c.nodes[1].commit_index, c.nodes[2].commit_index) == (2, 1)
@@ -81,7 +81,7 @@ def test_read_before_noop() -> None:
 
 def test_6_4_read_contexts_are_not_reused_by_a_later_leadership() -> None:
     """Each leadership numbers its rounds from 1. A response of an earlier term confirms nothing (etcd#20418)."""
-    c = led()
+    c = elected_cluster()
     for _ in range(5):
         c.tick(1)
         c.deliver()
@@ -97,7 +97,7 @@ def test_6_4_read_contexts_are_not_reused_by_a_later_leadership() -> None:
 
 def test_6_4_partitioned_leader_serves_no_reads() -> None:
     """The other servers have a new leader and have committed more entries. The old leader refuses the read when it steps down."""
-    c = led()
+    c = elected_cluster()
     c.partition([1], [2, 3])
     c.elect(2)
     c.propose(2, b"x")
@@ -112,18 +112,18 @@ def test_6_4_partitioned_leader_serves_no_reads() -> None:
 
 def test_6_4_non_leader_refuses_reads() -> None:
     """All other servers refuse immediately."""
-    c = led()
+    c = elected_cluster()
     key = c.read(2)
     assert c.found(2, fx.ReadRefused) == [fx.ReadRefused(key)]
 
 
 def test_6_4_reads_that_arrive_during_a_round_share_the_next() -> None:
     """A hundred reads take two rounds of heartbeats, not a hundred."""
-    c = led()
+    c = elected_cluster()
     before = c.leader(1).round
     for _ in range(100):
         c.read(1)
-    assert len(c.under_way(AppendEntries)) == 2
+    assert len(c.in_flight(AppendEntries)) == 2
     c.deliver()
     assert len(c.found(1, fx.ReadReady)) == 100
     assert c.leader(1).round == before + 2
@@ -131,7 +131,7 @@ def test_6_4_reads_that_arrive_during_a_round_share_the_next() -> None:
 
 def test_6_4_a_lost_round_is_confirmed_by_a_later_heartbeat() -> None:
     """The messages of the round are lost. The responses to the next regular heartbeat confirm the read."""
-    c = led()
+    c = elected_cluster()
     key = c.read(1)
     c.drop()
     c.advance(101)
@@ -140,7 +140,7 @@ def test_6_4_a_lost_round_is_confirmed_by_a_later_heartbeat() -> None:
 
 def test_6_4_a_cluster_of_one_answers_at_once() -> None:
     """The leader alone is a majority."""
-    c = led(1)
+    c = elected_cluster(1)
     key = c.read(1)
     assert c.found(1, fx.ReadReady) == [fx.ReadReady(key, 1)]
 
@@ -171,7 +171,7 @@ def test_6_4_pending_reads_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_6_4_a_read_costs_no_write() -> None:
     """This applies to the leader and to the followers."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.deliver()
     for id in c.nodes:
@@ -187,7 +187,7 @@ def test_6_4_read_index_is_taken_at_round_start() -> None:
 
     Entries that are sent after the start of the round confirm it, as heartbeats do.
     """
-    c = led()
+    c = elected_cluster()
     key = c.read(1)
     c.propose(1, b"x")
     c.drop(lambda e: isinstance(e.message, AppendEntries) and not e.message.batches)
@@ -198,9 +198,9 @@ def test_6_4_read_index_is_taken_at_round_start() -> None:
 
 def test_6_4_heartbeat_carries_match_index() -> None:
     """Therefore the heartbeat never conflicts, and it may arrive before or after entries in transit."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.drop()
     c.read(1)
-    beats = [e.message for e in c.under_way(AppendEntries)]
+    beats = [e.message for e in c.in_flight(AppendEntries)]
     assert beats == [AppendEntries(1, 1, 1, 1, 1, c.leader(1).round)] * 2

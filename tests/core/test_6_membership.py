@@ -26,7 +26,7 @@ from .cluster import Cluster, Envelope, chosen, founded, store_id
 SETTINGS = Settings()
 
 
-def led(size: int = 3, joiners: int = 0) -> Cluster:
+def elected_cluster(size: int = 3, joiners: int = 0) -> Cluster:
     """Return a cluster that node 1 leads. All members have just received a heartbeat and hold all entries. The joiners wait."""
     c = Cluster(size, is_founded=True, joiners=joiners)
     c.elect(1)
@@ -59,7 +59,7 @@ def settled(c: Cluster, voters: set[int], ids: Iterable[int]) -> None:
         assert (set(configuration.voters), configuration.is_changing) == (voters, False), id
 
 
-def meet_again(c: Cluster) -> None:
+def reconnect(c: Cluster) -> None:
     """Restore all links, so that lost messages are sent again."""
     c.heal()
     for one in c.nodes:
@@ -76,7 +76,7 @@ def test_6_new_voter_catches_up_before_joint_consensus() -> None:
 
     The client gets the response when all are committed.
     """
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     c.propose(1, b"x")
     c.deliver()
     ask(c, [wanted(4)])
@@ -104,7 +104,7 @@ def test_6_a_learner_gets_the_log_and_has_no_vote() -> None:
 
     The learner's acknowledgement does not count, so without a majority of voters nothing commits.
     """
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     ask(c, [wanted(4, voter=False)])
     c.deliver()
     assert shapes(c)[0] == (set(), {1, 2, 3}, {1, 2, 3, 4})
@@ -121,7 +121,7 @@ def test_6_a_learner_gets_the_log_and_has_no_vote() -> None:
 
 
 def test_6_no_transfer_to_a_learner():
-    c = led(1, joiners=1)
+    c = elected_cluster(1, joiners=1)
     ask(c, [wanted(2, voter=False)])
     c.advance(150)
     for target in (2, None):
@@ -137,7 +137,7 @@ def test_6_joint_election_needs_both_majorities():
 
 def test_6_learner_never_campaigns() -> None:
     """This applies however long the learner receives no message."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     ask(c, [wanted(4, voter=False)])
     c.deliver()
     for id in (1, 2, 3):
@@ -149,7 +149,7 @@ def test_6_learner_never_campaigns() -> None:
 
 def test_6_joining_server_never_campaigns() -> None:
     """The server knows no voters, and an empty configuration has no majority."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     c.advance(10_000)
     assert isinstance(c.nodes[4].role, Follower)
     assert c.nodes[4].neighbours == ()
@@ -158,7 +158,7 @@ def test_6_joining_server_never_campaigns() -> None:
 
 def test_6_a_learner_is_promoted() -> None:
     """The learner has already caught up, so the leader waits for no round."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     ask(c, [wanted(4, voter=False)])
     c.deliver()
     ask(c, [Wanted(4)])
@@ -171,7 +171,7 @@ def test_6_a_learner_is_promoted() -> None:
 
 def test_promoted_learner_votes() -> None:
     """The learner does not hold the entry that promotes it, and no leader can be elected without its vote (thesis 4.1)."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     ask(c, [wanted(4, voter=False)])
     c.deliver()
     ask(c, [Wanted(4)])
@@ -216,7 +216,7 @@ def behind(c: Cluster, id: int, count: int = 10) -> None:
 
 def test_4_2_1_slow_catch_up_round_is_repeated() -> None:
     """The last round must be shorter than an election timeout."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     behind(c, 4)
     leader = c.leader(1)
     assert 4 in leader.catching_up, "it is no voter yet"
@@ -234,15 +234,15 @@ def test_4_2_1_slow_catch_up_round_is_repeated() -> None:
 
 def test_4_2_1_slow_server_stays_learner() -> None:
     """After ten rounds the leader cancels the change. The error contains the reason and the remedy."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     behind(c, 4)
     for _ in range(2 * ROUNDS_MAX):
         for _ in range(11):
             c.advance(100, deliver=False)
             c.deliver(lambda e: 4 not in (e.to, e.sender))
-        under_way = [e for e in c.messages if e.to == 4]
+        in_flight = [e for e in c.messages if e.to == 4]
         c.messages = []
-        for envelope in under_way:
+        for envelope in in_flight:
             c.hand_over(envelope)
         c.propose(1, b"y")  # The new node never has all entries.
         c.deliver(lambda e: e.sender == 4)
@@ -262,12 +262,12 @@ def test_4_2_1_slow_server_stays_learner() -> None:
 @pytest.mark.parametrize("answers", [True, False])
 def test_4_2_1_stalled_server_stays_learner(answers: bool) -> None:
     """This applies whether or not the node responds. The error distinguishes the two cases."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     if not answers:
         c.crash(4)
     behind(c, 4)
-    patience_ms = PATIENCE_TIMEOUTS * SETTINGS.election_min_s * 1_000
-    for _ in range(round(patience_ms / 50) + 5):
+    timeout_ms = PATIENCE_TIMEOUTS * SETTINGS.election_min_s * 1_000
+    for _ in range(round(timeout_ms / 50) + 5):
         c.advance(50, deliver=False)
         c.deliver(lambda e: not (e.to == 4 and isinstance(e.message, AppendEntries) and e.message.batches))
     (why,) = refusals(c)
@@ -282,7 +282,7 @@ def test_4_2_1_stalled_server_stays_learner(answers: bool) -> None:
 
 def test_4_2_1_slow_link_counts_as_progress() -> None:
     """A large message takes twenty seconds. Meanwhile the new voter can acknowledge only heartbeats."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     c.propose(1, bytes(400 << 10))
     behind(c, 4, count=1)
     slow: list[Envelope] = []
@@ -304,7 +304,7 @@ def test_acks_from_other_data_directory_are_discarded() -> None:
 
     Its acknowledgements count only when the log contains its new directory.
     """
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.deliver()
     ask(c, remove=[3])
@@ -325,7 +325,7 @@ def test_acks_from_other_data_directory_are_discarded() -> None:
 
 def test_new_voter_counts_only_after_handshake() -> None:
     """Acknowledgements in its name do not count before the connection."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     c.disconnect(1, 4)
     c.crash(4)
     ask(c, [wanted(4)])
@@ -340,7 +340,7 @@ def test_new_voter_counts_only_after_handshake() -> None:
 
 def test_6_a_voter_is_removed_and_knows_it() -> None:
     """The removed voter learns of the commit and starts no more elections. The other servers close their links to it."""
-    c = led()
+    c = elected_cluster()
     ask(c, remove=[3])
     c.deliver()
     assert shapes(c)[:2] == [({1, 2, 3}, {1, 2}, {1, 2, 3}), (set(), {1, 2}, {1, 2})]
@@ -358,7 +358,7 @@ def test_6_a_voter_is_removed_and_knows_it() -> None:
 
 def test_6_removal_does_not_wait_for_dead_member() -> None:
     """The leader closes its link after an election timeout."""
-    c = led()
+    c = elected_cluster()
     c.crash(3)
     ask(c, remove=[3])
     c.deliver()
@@ -371,7 +371,7 @@ def test_6_removal_does_not_wait_for_dead_member() -> None:
 
 def test_6_removed_leader_transfers_after_commit() -> None:
     """The leader does not count itself. It transfers leadership to the server with the most entries, and becomes a follower."""
-    c = led()
+    c = elected_cluster()
     ask(c, remove=[1])
     c.deliver()
     assert len(done(c)) == 1
@@ -387,7 +387,7 @@ def test_6_removed_leader_transfers_after_commit() -> None:
 
 def test_6_removed_leader_does_not_count_itself() -> None:
     """Only the new voters commit the entry that removes the leader (thesis 4.2.2)."""
-    c = led()
+    c = elected_cluster()
     ask(c, remove=[1])
     c.deliver(lambda e: len(shapes(c)) < 2)
     assert shapes(c)[-1] == (set(), {2, 3}, {2, 3})
@@ -397,14 +397,14 @@ def test_6_removed_leader_does_not_count_itself() -> None:
     c.deliver()
     assert c.nodes[1].commit_index < at
     assert isinstance(c.nodes[1].role, Leader)
-    meet_again(c)
+    reconnect(c)
     c.advance(400)
     assert c.nodes[2].commit_index >= at
 
 
 def test_6_removed_leader_steps_down_without_successor() -> None:
     """The target of the transfer starts no election. The leader becomes a follower anyway."""
-    c = led()
+    c = elected_cluster()
     ask(c, remove=[1])
     for _ in range(60):
         c.drop(lambda e: isinstance(e.message, TimeoutNow))
@@ -424,7 +424,7 @@ def test_6_removed_leader_steps_down_without_successor() -> None:
 
 def test_6_isolated_removed_leader_steps_down_immediately() -> None:
     """There is no server to which it could transfer leadership."""
-    c = led(size=2)
+    c = elected_cluster(size=2)
     ask(c, remove=[1])
     c.deliver(lambda e: e.to == 2 or not c.nodes[1].configuration.member(1))
     while not done(c):
@@ -438,7 +438,7 @@ def test_6_isolated_removed_leader_steps_down_immediately() -> None:
 
 def test_6_a_removed_server_may_be_added_again() -> None:
     """Its log continues where it ended."""
-    c = led()
+    c = elected_cluster()
     ask(c, remove=[3])
     c.deliver()
     assert c.nodes[3].is_removed
@@ -452,7 +452,7 @@ def test_6_a_removed_server_may_be_added_again() -> None:
 
 def test_6_a_learner_is_removed_in_one_step() -> None:
     """The set of voters does not change, so no joint consensus is needed."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     ask(c, [wanted(4, voter=False)])
     c.deliver()
     count = len(shapes(c))
@@ -468,7 +468,7 @@ def test_6_a_learner_is_removed_in_one_step() -> None:
 
 def test_6_a_dead_member_is_replaced_in_one_step() -> None:
     """The new member catches up first. Then one joint consensus replaces the dead member."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     c.crash(3)
     ask(c, [wanted(4)], [3])
     c.deliver()
@@ -484,7 +484,7 @@ def test_6_a_dead_member_is_replaced_in_one_step() -> None:
 
 def test_6_all_members_are_replaced() -> None:
     """The old leader is removed with the others. The entries remain."""
-    c = led(joiners=3)
+    c = elected_cluster(joiners=3)
     c.propose(1, b"x")
     c.deliver()
     ask(c, [wanted(id) for id in (4, 5, 6)], [1, 2, 3])
@@ -498,7 +498,7 @@ def test_6_all_members_are_replaced() -> None:
 
 def test_6_member_address_changes() -> None:
     """One entry changes its address. Its id and its data directory stay the same."""
-    c = led()
+    c = elected_cluster()
     ask(c, [Wanted(2, "elsewhere", 7)])
     c.deliver()
     assert c.nodes[3].configuration.member(2) == Member(2, "elsewhere", 7, bytes([2]) * 16)
@@ -511,7 +511,7 @@ def test_6_member_address_changes() -> None:
 
 @pytest.mark.parametrize("group", [{1, 4, 5}, {1, 2, 3}], ids=["new", "old"])
 def test_6_in_joint_consensus_neither_majority_decides_alone(group: set[int]) -> None:
-    c = led(joiners=2)
+    c = elected_cluster(joiners=2)
     ask(c, [wanted(4), wanted(5)], [2, 3])
     c.deliver(lambda e: not c.nodes[1].configuration.voters_old)
     assert shapes(c)[-1] == ({1, 2, 3}, {1, 4, 5}, {1, 2, 3, 4, 5})
@@ -520,7 +520,7 @@ def test_6_in_joint_consensus_neither_majority_decides_alone(group: set[int]) ->
     c.advance(150)
     assert {id for id, node in c.nodes.items() if node.log.durable_index >= at} == group
     assert c.nodes[1].commit_index < at
-    meet_again(c)
+    reconnect(c)
     c.advance(400)
     assert c.nodes[1].commit_index >= at
     settled(c, {1, 4, 5}, (1, 4, 5))
@@ -528,7 +528,7 @@ def test_6_in_joint_consensus_neither_majority_decides_alone(group: set[int]) ->
 
 def test_6_a_candidate_needs_both_majorities() -> None:
     """A follower that holds the uncommitted joint configuration uses it immediately."""
-    c = led(joiners=2)
+    c = elected_cluster(joiners=2)
     ask(c, [wanted(4), wanted(5)], [2, 3])
     c.deliver(lambda e: not c.nodes[1].configuration.voters_old)
     c.deliver(lambda e: e.to == 2 and e.sender == 1)
@@ -546,7 +546,7 @@ def test_6_a_candidate_needs_both_majorities() -> None:
 def test_6_new_leader_completes_change() -> None:
     """The leader crashes in each step. The next leader completes the change, or the change never took effect."""
     for step in range(1, 30, by_level(quick=3, ci=1)):
-        c = led(size=4, joiners=1)
+        c = elected_cluster(size=4, joiners=1)
         ask(c, [wanted(5)], [4])
         for _ in range(step):
             if c.messages:
@@ -563,7 +563,7 @@ def test_6_new_leader_completes_change() -> None:
 
 def test_config_rolled_back() -> None:
     """Only one leader has the configuration in its log. The next leader does not know it, and the old leader removes it."""
-    c = led(size=5, joiners=1)
+    c = elected_cluster(size=5, joiners=1)
     ask(c, remove=[5])
     c.deliver(lambda e: not c.nodes[1].configuration.voters_old)
     c.partition({1}, {2, 3, 4, 5, 6})
@@ -594,16 +594,16 @@ def test_config_needs_current_term() -> None:
 
 def test_6_concurrent_change_is_refused() -> None:
     """This applies in each step of the change. The error describes the change in progress."""
-    c = led(joiners=2)
+    c = elected_cluster(joiners=2)
     c.partition({1, 2, 3}, {4, 5})
     ask(c, [wanted(4)])
     assert "another change is under way" in refused_now(c, [wanted(5)])
     c.deliver()
     assert refused_now(c, [wanted(5)]) == "another change is under way: node 4 is catching up"
-    meet_again(c)
+    reconnect(c)
     c.deliver(lambda e: not c.nodes[1].configuration.voters_old)
-    told = "another change is under way: from the voters 1, 2, 3 to 1, 2, 3, 4"
-    assert refused_now(c, [wanted(5)]) == told
+    message = "another change is under way: from the voters 1, 2, 3 to 1, 2, 3, 4"
+    assert refused_now(c, [wanted(5)]) == message
 
 
 def refused_now(c: Cluster, add: list[Wanted]) -> str:
@@ -613,13 +613,13 @@ def refused_now(c: Cluster, add: list[Wanted]) -> str:
 
 def test_6_duplicate_change_applies_once() -> None:
     """Both clients get a response, and a client that asks twice gets one. The number of waiting clients is limited."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     ask(c, [wanted(4)], number=1)
     ask(c, [wanted(4)], number=1, basis=0)
     ask(c, [wanted(4)], number=2, basis=0)
     c.deliver()
     assert len(done(c)) == 2
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     for number in range(CHANGE_KEYS_MAX + 1):
         ask(c, [wanted(4)], number=number, basis=0)
     assert len(refusals(c)) == 1
@@ -627,7 +627,7 @@ def test_6_duplicate_change_applies_once() -> None:
 
 def test_6_stale_change_is_not_reapplied() -> None:
     """The change was completed and then reverted, so the delayed request no longer applies."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     ask(c, [wanted(4)])
     c.deliver()
     ask(c, remove=[4])
@@ -639,7 +639,7 @@ def test_6_stale_change_is_not_reapplied() -> None:
 
 def test_6_retry_at_new_leader_joins_pending_change() -> None:
     """The change is in progress or completed. In both cases the client gets a response, and the change happens once."""
-    c = led(size=4, joiners=1)
+    c = elected_cluster(size=4, joiners=1)
     ask(c, [wanted(5)])
     c.deliver(lambda e: not c.nodes[2].configuration.voters_old)
     c.crash(1)
@@ -656,7 +656,7 @@ def test_6_retry_at_new_leader_joins_pending_change() -> None:
 
 def test_6_identical_request_joins_pending_change() -> None:
     """A client that asks for the change of the current joint configuration waits for the same result."""
-    c = led()
+    c = elected_cluster()
     ask(c, remove=[1])
     c.deliver(lambda e: not c.nodes[1].configuration.voters_old)
     c.leader(1).change = None
@@ -672,7 +672,7 @@ def test_6_identical_request_joins_pending_change() -> None:
 @pytest.mark.parametrize("replaced", [[], [3]])
 def test_removing_joining_node_cancels_change(replaced: list[int]) -> None:
     """The node would never catch up. The client that asked for the change gets an error, and other changes are possible again."""
-    c = led(joiners=2)
+    c = elected_cluster(joiners=2)
     c.crash(4)
     ask(c, [wanted(4)], replaced, number=1)
     c.deliver()
@@ -691,7 +691,7 @@ def test_removing_joining_node_cancels_change(replaced: list[int]) -> None:
 
 
 def test_a_change_is_cancelled_at_the_next_leader_too() -> None:
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     c.crash(4)
     ask(c, [wanted(4)])
     c.deliver()
@@ -706,7 +706,7 @@ def test_a_change_is_cancelled_at_the_next_leader_too() -> None:
 
 def test_a_cancellation_waits_for_the_step_before_it() -> None:
     """The log contains at most one uncommitted configuration. The client should retry soon."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     ask(c, [wanted(4)])
     ask(c, remove=[4], number=2)
     (refusal,) = c.found(1, fx.ChangeRefused)
@@ -715,7 +715,7 @@ def test_a_cancellation_waits_for_the_step_before_it() -> None:
 
 def test_other_removal_is_refused_during_change() -> None:
     """The removal of another node does not cancel the change."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     c.crash(4)
     ask(c, [wanted(4)])
     c.deliver()
@@ -724,7 +724,7 @@ def test_other_removal_is_refused_during_change() -> None:
 
 
 def test_invalid_cancellation_has_no_effect() -> None:
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     c.crash(4)
     ask(c, [wanted(4)])
     c.deliver()
@@ -764,7 +764,7 @@ def test_invalid_cancellation_has_no_effect() -> None:
 )
 def test_invalid_change_is_refused(add: list[Wanted], remove: list[int], why: str) -> None:
     """The error contains the reason, and the log does not change."""
-    c = led()
+    c = elected_cluster()
     before = c.nodes[1].log.last_index
     ask(c, add, remove)
     assert refusals(c) == [why]
@@ -777,13 +777,13 @@ def test_address_of_removed_member_is_reusable() -> None:
 
 
 def test_only_the_leader_changes_the_members() -> None:
-    c = led()
+    c = elected_cluster()
     ask(c, remove=[3], id=2)
     assert refusals(c, 2) == ["node 2 does not lead"]
 
 
 def test_change_is_refused_during_transfer() -> None:
-    c = led()
+    c = elected_cluster()
     c.step(1, ev.TransferRequested(("test", 5), 2))
     ask(c, remove=[3])
     assert refusals(c) == ["node 1 is handing over"]
@@ -796,7 +796,7 @@ TOO_FEW = "node 3 does not answer, and without it the voters 1, 3 could commit n
 @pytest.mark.parametrize("since_ms", [0, 300, 1_500])
 def test_change_that_loses_quorum_is_refused(since_ms: int, links_break: bool) -> None:
     """One of three servers has crashed, possibly just now. If another one was removed, every majority would need it."""
-    c = led()
+    c = elected_cluster()
     c.crash(3, links_break=links_break)
     c.advance(since_ms)
     ask(c, remove=[2])
@@ -811,7 +811,7 @@ def test_change_that_loses_quorum_is_refused(since_ms: int, links_break: bool) -
 @pytest.mark.parametrize("links_break", [True, False])
 def test_new_leader_refuses_change_that_loses_quorum(links_break: bool) -> None:
     """The request arrives right after the election, when only the voters of the new leader have responded."""
-    c = led()
+    c = elected_cluster()
     c.crash(1, links_break=links_break)
     c.messages.clear()
     leader = c.until_leader(within_ms=10_000)
@@ -826,7 +826,7 @@ def test_new_leader_refuses_change_that_loses_quorum(links_break: bool) -> None:
 
 def test_timed_out_change_can_be_retried() -> None:
     """The leader cancels the change after an election timeout, but accepts a new request for it."""
-    c = led()
+    c = elected_cluster()
     c.partition({1, 2}, {3})
     ask(c, remove=[2])
     c.advance(SETTINGS.election_min_s * 1_000 + 200)
@@ -840,7 +840,7 @@ def test_timed_out_change_can_be_retried() -> None:
 
 def test_an_acknowledgement_of_an_earlier_term_ends_no_round() -> None:
     """A delayed acknowledgement proves nothing about the entries that this leader has sent."""
-    c = led(joiners=1)
+    c = elected_cluster(joiners=1)
     behind(c, 4)
     target = c.leader(1).catching_up[4].target_index
     c.receive(1, 4, AppendAccepted(c.nodes[1].current_term - 1, 1, target, 0))
@@ -863,7 +863,7 @@ def test_queued_change_blocks_next_change() -> None:
 
 def test_abandoned_change_still_times_out() -> None:
     """The leader and the client of the change are gone. The next leader continues the change, but the new node never responds."""
-    c = led(size=4, joiners=1)
+    c = elected_cluster(size=4, joiners=1)
     c.crash(5)
     ask(c, [wanted(5)])
     c.deliver()
@@ -878,7 +878,7 @@ def test_abandoned_change_still_times_out() -> None:
 
 def test_6_removed_leader_steps_down_after_aborted_transfer() -> None:
     """The target of the transfer lacks entries, and the removal is committed without it."""
-    c = led(size=4)
+    c = elected_cluster(size=4)
     c.partition({1, 3, 4}, {2})
     ask(c, remove=[1])
     c.deliver(lambda e: not c.nodes[1].configuration.voters_old)
@@ -895,7 +895,7 @@ def test_6_removed_leader_steps_down_after_aborted_transfer() -> None:
 
 def test_4_2_2_a_leader_that_removed_itself_is_needed_until_that_is_committed() -> None:
     """Only the old leader holds the last configuration. The other servers lack it and cannot be elected without its vote."""
-    c = led(size=2)
+    c = elected_cluster(size=2)
     ask(c, remove=[1])
     c.deliver(lambda e: c.nodes[1].configuration.member(1) is not None)
     assert shapes(c)[-1] == (set(), {2}, {2})

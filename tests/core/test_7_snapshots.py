@@ -35,9 +35,9 @@ def test_7_snapshot_is_due_at_each_threshold() -> None:
     """The marks depend only on the log, so all servers take snapshots at the same positions and with the same summary."""
     c = cluster()
     fill(c, 8)
-    places = [[(at.index, at.term) for at in c.found(id, fx.SnapshotDue)] for id in (1, 2, 3)]
-    assert places[0] == places[1] == places[2]
-    assert len(places[0]) == 3
+    positions = [[(at.index, at.term) for at in c.found(id, fx.SnapshotDue)] for id in (1, 2, 3)]
+    assert positions[0] == positions[1] == positions[2]
+    assert len(positions[0]) == 3
     summaries = {at.summary.encode() for id in (1, 2, 3) for at in c.found(id, fx.SnapshotDue)}
     assert len(summaries) == 3
 
@@ -277,7 +277,7 @@ def test_7_snapshot_is_offered_once_despite_appends(
     offers = 0
     for _ in range(50):
         c.propose(1, b"x")
-        offers += len(c.under_way(InstallSnapshot, 3))
+        offers += len(c.in_flight(InstallSnapshot, 3))
         c.deliver()
     assert offers == 0, "it fetches the one that it was offered before"
     c.fetch(3)
@@ -294,9 +294,9 @@ def test_7_the_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
     c = left_behind()
     c.deliver()
     wanted = c.found(3, fx.Fetch)[-1].snapshot
-    patience_ms = PATIENCE_TIMEOUTS * c.settings.election_max_s * 1_000
+    timeout_ms = PATIENCE_TIMEOUTS * c.settings.election_max_s * 1_000
     for n in range(4):
-        c.advance(patience_ms / 2)
+        c.advance(timeout_ms / 2)
         call = RequestChunk(n, wanted, 0, 100)
         assert c.step(1, ev.ChunkAsked(3, call)) == [fx.SendChunk(3, call)]
         fill(c)
@@ -329,7 +329,7 @@ def test_7_a_probe_before_the_log_becomes_an_offer() -> None:
     progress.probe(1)
     progress.phase = "probed"
     c.advance(c.settings.heartbeat_s * 1_000, deliver=False)
-    assert c.under_way(InstallSnapshot, 3)
+    assert c.in_flight(InstallSnapshot, 3)
 
 
 def test_7_idle_follower_is_offered_newer_snapshot() -> None:
@@ -366,9 +366,9 @@ def test_7_already_committed_snapshot_is_acknowledged() -> None:
     c.propose(1, PAYLOAD)
     c.drop(lambda e: not (isinstance(e.message, AppendEntries) and e.to == 2))
     c.deliver(lambda e: e.to == 2)
-    for place in (index - 1, index, index + 1):
-        call = InstallSnapshot(term, 1, Snapshot(place, term, 10, b"d"))
-        assert sent(c.receive(2, 1, call)) == [(1, AppendAccepted(term, 1, place, 0))]
+    for position in (index - 1, index, index + 1):
+        call = InstallSnapshot(term, 1, Snapshot(position, term, 10, b"d"))
+        assert sent(c.receive(2, 1, call)) == [(1, AppendAccepted(term, 1, position, 0))]
     assert c.nodes[2].commit_index == index
 
 
@@ -519,7 +519,7 @@ def test_7_retry_across_snapshot_returns_original_index() -> None:
     c = cluster()
     c.crash(3)
     c.propose(1, PAYLOAD, session=7, sequence=1)
-    place = c.found(1, fx.Append)[-1]
+    position = c.found(1, fx.Append)[-1]
     for _ in range(2):
         fill(c)
         c.take_snapshot(1)
@@ -531,7 +531,7 @@ def test_7_retry_across_snapshot_returns_original_index() -> None:
     c.deliver()
     effects = c.propose(3, PAYLOAD, session=7, sequence=1)
     answer = chosen(effects, fx.Append)[0]
-    assert (answer.first_index, answer.last_index) == (place.first_index, place.last_index)
+    assert (answer.first_index, answer.last_index) == (position.first_index, position.last_index)
     assert not chosen(effects, fx.Persist)
 
 

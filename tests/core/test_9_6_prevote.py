@@ -125,7 +125,7 @@ def test_9_6_pre_vote_is_resent_after_reconnect() -> None:
     c.tick(1)
     c.disconnect(1, 2)
     c.connect(1, 2)
-    assert [e.message for e in c.under_way(RequestPreVote, to=2)] == [RequestPreVote(1, 1, 0, 0)]
+    assert [e.message for e in c.in_flight(RequestPreVote, to=2)] == [RequestPreVote(1, 1, 0, 0)]
 
 
 def test_prevote_deadlock() -> None:

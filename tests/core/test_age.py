@@ -16,7 +16,7 @@ from .cluster import APART_NS, MS, Cluster, sent
 S = 1_000 * MS
 
 
-def led(size: int = 3) -> Cluster:
+def elected_cluster(size: int = 3) -> Cluster:
     """Return a cluster that server 1 leads, without messages in transit."""
     c = Cluster(size, is_founded=True)
     c.elect(1)
@@ -34,7 +34,7 @@ def test_age_advances_only_within_a_term() -> None:
     An entry without a time changes nothing, and a time that goes back does not change the age, now or later.
     """
     clock = LogClock()
-    told = [
+    reported = [
         (1, 100),
         (1, 150),
         (1, 0),
@@ -46,13 +46,13 @@ def test_age_advances_only_within_a_term() -> None:
         (3, 7),
         (3, 10**15),
     ]
-    ages = [clock.advance(term, time_ns) for term, time_ns in told]
+    ages = [clock.advance(term, time_ns) for term, time_ns in reported]
     assert ages == [0, 50, 50, 50, 50, 60, 60, 60, 60, 60 + 10**15 - 7]
 
 
 def test_leader_timestamps_never_jump() -> None:
     """Each of its entries has a time. The difference between two is the elapsed time, even if the wall clock was set back."""
-    c = led()
+    c = elected_cluster()
     first = c.log(1)[-1]
     assert first.leader_time_ns == c.wall_ns(1) - c.now + c.leader(1).heartbeat_ns - c.settings.heartbeat_ns
     start = c.now
@@ -74,7 +74,7 @@ def test_new_leader_clock_skew_adds_no_age() -> None:
 
     All servers agree, also one that reads its log again.
     """
-    c = led()
+    c = elected_cluster()
     c.now += 10 * S
     c.propose(1, b"x")
     c.deliver()
@@ -96,7 +96,7 @@ def test_idle_log_ages() -> None:
 
     Other servers append none.
     """
-    c = led()
+    c = elected_cluster()
     start = c.now
     for id in c.nodes:
         c.now += S
@@ -118,7 +118,7 @@ def test_first_entry_of_new_leader_is_noop() -> None:
 
 def test_age_is_frozen_during_transfer() -> None:
     """The target of the transfer holds the whole log, and a new entry would change that."""
-    c = led()
+    c = elected_cluster()
     c.drop()
     c.step(1, ev.TransferRequested(c.key(), 2))
     assert c.leader(1).is_leaving
@@ -128,7 +128,7 @@ def test_age_is_frozen_during_transfer() -> None:
 
 def test_leader_computes_current_age() -> None:
     """It is the age that the log would have after an append now. Then the leader appends, and the log has this age."""
-    c = led()
+    c = elected_cluster()
     c.now += 3 * S
     expected = c.nodes[1].log_age_ns(c.now)
     assert expected is not None

@@ -29,7 +29,7 @@ def commit_index(c: Cluster, id: int = 1) -> int:
 
 
 @pytest.fixture
-def led() -> Cluster:
+def elected_cluster() -> Cluster:
     """Return a cluster of three that server 1 leads. All servers know the commit index."""
     c = Cluster(3, is_founded=True)
     c.elect(1)
@@ -39,7 +39,7 @@ def led() -> Cluster:
 
 def reports(c: Cluster, to: int) -> list[int]:
     """Return the commit indexes in the messages without entries to a server."""
-    calls = [envelope.message for envelope in c.under_way(AppendEntries, to)]
+    calls = [envelope.message for envelope in c.in_flight(AppendEntries, to)]
     return [call.leader_commit for call in calls if isinstance(call, AppendEntries) and not call.batches]
 
 
@@ -91,8 +91,8 @@ def test_entry_arriving_after_commit_notice_is_committed() -> None:
 # -- because a client waits
 
 
-def test_commits_are_pushed_only_to_waiting_followers(led: Cluster) -> None:
-    c = led
+def test_commits_are_pushed_only_to_waiting_followers(elected_cluster: Cluster) -> None:
+    c = elected_cluster
     c.step(2, ev.CommitAwaited())
     c.advance(200)
     c.propose(1, b"x")
@@ -101,12 +101,12 @@ def test_commits_are_pushed_only_to_waiting_followers(led: Cluster) -> None:
     assert reports(c, 3) == []
 
 
-def test_new_waiter_learns_of_in_flight_commit(led: Cluster) -> None:
+def test_new_waiter_learns_of_in_flight_commit(elected_cluster: Cluster) -> None:
     """The follower has already sent its acknowledgement.
 
     It requests the commit index now and does not wait for the next message.
     """
-    c = led
+    c = elected_cluster
     c.propose(1, b"x")
     c.deliver()
     assert (commit_index(c, 1), commit_index(c, 2)) == (2, 1)
@@ -115,15 +115,15 @@ def test_new_waiter_learns_of_in_flight_commit(led: Cluster) -> None:
     assert commit_index(c, 2) == 2
 
 
-def test_commit_notices_stop_after_waiting_ends(led: Cluster) -> None:
-    c = led
+def test_commit_notices_stop_after_waiting_ends(elected_cluster: Cluster) -> None:
+    c = elected_cluster
     c.step(2, ev.CommitAwaited())
     c.advance(200)
-    told = []
+    notified = []
     for number in range(20):
         c.propose(1, b"%d" % number)
         c.deliver(lambda e: not (isinstance(e.message, AppendEntries) and not e.message.batches))
-        told.append(len(reports(c, 2)))
+        notified.append(len(reports(c, 2)))
         c.deliver()
-    assert told[0] == 1
-    assert told[-1] == 0
+    assert notified[0] == 1
+    assert notified[-1] == 0

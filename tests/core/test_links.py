@@ -23,7 +23,7 @@ SETTINGS = Settings()
 DELAY_NS = SETTINGS.failover_delay_ns
 
 
-def led() -> Cluster:
+def elected_cluster() -> Cluster:
     """Return a cluster of three that server 1 leads. All servers have just received a heartbeat."""
     c = Cluster(is_founded=True)
     c.elect(1)
@@ -60,7 +60,7 @@ def test_lost_leader_link_starts_early_pre_vote() -> None:
 
 def test_lost_follower_link_changes_nothing() -> None:
     """The cases are a link between followers and a link of the leader."""
-    c = led()
+    c = elected_cluster()
     deadline = c.nodes[2].deadline()
     assert c.step(2, ev.LinkLost(3)) == []
     assert c.nodes[2].deadline() == deadline
@@ -70,7 +70,7 @@ def test_lost_follower_link_changes_nothing() -> None:
 
 def test_connected_voter_refuses_early_pre_vote() -> None:
     """One link is reset while leader and voters are alive. The follower keeps requesting pre-votes, and all servers refuse."""
-    c = led()
+    c = elected_cluster()
     c.cut = {(1, 2), (2, 1)}
     c.disconnect(1, 2)
     c.advance(20_000)
@@ -80,7 +80,7 @@ def test_connected_voter_refuses_early_pre_vote() -> None:
 
 def test_pre_vote_is_retried_while_link_is_down() -> None:
     """The interval is 30 to 60 ms, which leaves time for a response."""
-    c = led()
+    c = elected_cluster()
     c.cut = {(1, 2), (2, 1)}
     c.disconnect(1, 2)
     c.tick(2)
@@ -94,7 +94,7 @@ def test_pre_vote_is_retried_while_link_is_down() -> None:
 
 def test_leader_message_cancels_early_election() -> None:
     """The message may arrive over any link. The follower then waits for an election timeout again."""
-    c = led()
+    c = elected_cluster()
     c.step(2, ev.LinkLost(1))
     c.receive(2, 1, AppendEntries(1, 1, 0, 0, 0, 9))
     role = c.nodes[2].role
@@ -108,7 +108,7 @@ def test_leader_reconnect_cancels_early_election() -> None:
 
     After it, the server retries at the interval of any pre-candidate.
     """
-    c = led()
+    c = elected_cluster()
     c.step(2, ev.LinkLost(1))
     c.step(2, ev.LinkUp(1, store_id(1)))
     assert c.role(2) == "follower"
@@ -125,7 +125,7 @@ def test_leader_reconnect_cancels_early_election() -> None:
 
 def test_other_reconnect_keeps_early_election() -> None:
     """Only the leader's link counts."""
-    c = led()
+    c = elected_cluster()
     c.step(2, ev.LinkLost(1))
     deadline = c.nodes[2].deadline()
     c.step(2, ev.LinkUp(3, store_id(3)))
@@ -142,7 +142,7 @@ def test_higher_term_rejection_is_retried_early() -> None:
 
     The follower adopts that term and retries without a timeout.
     """
-    c = led()
+    c = elected_cluster()
     c.step(2, ev.LinkLost(1))
     c.tick(2)
     c.receive(2, 3, PreVoteRejected(5, None, 2))
@@ -167,7 +167,7 @@ def test_a_split_vote_is_retried_soon() -> None:
 
 def test_late_rejections_are_ignored() -> None:
     """The refusals reach a follower and a candidate of a later term."""
-    c = led()
+    c = elected_cluster()
     deadline = c.nodes[2].deadline()
     assert c.receive(2, 3, VoteRejected(1, None)) == []
     assert c.nodes[2].deadline() == deadline
@@ -175,11 +175,11 @@ def test_late_rejections_are_ignored() -> None:
 
 def test_replication_pauses_until_reconnect() -> None:
     """After LinkUp the leader finds out which entries the follower has, because messages in transit may be lost."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.disconnect(1, 2)
     c.propose(1, b"y")
-    assert c.under_way(AppendEntries, to=2) == []
+    assert c.in_flight(AppendEntries, to=2) == []
     c.connect(1, 2)
     assert c.leader(1).progress[2].phase != "stream"
     c.deliver()
@@ -197,7 +197,7 @@ def test_probing_resumes_after_reconnect() -> None:
     c.disconnect(1, 3)
     c.connect(1, 3)
     assert c.leader(1).progress[3].next_index == before
-    (envelope,) = c.under_way(AppendEntries, to=3)
+    (envelope,) = c.in_flight(AppendEntries, to=3)
     assert isinstance(envelope.message, AppendEntries)
     assert envelope.message.prev_log_index == before - 1
     c.deliver()
@@ -206,7 +206,7 @@ def test_probing_resumes_after_reconnect() -> None:
 
 def test_pre_candidate_reports_no_leader() -> None:
     """While it requests pre-votes, a server reports no leader."""
-    c = led()
+    c = elected_cluster()
     c.step(2, ev.LinkLost(1))
     assert c.nodes[2].leader_id == 1
     c.tick(2)

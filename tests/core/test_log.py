@@ -104,17 +104,17 @@ def test_log_matches_list_model(
     """The reference is a plain list of batches. For batches that are no longer in memory the log returns None."""
     monkeypatch.setattr(log_module, "TAIL_BYTES_MAX", 400)
     for seed in range(50):
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         log, model, term = log_of([]), list[Batch](), 1
         for _ in range(100):
-            if chance.random() < 0.15 and model:
-                model = model[: chance.randrange(len(model))]
+            if rng.random() < 0.15 and model:
+                model = model[: rng.randrange(len(model))]
                 log.truncate_after(model[-1].last_index if model else 0)
             else:
-                term += chance.random() < 0.2
-                model.append(entry(log.last_index + 1, term, *[b"x"] * chance.randint(1, 3)))
+                term += rng.random() < 0.2
+                model.append(entry(log.last_index + 1, term, *[b"x"] * rng.randint(1, 3)))
                 log.append(model[-1])
-            if chance.random() < 0.3:
+            if rng.random() < 0.3:
                 log.durable_index = log.last_index
                 log.trim()
                 assert log.tail_bytes <= 800

@@ -13,7 +13,7 @@ from .cluster import Cluster
 from .snapshots import left_behind
 
 
-def led(*versions: int, joiners: int = 0) -> Cluster:
+def elected_cluster(*versions: int, joiners: int = 0) -> Cluster:
     """Return a new cluster that server 1 leads.
 
     The arguments are the versions of the servers' state machines, the joiners' last.
@@ -35,7 +35,7 @@ def test_initial_version_follows_connected_members() -> None:
 
 def test_version_activates_when_all_members_support_it() -> None:
     """The change takes one entry, and each batch from there on contains the new version."""
-    c = led(1, 1, 1)
+    c = elected_cluster(1, 1, 1)
     upgraded(c, 2, 3)
     assert in_force(c) == {1}
     upgraded(c, 1)
@@ -51,7 +51,7 @@ def test_version_activates_when_all_members_support_it() -> None:
 
 def test_unreachable_member_blocks_activation() -> None:
     """The version that a server reported before its link broke no longer counts."""
-    c = led(1, 1, 1)
+    c = elected_cluster(1, 1, 1)
     upgraded(c, 1, 2)
     c.elect(1)
     c.crash(2)
@@ -67,7 +67,7 @@ def test_unreachable_member_blocks_activation() -> None:
 
 def test_learner_blocks_activation() -> None:
     """A learner applies the same log."""
-    c = led(1, 1, 1, 1, joiners=1)
+    c = elected_cluster(1, 1, 1, 1, joiners=1)
     ask(c, [wanted(4, voter=False)])
     c.advance(300)
     upgraded(c, 1, 2, 3)
@@ -77,7 +77,7 @@ def test_learner_blocks_activation() -> None:
 
 
 def test_removing_last_old_member_activates_version() -> None:
-    c = led(1, 1, 1, 1)
+    c = elected_cluster(1, 1, 1, 1)
     upgraded(c, 2, 3, 4)
     if c.leaders() == [1]:
         c.elect(2)
@@ -90,7 +90,7 @@ def test_removing_last_old_member_activates_version() -> None:
 
 def test_version_never_decreases() -> None:
     """It stays the same when a new leader reaches no server that supports it, and after a restart."""
-    c = led(2, 2, 2)
+    c = elected_cluster(2, 2, 2)
     c.crash(1)
     leader = c.until_leader(within_ms=2_000)
     c.advance(300)
@@ -102,7 +102,7 @@ def test_version_never_decreases() -> None:
 
 def test_uncommitted_activation_is_reverted() -> None:
     """Only the log of a deposed leader contained the entry that raised the version."""
-    c = led(1, 1, 1)
+    c = elected_cluster(1, 1, 1)
     for id in (2, 3, 1):
         c.crash(id)
         c.machine_versions[id] = 2
@@ -127,7 +127,7 @@ def test_uncommitted_activation_is_reverted() -> None:
 
 def test_old_member_rejects_newer_entries() -> None:
     """The server stops, its error contains the remedy, and its state does not change."""
-    c = led(2, 2, 2)
+    c = elected_cluster(2, 2, 2)
     c.crash(3)
     c.propose(1, b"x")
     c.deliver()

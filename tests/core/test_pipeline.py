@@ -21,7 +21,7 @@ from .cluster import MS, Cluster, entry, terms
 WINDOW = Settings().in_flight_limit_bytes
 
 
-def led(**changed: object) -> Cluster:
+def elected_cluster(**changed: object) -> Cluster:
     c = Cluster(is_founded=True, settings=replace(Settings(), **changed))  # type: ignore[arg-type]
     c.elect(1)
     return c
@@ -31,7 +31,7 @@ def data(c: Cluster, to: int) -> list[AppendEntries]:
     """Return the messages with entries that are in transit."""
     return [
         e.message
-        for e in c.under_way(AppendEntries, to)
+        for e in c.in_flight(AppendEntries, to)
         if isinstance(e.message, AppendEntries) and e.message.batches
     ]
 
@@ -93,7 +93,7 @@ def test_probing_resets_window() -> None:
 
 def test_appends_are_pipelined() -> None:
     """Ten requests cause ten messages to each follower, and none is delivered yet."""
-    c = led()
+    c = elected_cluster()
     for n in range(10):
         c.propose(1, b"%d" % n)
     assert [m.prev_log_index for m in data(c, 2)] == list(range(1, 11))
@@ -102,7 +102,7 @@ def test_appends_are_pipelined() -> None:
 def test_the_window_closes_and_opens(monkeypatch: pytest.MonkeyPatch) -> None:
     """The window is three messages. Each response lets the leader send all waiting entries in one message."""
     monkeypatch.setattr(progress_module, "IN_FLIGHT_MESSAGES_MAX", 3)
-    c = led()
+    c = elected_cluster()
     for n in range(10):
         c.propose(1, b"%d" % n)
     assert len(data(c, 2)) == 3
@@ -124,19 +124,19 @@ def test_datagram_window_is_smaller() -> None:
 
     With batches of 40 KiB, the bytes without a response exceed the setting by one batch at most.
     """
-    c = led(transport="udp")
+    c = elected_cluster(transport="udp")
     for _ in range(8):
         c.propose(1, bytes(40 << 10))
     assert len(data(c, 2)) == 4
-    under_way = sum(len(batch.data) for message in data(c, 2) for batch in message.batches)
-    assert c.settings.in_flight_limit_bytes < under_way < c.settings.in_flight_limit_bytes + (44 << 10)
+    in_flight_bytes = sum(len(batch.data) for message in data(c, 2) for batch in message.batches)
+    assert c.settings.in_flight_limit_bytes < in_flight_bytes < c.settings.in_flight_limit_bytes + (44 << 10)
     c.deliver()
     assert len(c.payloads(2)) == 8
 
 
 def test_message_size_is_limited_except_for_single_batch() -> None:
     """Of batches of 0.4 MiB, two fit into a message. A batch of 2 MiB is sent alone."""
-    c = led()
+    c = elected_cluster()
     c.disconnect(1, 2)
     for size in (4, 4, 4, 20, 4):
         c.propose(1, b"x" * (size * APPEND_BYTES_MAX // 10))
@@ -157,7 +157,7 @@ def test_message_size_is_limited_except_for_single_batch() -> None:
 
 def test_lossy_transport_retransmits() -> None:
     """With UDP, the leader sends entries again that have no response for two heartbeats."""
-    c = led(transport="udp")
+    c = elected_cluster(transport="udp")
     c.propose(1, b"x")
     c.propose(1, b"y")
     c.drop()
@@ -167,7 +167,7 @@ def test_lossy_transport_retransmits() -> None:
 
 def test_reliable_transport_does_not_retransmit() -> None:
     """With TCP, the leader waits for a slow response as long as the link is up."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.drop(lambda e: e.to == 3)
     waiting = c.drop()
@@ -194,7 +194,7 @@ def rounds_to_agree(leader_log: list[int], follower_log: list[int], term: int) -
     refused = 0
     c.advance(c.settings.heartbeat_ns / MS, deliver=False)
     c.now += 1
-    if not c.under_way(AppendEntries, to=3):
+    if not c.in_flight(AppendEntries, to=3):
         c.tick(1)
     while c.messages:
         envelope = c.messages.pop(0)
@@ -223,7 +223,7 @@ def test_5_3_hints_skip_whole_terms() -> None:
 
 def test_rejection_below_match_index_is_ignored() -> None:
     """The acknowledgement of the same entries arrived before the refusal."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.deliver()
     assert c.receive(1, 2, AppendRejected(1, 1, 2, 1, 1, c.leader(1).round)) == []
@@ -243,7 +243,7 @@ def test_rejection_of_earlier_probe_is_ignored() -> None:
 
 def test_non_member_responses_are_ignored() -> None:
     """The messages are acknowledgements, refusals, entries from storage and link events."""
-    c = led()
+    c = elected_cluster()
     assert c.receive(1, 9, AppendAccepted(1, 1, 1, 1)) == []
     assert c.receive(1, 9, AppendRejected(1, 1, 1, 0, 0, 1)) == []
     assert c.step(1, ev.EntriesRead(9, ())) == []
@@ -260,7 +260,7 @@ def far_behind(monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """
     monkeypatch.setattr(log_module, "TAIL_BYTES_MAX", 1_000)
     monkeypatch.setattr(replication, "APPEND_BYTES_MAX", 2_000)
-    c = led()
+    c = elected_cluster()
     c.disconnect(1, 3)
     for n in range(100):
         c.propose(1, b"%d" % n)
@@ -294,7 +294,7 @@ def test_replication_waits_for_storage_read(monkeypatch: pytest.MonkeyPatch) -> 
     assert data(c, 3) == []
     assert len(data(c, 2)) == 1
     c.tick(1)
-    assert len(c.under_way(AppendEntries, to=3)) == 1
+    assert len(c.in_flight(AppendEntries, to=3)) == 1
 
 
 def test_storage_read_after_link_loss_is_harmless(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -348,10 +348,10 @@ def test_heartbeat_below_log_start_has_no_previous_entry() -> None:
     c.elect(1, quietly=True)
     c.drop()
     c.tick(1)
-    beats = [e.message for e in c.under_way(AppendEntries) if not e.message.batches]  # type: ignore[union-attr]
-    places = [(m.prev_log_index, m.prev_log_term) for m in beats]  # type: ignore[union-attr]
-    assert places.count((0, 0)) == 2
-    assert set(places) == {(0, 0), (3, 1)}, (
+    beats = [e.message for e in c.in_flight(AppendEntries) if not e.message.batches]  # type: ignore[union-attr]
+    positions = [(m.prev_log_index, m.prev_log_term) for m in beats]  # type: ignore[union-attr]
+    assert positions.count((0, 0)) == 2
+    assert set(positions) == {(0, 0), (3, 1)}, (
         "and the question whether the new leader's entry fits is asked again"
     )
 
@@ -362,7 +362,7 @@ def test_entries_that_are_slow_to_arrive_are_not_sent_again() -> None:
     c.elect(1, quietly=True)
     for _ in range(20):
         c.tick(1)
-    calls = [e.message for e in c.under_way(AppendEntries) if e.to == 3]
+    calls = [e.message for e in c.in_flight(AppendEntries) if e.to == 3]
     assert sum(bool(m.batches) for m in calls) == 1  # type: ignore[union-attr]
     assert len(calls) > 20
 

@@ -26,7 +26,7 @@ def rules_of_the_next_entry(c: Cluster) -> int:
     return batch.rules
 
 
-def led(rules: dict[int, int]) -> Cluster:
+def elected_cluster(rules: dict[int, int]) -> Cluster:
     c = Cluster(3, rules=rules)
     c.elect(1)
     c.advance(150)
@@ -34,12 +34,12 @@ def led(rules: dict[int, int]) -> Cluster:
 
 
 def test_a_new_cluster_begins_with_the_rules_that_its_members_know() -> None:
-    assert {batch.rules for batch in led({1: 1, 2: 1, 3: 1}).log(1)} == {1}
-    assert {batch.rules for batch in led({1: 1, 2: 1, 3: 0}).log(1)} == {0}
+    assert {batch.rules for batch in elected_cluster({1: 1, 2: 1, 3: 1}).log(1)} == {1}
+    assert {batch.rules for batch in elected_cluster({1: 1, 2: 1, 3: 0}).log(1)} == {0}
 
 
 def test_rules_activate_when_all_members_support_them() -> None:
-    c = led({})
+    c = elected_cluster({})
     for id in (3, 2):
         restarted(c, id, rules=1)
         assert rules_of_the_next_entry(c) == 0
@@ -51,7 +51,7 @@ def test_rules_activate_when_all_members_support_them() -> None:
 
 def test_rules_stay_while_a_member_is_down() -> None:
     """A new leader that never connected to that member also keeps the rules."""
-    c = led({1: 1, 2: 1, 3: 1})
+    c = elected_cluster({1: 1, 2: 1, 3: 1})
     c.crash(1)
     c.until_leader(within_ms=2_000)
     c.advance(300)
@@ -59,7 +59,7 @@ def test_rules_stay_while_a_member_is_down() -> None:
 
 
 def test_a_member_that_is_down_is_not_expected_to_know_later_rules() -> None:
-    c = led({1: 0, 2: 0, 3: 0})
+    c = elected_cluster({1: 0, 2: 0, 3: 0})
     c.crash(3)
     restarted(c, 1, rules=1)
     restarted(c, 2, rules=1)
@@ -67,7 +67,7 @@ def test_a_member_that_is_down_is_not_expected_to_know_later_rules() -> None:
 
 
 def test_member_downgrade_lowers_rules() -> None:
-    c = led({1: 1, 2: 1, 3: 1})
+    c = elected_cluster({1: 1, 2: 1, 3: 1})
     restarted(c, 2, rules=0)
     assert rules_of_the_next_entry(c) == 0
     restarted(c, 2, rules=1)
@@ -84,7 +84,7 @@ def test_a_learner_must_know_the_rules() -> None:
 
 def test_summary_has_rules_of_last_batch() -> None:
     """This also applies after a truncation, and to a summary decoded from a footer or a snapshot."""
-    summary = LogSummary(led({}).nodes[1].configuration)
+    summary = LogSummary(elected_cluster({}).nodes[1].configuration)
     for index, rules in ((1, 0), (2, 1), (3, 0)):
         summary.append(Batch.build(Kind.NOOP, 1, index, 1, join_payloads([b""]), rules=rules))
         assert (summary.rules, summary.copy().rules) == (rules, rules)

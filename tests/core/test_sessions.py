@@ -14,7 +14,7 @@ from totora.core.summary import session_number
 from .cluster import Cluster, chosen
 
 
-def led(size: int = 3) -> Cluster:
+def elected_cluster(size: int = 3) -> Cluster:
     c = Cluster(size, is_founded=True)
     c.elect(1)
     return c
@@ -26,14 +26,14 @@ def answers(effects: list[fx.Effect]) -> list[fx.Effect]:
 
 def test_proposal_returns_index() -> None:
     """A request with two entries becomes one batch with two indexes and one term. The response means appended, not committed."""
-    c = led()
+    c = elected_cluster()
     assert answers(c.propose(1, b"x", b"y", key=("k", 1))) == [fx.Append(("k", 1), 2, 3, 1)]
     assert c.nodes[1].commit_index == 1
 
 
 def test_only_a_leader_takes_proposals() -> None:
     """A follower and a candidate refuse, and their state does not change."""
-    c = led()
+    c = elected_cluster()
     assert c.propose(2, b"x", key=("k", 1)) == [Refused(("k", 1), "not_leader")]
     c.now += c.settings.election_max_ns
     c.tick(2)
@@ -42,7 +42,7 @@ def test_only_a_leader_takes_proposals() -> None:
 
 def test_no_deduplication_without_session() -> None:
     """Session 0 means no session: the same bytes twice are two entries."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.propose(1, b"x")
     assert c.payloads(1) == [b"x", b"x"]
@@ -53,7 +53,7 @@ def test_duplicate_returns_original_index() -> None:
 
     The response contains the position of the entries and the key of the retry.
     """
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x", b"y", session=7, sequence=1)
     c.propose(1, b"z", session=7, sequence=3)
     for number in (1, 2):
@@ -66,14 +66,14 @@ def test_duplicate_returns_original_index() -> None:
 
 def test_partial_duplicate_returns_its_own_index() -> None:
     """The retry contains only the second entry of a batch."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x", b"y", session=7, sequence=1)
     assert c.propose(1, b"y", session=7, sequence=2, key=("k", 1)) == [fx.Append(("k", 1), 3, 3, 1)]
 
 
 def test_duplicate_spanning_batches_is_refused() -> None:
     """Sequence numbers 2 and 3 are in two batches, so no client sent them as one request."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x", b"y", session=7, sequence=1)
     c.propose(1, b"z", session=7, sequence=3)
     assert c.propose(1, b"y", b"z", session=7, sequence=2, key=("k", 1)) == [Refused(("k", 1), "expired")]
@@ -81,7 +81,7 @@ def test_duplicate_spanning_batches_is_refused() -> None:
 
 def test_gap_is_refused_with_expected_sequence() -> None:
     """An earlier request has not arrived. If the leader appended this one now, the order would be wrong."""
-    c = led()
+    c = elected_cluster()
     assert c.propose(1, b"b", session=7, sequence=2, key=("k", 1)) == [Refused(("k", 1), "gap", 1)]
     c.propose(1, b"a", session=7, sequence=1)
     assert c.propose(1, b"c", session=7, sequence=3, key=("k", 2)) == [Refused(("k", 2), "gap", 2)]
@@ -94,7 +94,7 @@ def test_session_table_survives_leader_change() -> None:
 
     The retry to the next leader gets the position, whichever leader appended the entry.
     """
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x", session=7, sequence=1)
     c.deliver()
     c.crash(1)
@@ -105,7 +105,7 @@ def test_session_table_survives_leader_change() -> None:
 
 def test_the_table_is_rolled_back_with_the_log() -> None:
     """The entry was truncated before it was committed. The leader appends the retry once."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x", session=7, sequence=1)
     c.deliver()
     c.partition([1], [2, 3])
@@ -122,7 +122,7 @@ def test_the_table_is_rolled_back_with_the_log() -> None:
 
 def test_fully_truncated_session_is_new_again() -> None:
     """The first request of the session never took effect, so the client may send it again."""
-    c = led()
+    c = elected_cluster()
     c.partition([1], [2, 3])
     c.propose(1, b"x", session=7, sequence=1)
     c.elect(2)
@@ -141,7 +141,7 @@ def test_truncating_retained_history_keeps_session(
     Then the sixth is expected, and a delayed duplicate of the first is not appended again.
     """
     monkeypatch.setattr(summary, "RUNS_MAX", 5)
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"1", session=7, sequence=1)
     c.deliver()
     c.partition([1], [2, 3])
@@ -159,7 +159,7 @@ def test_truncating_retained_history_keeps_session(
 
 def test_retry_beyond_retained_history_is_expired() -> None:
     """The table remembers 64 appends of each session. An older append is indistinguishable from a lost one."""
-    c = led()
+    c = elected_cluster()
     for sequence in range(1, summary.RUNS_MAX + 2):
         c.propose(1, b"x", session=7, sequence=sequence)
     assert c.propose(1, b"x", session=7, sequence=1, key=("k", 1)) == [Refused(("k", 1), "expired")]
@@ -169,7 +169,7 @@ def test_retry_beyond_retained_history_is_expired() -> None:
 
 def test_newer_session_replaces_older() -> None:
     """Later requests of the old session are refused, even with the next sequence number. Sessions of other clients continue."""
-    c = led()
+    c = elected_cluster()
     first, second = session_number(7, 0), session_number(7, 1)
     c.propose(1, b"x", session=first, sequence=1)
     c.propose(1, b"o", session=8, sequence=1)
@@ -188,7 +188,7 @@ def test_a_forgotten_session_cannot_be_opened_again(monkeypatch: pytest.MonkeyPa
     accepted.
     """
     monkeypatch.setattr(summary, "SESSIONS_MAX", 3)
-    c = led()
+    c = elected_cluster()
     for session in (1, 2, 3):
         c.propose(1, b"%d" % session, session=session, sequence=1, opened_at=1)
     c.propose(1, b"1", session=1, sequence=2, opened_at=1)
@@ -208,7 +208,7 @@ def test_a_forgotten_session_cannot_be_opened_again(monkeypatch: pytest.MonkeyPa
 def test_overload_is_temporary(monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader accepts a limited number of uncommitted entries. It accepts more as soon as entries are committed."""
     monkeypatch.setattr(proposals, "UNCOMMITTED_BYTES_MAX", 500)
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x" * 300)
     assert c.propose(1, b"y" * 300, key=("k", 1)) == [Refused(("k", 1), "overloaded")]
     c.deliver()
@@ -222,7 +222,7 @@ def test_overload_is_temporary(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_condition_refers_to_last_user_entry() -> None:
     """A no-op or a configuration after it does not count. Without a user entry the condition is (0, 0)."""
-    c = led()
+    c = elected_cluster()
     assert len(chosen(c.propose(1, b"x", condition=(0, 0)), fx.Append)) == 1
     c.deliver()
     c.elect(2)
@@ -238,7 +238,7 @@ def test_mismatch_is_reported_only_when_confirmed() -> None:
 
     The response waits until the entry is committed and leadership is confirmed.
     """
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     assert answers(c.propose(1, b"y", condition=(0, 0), key=("k", 1))) == []
     c.deliver(lambda e: isinstance(e.message, AppendEntries) and not e.message.batches)
@@ -251,7 +251,7 @@ def test_mismatch_is_reported_only_when_confirmed() -> None:
 
 def test_a_mismatch_with_a_committed_entry_still_waits_for_leadership() -> None:
     """Another leader may have appended entries since then. A disconnected leader must not report the last entry."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.deliver()
     c.partition([1], [2, 3])
@@ -269,7 +269,7 @@ def test_unconfirmed_mismatch_returns_not_leader() -> None:
 
     The response contains only the loss of leadership.
     """
-    c = led()
+    c = elected_cluster()
     c.partition([1], [2, 3])
     c.propose(1, b"x")
     c.propose(1, b"y", condition=(0, 0), key=("k", 1))
@@ -279,7 +279,7 @@ def test_unconfirmed_mismatch_returns_not_leader() -> None:
 
 def test_uncommitted_mismatch_returns_not_leader() -> None:
     """Leadership is confirmed but the entry is not committed when the leader steps down. The client gets not_leader once."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.drop()
     c.propose(1, b"y", condition=(0, 0), key=("k", 1))
@@ -292,7 +292,7 @@ def test_uncommitted_mismatch_returns_not_leader() -> None:
 
 def test_a_failed_condition_leaves_the_sequence_number_free() -> None:
     """Nothing was appended, so the next request uses the same number."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x", session=7, sequence=1)
     c.propose(1, b"y", session=7, sequence=2, condition=(0, 0), key=("k", 1))
     c.deliver()
@@ -303,7 +303,7 @@ def test_a_failed_condition_leaves_the_sequence_number_free() -> None:
 
 def test_conditional_append_is_deduplicated() -> None:
     """A retry would violate its own condition. The response contains the position of its entry instead."""
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x", session=7, sequence=1, condition=(0, 0))
     effects = c.propose(1, b"x", session=7, sequence=1, condition=(0, 0), key=("k", 1))
     assert effects == [fx.Append(("k", 1), 2, 2, 1)]
@@ -315,7 +315,7 @@ def test_pending_conditions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None
     The limit for reads also applies to failed conditions that wait.
     """
     monkeypatch.setattr(reads, "READS_WAITING_MAX", 3)
-    c = led()
+    c = elected_cluster()
     c.propose(1, b"x")
     c.drop()
     for number in range(1, 6):

@@ -38,21 +38,21 @@ def seen(summary: LogSummary) -> object:
     )
 
 
-def random_log(chance: random.Random, length: int) -> list[Batch]:
+def random_log(rng: random.Random, length: int) -> list[Batch]:
     log: list[Batch] = []
     next_sequence: dict[int, int] = {}
     for number in range(length):
         index = log[-1].last_index + 1 if log else 1
         term = 1 + number // 5
-        kind = chance.random()
+        kind = rng.random()
         if kind < 0.1:
             log.append(noop(index, term))
         elif kind < 0.2:
             members = (Member(1, "h", number),)
             log.append(configuration_entry(index, term, Configuration(members, frozenset({1}))))
         else:
-            session = chance.randrange(5)
-            payloads = [b"x"] * chance.randint(1, 3)
+            session = rng.randrange(5)
+            payloads = [b"x"] * rng.randint(1, 3)
             sequence = next_sequence.get(session, 1)
             next_sequence[session] = sequence + len(payloads)
             numbered = {"session": session, "sequence": sequence} if session else {}
@@ -66,10 +66,10 @@ def test_truncation_equals_recomputation() -> None:
     The summary is the same as without the removed entries, also for sessions with more than 64 appends.
     """
     for seed in range(100):
-        chance = random.Random(seed)
-        log = random_log(chance, 40 if seed % 4 else 5 * RUNS_MAX)
-        keep = chance.randrange(len(log))
-        settled = log[chance.randrange(keep + 1)].last_index if keep else 0
+        rng = random.Random(seed)
+        log = random_log(rng, 40 if seed % 4 else 5 * RUNS_MAX)
+        keep = rng.randrange(len(log))
+        settled = log[rng.randrange(keep + 1)].last_index if keep else 0
         summary = fold(log)
         summary.settle(min(settled, log[keep - 1].last_index) if keep else 0)
         summary.truncate_after(log[keep - 1].last_index if keep else 0)
@@ -93,14 +93,14 @@ def forgetful(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(summary_module, "SESSIONS_MAX", 4)
 
 
-def aged_log(chance: random.Random, length: int) -> list[Batch]:
+def aged_log(rng: random.Random, length: int) -> list[Batch]:
     """Return entries of many sessions, with pauses in which some sessions expire."""
     log: list[Batch] = []
     next_sequence: dict[int, int] = {}
     time_ns = 0
     for index in range(1, length + 1):
-        time_ns += chance.choice((0, 1, 5, 15)) * S
-        session = chance.randrange(8)
+        time_ns += rng.choice((0, 1, 5, 15)) * S
+        session = rng.randrange(8)
         sequence = next_sequence[session] = next_sequence.get(session, 0) + 1
         body = join_payloads([b"x"])
         numbered = {"session": session, "sequence": sequence} if session else {}
@@ -112,9 +112,9 @@ def aged_log(chance: random.Random, length: int) -> list[Batch]:
 def test_truncation_restores_evicted_sessions() -> None:
     """Therefore equal logs have equal bytes after any truncation, also after further appends."""
     for seed in range(200):
-        chance = random.Random(seed)
-        log = aged_log(chance, 30)
-        keep = chance.randrange(1, len(log))
+        rng = random.Random(seed)
+        log = aged_log(rng, 30)
+        keep = rng.randrange(1, len(log))
         summary, expected = fold(log), fold(log[:keep])
         summary.truncate_after(keep)
         assert summary.encode() == expected.encode(), seed

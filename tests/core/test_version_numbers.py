@@ -26,7 +26,7 @@ def test_program_and_rules_are_compared_separately() -> None:
     assert (program_of(library), library_of(library)) == (2, 2)
 
 
-def led(*rules: int) -> Cluster:
+def elected_cluster(*rules: int) -> Cluster:
     c = Cluster(len(rules), machine_versions={1: 2, 2: 2, 3: 2}, rules=dict(enumerate(rules, start=1)))
     c.elect(1)
     c.advance(150)
@@ -35,11 +35,11 @@ def led(*rules: int) -> Cluster:
 
 def test_rules_become_mandatory_once_used_and_supported() -> None:
     """It is not enough that all members support the rules: until a state needs them, a member may return to an older release."""
-    c = led(2, 2, 1)
+    c = elected_cluster(2, 2, 1)
     c.step(1, ev.AgeRequested(b"", NEEDS_2))
     c.advance(300)
     assert in_force(c) == {2}
-    c = led(2, 2, 2)
+    c = elected_cluster(2, 2, 2)
     assert in_force(c) == {2}
     c.step(1, ev.AgeRequested(b"", NEEDS_2))
     c.advance(300)
@@ -49,7 +49,7 @@ def test_rules_become_mandatory_once_used_and_supported() -> None:
 
 
 def test_old_member_stops_on_unsupported_rules() -> None:
-    c = led(2, 2, 2)
+    c = elected_cluster(2, 2, 2)
     c.step(1, ev.AgeRequested(b"", NEEDS_2))
     c.advance(300)
     c.crash(3)

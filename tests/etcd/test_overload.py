@@ -167,8 +167,8 @@ async def until_served(process, address):
 @pytest.mark.parametrize("port", LOADS)
 def test_node_survives_a_random_mix(port, node):
     process, ports = node
-    chance, loads = random.Random(int(os.environ.get("MIX_SEED", "1"))), LOADS[port]
-    mix = chance.sample(loads, len(loads)) + chance.choices(loads, k=int(os.environ.get("MIX_STEPS", "0")))
+    rng, loads = random.Random(int(os.environ.get("MIX_SEED", "1"))), LOADS[port]
+    mix = rng.sample(loads, len(loads)) + rng.choices(loads, k=int(os.environ.get("MIX_STEPS", "0")))
 
     async def scenario():
         await until_served(process, ports["etcd"])

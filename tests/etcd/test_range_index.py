@@ -18,15 +18,15 @@ def test_a_key_has_the_items_whose_ranges_contain_it(
     seed: int, entries_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(range_index, "ENTRIES_MAX", entries_max)
-    chance, index = random.Random(seed), RangeIndex[int]()
+    rng, index = random.Random(seed), RangeIndex[int]()
     ranges: dict[int, tuple[bytes, bytes]] = {}
     for item in range(200):
-        if ranges and chance.random() < 0.5:
-            removed = chance.choice(list(ranges))
+        if ranges and rng.random() < 0.5:
+            removed = rng.choice(list(ranges))
             index.remove(removed)
             del ranges[removed]
         else:
-            ranges[item] = chance.choice(KEYS), chance.choice([NO_END, *KEYS[1:]])
+            ranges[item] = rng.choice(KEYS), rng.choice([NO_END, *KEYS[1:]])
             index.add(item, *ranges[item])
         for key in KEYS:
             expected = {

@@ -136,18 +136,18 @@ def test_compaction_frees_values_that_were_just_deleted(rules):
     assert [change.key for change in store.events(revision - 1)] == [b"a"]
 
 
-def random_operation(chance):
-    key, end = bytes([chance.randrange(1, 9)]), chance.choice([b"", b"\0", b"\5"])
-    yes = chance.random() < 0.5
-    match chance.randrange(6):
+def random_operation(rng):
+    key, end = bytes([rng.randrange(1, 9)]), rng.choice([b"", b"\0", b"\5"])
+    yes = rng.random() < 0.5
+    match rng.randrange(6):
         case 0 | 1:
-            value = bytes(chance.choice([0, 10, 900]))
+            value = bytes(rng.choice([0, 10, 900]))
             return kv.RequestOp(request_put=kv.PutRequest(key, value, prev_kv=yes, ignore_value=not value))
         case 2:
             return kv.RequestOp(request_delete_range=kv.DeleteRangeRequest(key, end, yes))
         case 3:
-            return kv.RequestOp(request_txn=kv.TxnRequest(success=[random_operation(chance)]))
-    limit, order, target = chance.randrange(3), chance.randrange(3), chance.randrange(5)
+            return kv.RequestOp(request_txn=kv.TxnRequest(success=[random_operation(rng)]))
+    limit, order, target = rng.randrange(3), rng.randrange(3), rng.randrange(5)
     return kv.RequestOp(request_range=kv.RangeRequest(key, end, limit, 0, order, target, keys_only=yes))
 
 
@@ -162,9 +162,9 @@ def returned_bytes(response):
 
 
 def test_result_never_exceeds_its_reservation():
-    chance, store, repeated = random.Random(1), Store(), 0
+    rng, store, repeated = random.Random(1), Store(), 0
     for _ in range(by_level(quick=300, ci=3_000)):
-        request = encode(kv.TxnRequest(success=[random_operation(chance) for _ in range(4)]))
+        request = encode(kv.TxnRequest(success=[random_operation(rng) for _ in range(4)]))
         before, reserved = (store.latest, store.size_bytes), 0
         answer = ask(store, "txn", with_limits(request, reserved, 1 << 30))
         if answer.code == RESERVE_MORE:
@@ -178,12 +178,12 @@ def test_result_never_exceeds_its_reservation():
 
 def test_sorted_page_is_a_part_of_the_range(monkeypatch):
     monkeypatch.setattr(sorted_keys, "CHUNK_MAX", 4)
-    chance, store = random.Random(1), Store()
+    rng, store = random.Random(1), Store()
     for _ in range(300):
-        put(store, bytes([chance.randrange(1, 60)]))
-        ask(store, "delete_range", kv.DeleteRangeRequest(key=bytes([chance.randrange(1, 60)])))
-        ends, limit = (bytes([chance.randrange(60)]), bytes([chance.randrange(60)])), chance.randrange(1, 12)
-        revision = chance.choice([0, store.latest - 1])
+        put(store, bytes([rng.randrange(1, 60)]))
+        ask(store, "delete_range", kv.DeleteRangeRequest(key=bytes([rng.randrange(1, 60)])))
+        ends, limit = (bytes([rng.randrange(60)]), bytes([rng.randrange(60)])), rng.randrange(1, 12)
+        revision = rng.choice([0, store.latest - 1])
         whole = ranged(store, *ends, revision=revision).kvs
         for order, expected in (kv.SortOrder.ASCEND, whole), (kv.SortOrder.DESCEND, whole[::-1]):
             page = ranged(store, *ends, revision=revision, limit=limit, sort_order=order)

@@ -21,16 +21,16 @@ def whole_revisions(store, request):
 @pytest.mark.parametrize("limit", ["PORTION", "PORTION_BYTES"])
 @pytest.mark.parametrize("seed", range(6))
 def test_pages_contain_each_event_once(limit, seed, monkeypatch):
-    chance, store, cursor = Random(seed), Store(), watching.Cursor(b"a", b"b", 1)
+    rng, store, cursor = Random(seed), Store(), watching.Cursor(b"a", b"b", 1)
     for _ in range(6):
-        keys = [b"%c%d" % (chance.choice(b"aab"), n) for n in range(chance.randint(1, 30))]
+        keys = [b"%c%d" % (rng.choice(b"aab"), n) for n in range(rng.randint(1, 30))]
         puts = [kv.RequestOp(request_put=kv.PutRequest(key)) for key in keys]
         store.txn.direct(encode(kv.TxnRequest(success=puts)))
         store.delete_range.direct(encode(kv.DeleteRangeRequest(b"a", b"c")))
     expected, events = decode(kv.WatchResponse, whole_revisions(store, cursor.request).body).events, []
     monkeypatch.setattr(watching, limit, 3)
     while len(events) < len(expected):
-        if chance.random() < seed / 20:
+        if rng.random() < seed / 20:
             events += cursor.advance(whole_revisions(store, cursor.request))
         else:
             events += (page := cursor.advance(store.watch.direct(encode(cursor.request))))

@@ -19,28 +19,28 @@ ENABLE = "auth_enable"
 REQUESTS = [encoded_request(request) for request in recorded(1)]
 
 
-def damaged(chance: random.Random) -> bytes:
+def damaged(rng: random.Random) -> bytes:
     """A recorded request with up to three random changes."""
-    data = bytearray(chance.choice(REQUESTS))
-    for _ in range(chance.randrange(4)):
-        at = chance.randrange(len(data) + 1)
-        match chance.randrange(4):
+    data = bytearray(rng.choice(REQUESTS))
+    for _ in range(rng.randrange(4)):
+        at = rng.randrange(len(data) + 1)
+        match rng.randrange(4):
             case 0:
-                data[at : at + 1] = bytes([chance.randrange(256)])
+                data[at : at + 1] = bytes([rng.randrange(256)])
             case 1:
-                del data[at : at + chance.randrange(4)]
+                del data[at : at + rng.randrange(4)]
             case 2:
-                data[at:at] = bytes(chance.choice((0, 1, 10, 128, 255)) for _ in range(chance.randrange(6)))
+                data[at:at] = bytes(rng.choice((0, 1, 10, 128, 255)) for _ in range(rng.randrange(6)))
             case _:
-                data += chance.choice(REQUESTS)
+                data += rng.choice(REQUESTS)
     return bytes(data)
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=20)))
 def test_damaged_requests_get_an_answer(seed: int) -> None:
-    chance, store, replica, codes = random.Random(seed), Store(), Store(), set[int]()
+    rng, store, replica, codes = random.Random(seed), Store(), Store(), set[int]()
     for number in range(2_000):
-        method, request = chance.choice([*COMMANDS, *QUERIES]), damaged(chance)
+        method, request = rng.choice([*COMMANDS, *QUERIES]), damaged(rng)
         if method in COMMANDS and method != ENABLE:
             answer = store.as_user.direct("", 0, method, request)
             assert answer == replica.as_user.direct("", 0, method, request)

@@ -24,25 +24,23 @@ LEASES = [1, 2, 3]
 SHORT_LOGS = Settings(segment_bytes=4_096, snapshot_bytes=4_096)
 
 
-def drawn(chance: random.Random) -> tuple[str, Message]:
+def random_request(rng: random.Random) -> tuple[str, Message]:
     """The name of a command, and a random request for it."""
-    key, lease = chance.choice(NAMES), chance.choice([0, *LEASES])
-    put = kv.PutRequest(
-        key=key, value=bytes(chance.randrange(200)), lease=lease, prev_kv=chance.random() < 0.5
-    )
-    delete = kv.DeleteRangeRequest(key=key, range_end=chance.choice([b"", b"\0"]), prev_kv=True)
+    key, lease = rng.choice(NAMES), rng.choice([0, *LEASES])
+    put = kv.PutRequest(key=key, value=bytes(rng.randrange(200)), lease=lease, prev_kv=rng.random() < 0.5)
+    delete = kv.DeleteRangeRequest(key=key, range_end=rng.choice([b"", b"\0"]), prev_kv=True)
     other = kv.PutRequest(key=b"other", value=key)
     branch = [kv.RequestOp(request_put=other), kv.RequestOp(request_delete_range=delete)]
     compare = kv.Compare(key=key, target=kv.CompareTarget.VERSION, result=kv.CompareResult.LESS, version=3)
-    return chance.choice(
+    return rng.choice(
         [
             ("put", put),
             ("put", put),
             ("put", put),
             ("delete_range", delete),
             ("txn", kv.TxnRequest([compare], [kv.RequestOp(request_put=put)], branch)),
-            ("compact", kv.CompactionRequest(revision=chance.randrange(1, 100))),
-            ("grant", kv.LeaseGrantRequest(id=lease, ttl=chance.randrange(6))),
+            ("compact", kv.CompactionRequest(revision=rng.randrange(1, 100))),
+            ("grant", kv.LeaseGrantRequest(id=lease, ttl=rng.randrange(6))),
             ("keep_alive", kv.LeaseKeepAliveRequest(id=lease)),
             ("revoke", kv.LeaseRevokeRequest(id=lease)),
         ]
@@ -53,14 +51,14 @@ def drawn(chance: random.Random) -> tuple[str, Message]:
 def test_replicas_stay_equal_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keys, "CHANGES_MAX", 8)
     with Cluster(3, seed=seed, machine=Store, settings=SHORT_LOGS) as cluster:
-        store, chance = cluster.start().attach(Store()), cluster.chance
+        store, rng = cluster.start().attach(Store()), cluster.chance
         cluster.storm(by_level(quick=5, ci=20))
         for _ in range(by_level(quick=40, ci=100)):
-            method, request = drawn(chance)
+            method, request = random_request(rng)
             with suppress(RaftError):  # There is no majority at the moment.
                 answer: Answer = getattr(store, method).using(timeout_s=1).wait(encode(request))
                 assert answer.revision >= 1
-            cluster.advance(chance.random() / 2)
+            cluster.advance(rng.random() / 2)
         cluster.settle().advance(10)
         for id in cluster.ids:
             assert cluster.status(id).snapshot_index, "the log was replaced by snapshots"

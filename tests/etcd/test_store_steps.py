@@ -152,7 +152,7 @@ def test_large_transaction_with_rules_3_is_linear_and_in_steps():
 
 def test_decoding_in_steps_gives_the_same_transaction(monkeypatch):
     monkeypatch.setattr(decoding, "WHOLE_BYTES_MAX", 0)
-    txn, chance = kv.TxnRequest([kv.Compare(**ALL)], [READ], nested(puts(2)).success), random.Random(1)
+    txn, rng = kv.TxnRequest([kv.Compare(**ALL)], [READ], nested(puts(2)).success), random.Random(1)
 
     def outcome(function, *arguments):
         with suppress(InvalidMessage):
@@ -160,7 +160,7 @@ def test_decoding_in_steps_gives_the_same_transaction(monkeypatch):
 
     samples = [bytearray(encode(txn)) for _ in range(by_level(quick=200, ci=2_000))]
     for data in samples:
-        data[chance.randrange(len(data))] = chance.randrange(40)
+        data[rng.randrange(len(data))] = rng.randrange(40)
     samples += (encode(txn := nested([kv.RequestOp(request_txn=txn)])) for _ in range(9))
     for data in map(bytes, samples):
         assert outcome(steps.finish, decoding.decode_txn(data)) == outcome(decode, kv.TxnRequest, data)
@@ -209,7 +209,7 @@ def hub_of(store):
 
 @pytest.mark.parametrize("seed", range(by_level(quick=2, ci=12)))
 def test_watches_change_during_steps(seed, monkeypatch):
-    chance, progress = random.Random(seed), kv.WatchRequest(progress_request=kv.WatchProgressRequest())
+    rng, progress = random.Random(seed), kv.WatchRequest(progress_request=kv.WatchProgressRequest())
     monkeypatch.setattr(watches, "MATCHES_MAX", 10 if seed % 2 else 10_000)
     monkeypatch.setattr(watches, "PORTION", 20)
 
@@ -218,10 +218,10 @@ def test_watches_change_during_steps(seed, monkeypatch):
         watchers = [Watcher(hub, 0)]
         for method, request in [("txn", nested(puts(30))), ("delete_range", DELETE)] * 3:
             for _ in begin(store, method, request):
-                stream = chance.choice(watchers).stream
-                match chance.randrange(60):
+                stream = rng.choice(watchers).stream
+                match rng.randrange(60):
                     case 0:
-                        watchers.append(Watcher(hub, chance.randrange(2)))
+                        watchers.append(Watcher(hub, rng.randrange(2)))
                     case 1:
                         stream.receive(kv.WatchRequest(cancel_request=kv.WatchCancelRequest(0)))
                     case 2 | 3:

@@ -38,7 +38,7 @@ async def create(stream: Stream, **options: object) -> WatchResponse:
     return response
 
 
-def told(response: WatchResponse) -> list[tuple[str, bytes]]:
+def events_of(response: WatchResponse) -> list[tuple[str, bytes]]:
     """The changes in a response."""
     return [(event.type.name, event.kv.key) for event in response.events if event.kv is not None]
 
@@ -53,7 +53,7 @@ def test_changes_arrive_when_they_happen() -> None:
             for id, changes in (0, [("PUT", b"a"), ("PUT", b"b")]), (1, [("PUT", b"b")]):
                 response = await stream.next(WatchResponse)
                 assert response.header is not None
-                assert (response.watch_id, told(response), response.header.revision) == (id, changes, 2)
+                assert (response.watch_id, events_of(response), response.header.revision) == (id, changes, 2)
             await member.kv.delete("b")
             deletions = {
                 response.watch_id: response.events[0]
@@ -81,7 +81,7 @@ def test_a_watch_can_begin_in_the_past_and_in_the_future() -> None:
             while seen < 750:
                 response = await stream.next(WatchResponse)
                 revisions = [event.kv.mod_revision for event in response.events if event.kv is not None]
-                assert revisions == [3 + 2 * (seen + place) for place in range(len(revisions))]
+                assert revisions == [3 + 2 * (seen + offset) for offset in range(len(revisions))]
                 seen += len(revisions)
             await create(stream, start_revision=1_504)
             for _ in range(3):
@@ -130,7 +130,7 @@ def test_filters_and_progress() -> None:
             assert progress.header is not None
             assert (progress.watch_id, progress.events, progress.header.revision) == (-1, [], 2)
             await member.kv.delete("a")
-            assert told(await stream.next(WatchResponse)) == [("DELETE", b"a")]
+            assert events_of(await stream.next(WatchResponse)) == [("DELETE", b"a")]
 
     run(scenario())
 
@@ -147,14 +147,14 @@ def test_watches_without_changes_report_their_progress(monkeypatch: pytest.Monke
             begin(stream, start_revision=4, progress_notify=True)
             begin(stream, key=b"other", range_end=b"")
             await member.kv.put("a", "")
-            told: dict[int, int] = {}
-            while set(told.values()) != {2} or len(told) < 3:
+            progress: dict[int, int] = {}
+            while set(progress.values()) != {2} or len(progress) < 3:
                 response = await stream.next(WatchResponse)
                 assert response.header is not None
                 assert not response.events
                 if not response.created:
-                    told[response.watch_id] = response.header.revision
-            assert set(told) == {0, 1, 2}
+                    progress[response.watch_id] = response.header.revision
+            assert set(progress) == {0, 1, 2}
 
             stream.send(WatchRequest(progress_request=WatchProgressRequest()))
             await member.kv.put("a", "")
@@ -200,7 +200,7 @@ def test_a_revision_larger_than_the_buffer_cancels_the_watch(fragment, monkeypat
             assert "too large" in ended.cancel_reason
             # A watch from the past first gets the earlier revisions.
             await create(stream, fragment=fragment, prev_kv=True, start_revision=4)
-            assert told(await stream.next(WatchResponse)) == [("PUT", b"c")]
+            assert events_of(await stream.next(WatchResponse)) == [("PUT", b"c")]
             assert (await stream.next(WatchResponse)).compact_revision == 6
 
     run(scenario())
@@ -222,7 +222,7 @@ def test_stalled_client_loses_no_events_and_blocks_no_others() -> None:
                 for number in range(count):
                     await member.kv.put(f"{number:03}", bytes(100_000))
                 await member.kv.put("last", "")
-                assert told(await stream.next(WatchResponse)) == [("PUT", b"last")]
+                assert events_of(await stream.next(WatchResponse)) == [("PUT", b"last")]
             seen: list[int] = []
             while len(seen) <= count:
                 size = int(await reader.readline(), 16)
@@ -244,7 +244,7 @@ def test_ten_thousand_watches() -> None:
                     assert (await stream.next(WatchResponse)).created
             await member.kv.put("9999", "")
             response = await stream.next(WatchResponse)
-            assert (response.watch_id, told(response)) == (9_999, [("PUT", b"9999")])
+            assert (response.watch_id, events_of(response)) == (9_999, [("PUT", b"9999")])
 
     run(scenario())
 
@@ -283,8 +283,8 @@ def test_a_stream_that_needs_a_leader_ends_without_one() -> None:
             async with connected(first.address) as streams:
                 client = Client2(*streams)
                 needs, other = (
-                    client.begin("POST", "/etcdserverpb.Watch/Watch", GRPC, ("hasleader", told))
-                    for told in ("true", "false")
+                    client.begin("POST", "/etcdserverpb.Watch/Watch", GRPC, ("hasleader", flag))
+                    for flag in ("true", "false")
                 )
                 client.flush()
                 for member in others:

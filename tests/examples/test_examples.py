@@ -22,7 +22,7 @@ from tests.programs import Program
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     with running_cluster(tmp_path_factory.mktemp("served"), command="serve") as cluster:
-        yield cluster.spelled
+        yield cluster.node_list
 
 
 @contextmanager
@@ -57,7 +57,7 @@ def asked(port: int, path: str, method: str = "GET") -> Any:
 
 def test_a_service_keeps_its_stock_when_one_of_three_is_killed(tmp_path: Path) -> None:
     nodes, services = free_addresses(3), free_addresses(3)
-    spelled = ",".join(f"{id}={host}:{port}" for id, (host, port) in nodes.items())
+    node_list = ",".join(f"{id}={host}:{port}" for id, (host, port) in nodes.items())
     with ExitStack() as stack:
         processes = {
             id: stack.enter_context(
@@ -65,7 +65,7 @@ def test_a_service_keeps_its_stock_when_one_of_three_is_killed(tmp_path: Path) -
                     tmp_path / f"{id}.log",
                     *("uvicorn", "examples.inventory_service:app", "--port", str(port)),
                     ID=str(id),
-                    NODES=spelled,
+                    NODES=node_list,
                     DATA=str(tmp_path / str(id)),
                 )
             )
@@ -83,12 +83,12 @@ def test_a_service_keeps_its_stock_when_one_of_three_is_killed(tmp_path: Path) -
 
 def test_two_services_share_a_rate_limit(tmp_path: Path) -> None:
     (node, *services) = free_addresses(3).values()
-    spelled = {"NODES": f"1={node[0]}:{node[1]}", "DATA": str(tmp_path / "data")}
+    node_list = {"NODES": f"1={node[0]}:{node[1]}", "DATA": str(tmp_path / "data")}
     with ExitStack() as stack:
-        limiter = stack.enter_context(running(tmp_path / "node", "examples.rate_limiter", "1", **spelled))
+        limiter = stack.enter_context(running(tmp_path / "node", "examples.rate_limiter", "1", **node_list))
         for number, (_, port) in enumerate(services):
             words = ("uvicorn", "examples.rate_limiter:app", "--port", str(port))
-            stack.enter_context(running(tmp_path / f"service {number}", *words, **spelled))
+            stack.enter_context(running(tmp_path / f"service {number}", *words, **node_list))
             eventually_in_thread("it answers", lambda port=port: asked(port, "") is not None)  # type: ignore[misc]
 
         def answers() -> list[Any]:
@@ -126,7 +126,7 @@ def test_jobs_are_done_though_a_worker_is_killed(tmp_path: Path) -> None:
     """On a cluster of its own: a job of a dead worker comes back after its lease."""
     jobs = [f"mail {number}" for number in range(12)]
     with running_cluster(tmp_path, 1, command="serve") as cluster, ExitStack() as stack:
-        words = ("examples.job_queue", cluster.spelled)
+        words = ("examples.job_queue", cluster.node_list)
         one, two = (stack.enter_context(running(tmp_path / name, *words, "work")) for name in ("one", "two"))
         assert len(printed(*words, "put", *jobs).splitlines()) == len(jobs)
         one.says("done by")

@@ -215,9 +215,9 @@ PARTS: Final = st.one_of(
 def test_events_are_independent_of_chunking(parts: list[bytes], cuts: list[int]) -> None:
     data = b"".join(parts)
     outcomes: list[tuple[object, ...]] = []
-    for places in ([], cuts):
+    for offsets in ([], cuts):
         connection, log = opened()
-        bounds = sorted({0, len(data), *(place for place in places if place < len(data))})
+        bounds = sorted({0, len(data), *(offset for offset in offsets if offset < len(data))})
         for begin, end in pairwise(bounds):
             connection.receive(data[begin:end], 0.0)
             log.read()

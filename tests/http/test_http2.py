@@ -562,8 +562,8 @@ def test_events_are_independent_of_chunking(parts: list[bytes], cuts: list[int])
     data = PREFACE + raw(4, 0, 0) + b"".join(parts)
     whole, cut = Http2Connection(lambda: None), Http2Connection(lambda: None)
     whole.receive(data, 0.0)
-    places = sorted({0, len(data), *(place for place in cuts if place < len(data))})
-    for begin, end in pairwise(places):
+    offsets = sorted({0, len(data), *(offset for offset in cuts if offset < len(data))})
+    for begin, end in pairwise(offsets):
         cut.receive(data[begin:end], 0.0)
     assert Log(cut).read().events == Log(whole).read().events
     assert cut.output() == whole.output()

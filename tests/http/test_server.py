@@ -16,7 +16,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually, run
 from tests.aio.certificates import Authority, run_on
-from tests.aio.descriptors import none_left
+from tests.aio.descriptors import exhausted_descriptors
 from tests.http.clients import Client1, Client2, connected
 from tests.http.frames import PREFACE, raw
 from totora import Address
@@ -339,7 +339,7 @@ def test_a_process_without_descriptors_accepts_connections_later(caplog: pytest.
         with socket.socket() as sock:
             sock.setblocking(False)
             async with serving(echo) as address:
-                with none_left():
+                with exhausted_descriptors():
                     await asyncio.get_running_loop().sock_connect(sock, address)
                     await eventually("the problem is logged", lambda: caplog.records)
                 reader, writer = await asyncio.open_connection(sock=sock)

@@ -12,12 +12,12 @@ from totora.machines.containers.buckets import BUCKETS, Buckets
 
 def test_mapping_interface() -> None:
     """The test compares it with a dictionary over a thousand random changes."""
-    chance = random.Random(1)
+    rng = random.Random(1)
     plain: dict[str, int] = {}
     buckets: Buckets[int] = Buckets()
     for number in range(1_000):
-        key = f"key {int(chance.random() * 50)}"
-        if chance.random() < 0.6:
+        key = f"key {int(rng.random() * 50)}"
+        if rng.random() < 0.6:
             plain[key] = buckets[key] = number
         else:
             assert plain.pop(key, None) == buckets.pop(key, None)
@@ -50,15 +50,15 @@ def test_clear_keeps_frozen_view() -> None:
 
 def test_frozen_view_is_unchanged_by_writes() -> None:
     """Changes between the parts of a snapshot do not affect it. The next snapshot contains all of them."""
-    chance = random.Random(2)
+    rng = random.Random(2)
     buckets: Buckets[int] = Buckets((f"key {n}", n) for n in range(500))
     for _ in range(3):
         before = dict(buckets)
         seen: dict[str, int] = {}
         for bucket in buckets.frozen():
             seen |= bucket
-            buckets[f"key {int(chance.random() * 1_000)}"] = -1
-            buckets.pop(f"key {int(chance.random() * 1_000)}", None)
+            buckets[f"key {int(rng.random() * 1_000)}"] = -1
+            buckets.pop(f"key {int(rng.random() * 1_000)}", None)
         assert seen == before
         assert dict(buckets) != before
 

@@ -56,15 +56,15 @@ def graph(value, numbers):
     return type(value), [(key, graph(each, numbers)) for key, each in inner]
 
 
-def random_state(chance):
-    pick, tags = chance.choice, [["a"], ["b"], []]
+def random_state(rng):
+    pick, tags = rng.choice, [["a"], ["b"], []]
     teams = [Team(pick([at, at / 2]), pick(tags)) for at in range(5)]
     members = [Member(pick(teams), {}) for _ in range(4)]
-    for _ in range(chance.randrange(1, 4)):
+    for _ in range(rng.randrange(1, 4)):
         pick(teams).parent = pick(teams)
         pick(teams).members.append(pick(members))
         pick(teams).members = pick(teams).members
-        pick(teams).games[chance.randrange(9)] = Game((pick(teams), pick(teams)), (pick(members),))
+        pick(teams).games[rng.randrange(9)] = Game((pick(teams), pick(teams)), (pick(members),))
         pick(members).card["owner"] = pick(members)
     untyped = [{}, {}, defaultdict(list)]
     for key in range(4):

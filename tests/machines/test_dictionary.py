@@ -50,26 +50,26 @@ class Model:
                 self.put(key, None)
 
 
-def step(chance: random.Random, one: Dictionary, model: Model) -> None:
+def step(rng: random.Random, one: Dictionary, model: Model) -> None:
     """Apply one random command to the dictionary and to the model."""
-    key, value = chance.choice(KEYS), bytes([chance.randrange(3)])
+    key, value = rng.choice(KEYS), bytes([rng.randrange(3)])
     before = model.values.get(key, (None, 0, 0))
-    ttl_ns = chance.choice([0, 0, 5, 20])
-    match chance.randrange(6):
+    ttl_ns = rng.choice([0, 0, 5, 20])
+    match rng.randrange(6):
         case 0 | 1:
-            revision = chance.choice([None, 0, model.revision(key), len(model.changes)])
+            revision = rng.choice([None, 0, model.revision(key), len(model.changes)])
             takes = revision in (None, model.revision(key))
             assert one.put.direct(key, value, ttl_ns, revision) == (len(model.changes) + 1 if takes else 0)
             if takes:
                 model.put(key, value, ttl_ns)
         case 2:
-            old = chance.choice([None, before[0], b"\0"])
-            new = chance.choice([None, value])
+            old = rng.choice([None, before[0], b"\0"])
+            new = rng.choice([None, value])
             assert one.swap.direct(key, old, new, ttl_ns) == (old == before[0])
             if old == before[0] and (old, new) != (None, None):
                 model.put(key, new, ttl_ns)
         case 3:
-            revision = chance.choice([None, before[1], 1])
+            revision = rng.choice([None, before[1], 1])
             there = key in model.values and revision in (None, before[1])
             assert one.delete.direct(key, revision) == there
             if there:
@@ -78,8 +78,8 @@ def step(chance: random.Random, one: Dictionary, model: Model) -> None:
             one.pass_time(model.age_ns + 3)
             model.pass_time(model.age_ns + 3)
         case _:
-            since = chance.randrange(len(model.changes) + 1)
-            prefix = chance.choice(["", "a/"])
+            since = rng.randrange(len(model.changes) + 1)
+            prefix = rng.choice(["", "a/"])
             expected = [
                 (number, key, value)
                 for number, (key, value) in enumerate(model.changes, start=1)
@@ -105,10 +105,10 @@ def test_matches_dict_model(seed: int) -> None:
 
     Keys expire, and pages and changes are read. The same is tested after a restore from a snapshot.
     """
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     one, model = Dictionary(), Model()
     for number in range(600):
-        step(chance, one, model)
+        step(rng, one, model)
         expected = {key: Item(key, *model.values[key]) for key in sorted(model.values)}
         assert {item.key: item for item in one.page.direct("")} == expected
         assert list(expected) == [item.key for item in one.page.direct("")], "pages are in order"

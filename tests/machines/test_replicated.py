@@ -32,7 +32,7 @@ class Shop(Store):
         self.open = True
 
 
-class Carrier:
+class FakeCaller:
     """A simple node that applies each call to a state machine immediately."""
 
     clock: Any = None
@@ -58,7 +58,7 @@ class Carrier:
 def attached(*replicas: Replicated) -> Objects:
     """Connect the replicas to a new state machine with the same classes and names. Return this machine."""
     machine = Objects([type(replica)(replica.__totora__.name) for replica in replicas])
-    Objects(replicas).bind(Carrier(machine))
+    Objects(replicas).bind(FakeCaller(machine))
     return machine
 
 
@@ -395,8 +395,8 @@ def test_pass_time_error_does_not_affect_other_objects() -> None:
             raise ValueError("when?")
 
     broken, counter = Broken("a"), Broken("b")
-    told = Counter("c")
-    objects = Objects([broken, counter, told])
+    healthy = Counter("c")
+    objects = Objects([broken, counter, healthy])
     with pytest.raises(ValueError, match="when"):
         objects.pass_time(7)
-    assert told.log_age_ns == 7
+    assert healthy.log_age_ns == 7

@@ -52,12 +52,12 @@ def graph(value, numbers):
     return type(value), number, [(key, graph(each, numbers)) for key, each in inner]
 
 
-def random_values(chance):
+def random_values(rng):
     values = [1, 1.0, "a", None, Decimal(1)]
     for _ in range(12):
-        items = chance.choices(values, k=chance.randrange(4))
+        items = rng.choices(values, k=rng.randrange(4))
         keyed = dict(enumerate(items))
-        values.append(chance.choice([items, tuple(items), keyed, defaultdict(list, keyed)]))
+        values.append(rng.choice([items, tuple(items), keyed, defaultdict(list, keyed)]))
     return values[-5:]
 
 

@@ -255,15 +255,15 @@ class Loose(Replicated):
 
 
 def test_unserializable_types_are_detected_early() -> None:
-    troubles = Objects([Loose()]).signature.troubles
-    assert [trouble.partition(" may contain")[0].partition(" is a")[0] for trouble in troubles] == [
+    problems = Objects([Loose()]).signature.troubles
+    assert [problem.partition(" may contain")[0].partition(" is a")[0] for problem in problems] == [
         "Loose.people",
         "Loose.groups",
         "Loose.waiting",
         "Loose.counts",
     ]
-    assert "values of type Person" in troubles[0]
-    assert "would be a dict after a restart" in troubles[3]
+    assert "values of type Person" in problems[0]
+    assert "would be a dict after a restart" in problems[3]
     assert not Objects([Store()]).signature.troubles
 
 

@@ -99,11 +99,11 @@ def in_object(kind):
     return carry
 
 
-PLACES = {"state": in_state, "command": in_command, "dict": in_object(Dict), "set": in_object(Set)}
-everywhere = pytest.mark.parametrize("place", PLACES)
+LOCATIONS = {"state": in_state, "command": in_command, "dict": in_object(Dict), "set": in_object(Set)}
+everywhere = pytest.mark.parametrize("location", LOCATIONS)
 
 SEAT, PAID, CENTS, NOTE = ("seat", int, 0), ("paid", int, 0), ("cents", int, 0), ("note", str, "")
-ALL = " ".join(PLACES)
+ALL = " ".join(LOCATIONS)
 # The new fields, the declaration, the places that allow it with named and positional records, and the field in the error.
 EDITS = {
     "add": ([SEAT, PAID, NOTE], {}, "state dict", "state dict", "added={'note': 2}"),
@@ -127,9 +127,9 @@ def test_edit_keeps_values_or_is_refused(edit, record):
     types = dict[int, list[old | None]], dict[int, list[new | None]]
     value = {1: [None, old(seat=7, paid=4900)]}
     kept = {name: 7 if name == "seat" else 4900 for name, *_ in fields if name != "note"}
-    for place, carry in PLACES.items():
-        if place in (named if record in NAMED else positional):
-            assert carry(*types, value) == {1: [None, new(**kept)]}, place
+    for location, carry in LOCATIONS.items():
+        if location in (named if record in NAMED else positional):
+            assert carry(*types, value) == {1: [None, new(**kept)]}, location
         else:
             with pytest.raises(ConfigurationError, match=error):
                 carry(*types, value)
@@ -159,33 +159,33 @@ def test_state_keeps_omitted_defaults(array_like):
     assert rows == [new(1, price(0, "EUR")), new(2, price(3, "CHF"))]
 
 
-@pytest.mark.parametrize("place", ["command", "dict", "set"])
-def test_omitted_default_cannot_change(place):
+@pytest.mark.parametrize("location", ["command", "dict", "set"])
+def test_omitted_default_cannot_change(location):
     old, new = (struct([("currency", str, each)], omit_defaults=True) for each in ("EUR", "USD"))
     with pytest.raises(ConfigurationError, match="had the default 'EUR' and now has 'USD'"):
-        PLACES[place](old, new, old())
+        LOCATIONS[location](old, new, old())
     old, new = (struct([("currency", str, each)]) for each in ("EUR", "USD"))
-    assert PLACES[place](old, new, old()) == new("EUR")
+    assert LOCATIONS[location](old, new, old()) == new("EUR")
 
 
 @everywhere
-def test_new_field_needs_a_constant_default(place):
+def test_new_field_needs_a_constant_default(location):
     old, new = struct([PAID]), struct([PAID, ("id", uuid.UUID, msgspec.field(default_factory=uuid.uuid4))])
     with pytest.raises(ConfigurationError, match="id` is new: give it a constant default"):
-        PLACES[place](old, new, old(1))
+        LOCATIONS[location](old, new, old(1))
     row = new(1)
-    assert PLACES[place](new, new, row) == row
+    assert LOCATIONS[location](new, new, row) == row
 
 
 @everywhere
-def test_enum_members_keep_their_values(place):
+def test_enum_members_keep_their_values(location):
     old = enum.Enum("Status", "HELD PAID")
     with pytest.raises(ConfigurationError, match=r"Status\.PAID, which was 2 and is now 1"):
-        PLACES[place](old, enum.Enum("Status", "PAID HELD"), old.PAID)
+        LOCATIONS[location](old, enum.Enum("Status", "PAID HELD"), old.PAID)
     with pytest.raises(ConfigurationError):
-        PLACES[place](old, enum.Enum("Status", "HELD"), old.PAID)
+        LOCATIONS[location](old, enum.Enum("Status", "HELD"), old.PAID)
     new = evolved(added={"VOID": 2})(enum.Enum("Status", "HELD PAID VOID"))
-    assert PLACES[place](old, new, old.PAID) is new.PAID
+    assert LOCATIONS[location](old, new, old.PAID) is new.PAID
 
 
 @everywhere
@@ -201,9 +201,9 @@ def test_enum_members_keep_their_values(place):
         (Literal["a", "b"], Literal["a"], "b"),
     ],
 )
-def test_other_type_is_refused(place, former, now, value):
+def test_other_type_is_refused(location, former, now, value):
     with pytest.raises(ConfigurationError):
-        PLACES[place](former, now, value)
+        LOCATIONS[location](former, now, value)
 
 
 def test_int_becomes_float_only_without_rounding():
@@ -355,14 +355,14 @@ def test_mapping_changes_its_class_and_initial_value(former, now, count):
 
 
 @everywhere
-def test_number_of_an_enum_member_is_not_reused(place):
+def test_number_of_an_enum_member_is_not_reused(location):
     old = enum.Enum("Status", "HELD PAID")
     with pytest.raises(ConfigurationError, match=r"Status\.PAID.*renamed=\{'VOID': 'PAID'\}"):
-        PLACES[place](old, enum.Enum("Status", "HELD VOID"), old.PAID)
+        LOCATIONS[location](old, enum.Enum("Status", "HELD VOID"), old.PAID)
     new = evolved(renamed={"SETTLED": "PAID"})(enum.Enum("Status", "HELD SETTLED"))
-    assert PLACES[place](old, new, old.PAID) is new.SETTLED
+    assert LOCATIONS[location](old, new, old.PAID) is new.SETTLED
     old, new = (enum.Enum("Status", {name: "paid"}) for name in ("PAID", "SETTLED"))
-    assert PLACES[place](old, new, old.PAID) is new.SETTLED
+    assert LOCATIONS[location](old, new, old.PAID) is new.SETTLED
 
 
 def test_stored_enum_member_cannot_be_removed():
@@ -385,10 +385,10 @@ def test_stored_enum_member_cannot_be_removed():
 @pytest.mark.parametrize("value", ["a", 1])
 def test_literal_may_be_widened(value):
     narrow, wide = list[Literal[value]], list[type(value)]
-    for place in "state", "dict", "set":
-        assert PLACES[place](narrow, wide, [value]) == [value]
+    for location in "state", "dict", "set":
+        assert LOCATIONS[location](narrow, wide, [value]) == [value]
     assert in_state(wide, narrow, [value]) == [value]
-    for carry in PLACES.values():
+    for carry in LOCATIONS.values():
         with pytest.raises(ConfigurationError):
             carry(wide, narrow, [value * 2])
     with pytest.raises(ConfigurationError):

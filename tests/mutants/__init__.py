@@ -27,7 +27,7 @@ from .bugs import (
     transfers,
 )
 
-__all__ = ["AREAS", "BUGS", "Bug", "planted"]
+__all__ = ["AREAS", "BUGS", "Bug", "seeded_bug"]
 
 AREAS: Final = {
     "elections": elections.BUGS,
@@ -47,6 +47,6 @@ AREAS: Final = {
 BUGS: Final = {bug.name: bug for bugs in AREAS.values() for bug in bugs}
 
 
-def planted(name: str) -> AbstractContextManager[None]:
+def seeded_bug(name: str) -> AbstractContextManager[None]:
     """Insert the bug into this process while the context is open."""
-    return BUGS[name].plant()
+    return BUGS[name].insert()

@@ -48,7 +48,7 @@ class Bug:
     workload: WorkloadName | None = None
 
     @contextmanager
-    def plant(self) -> Generator[None]:
+    def insert(self) -> Generator[None]:
         """Insert the bug into this process while the context is open, also for existing references to the functions.
 
         Raises InvalidPatch at the end if a patched function crashed, even if its caller has handled the error.

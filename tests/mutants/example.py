@@ -9,9 +9,9 @@ from typing import Final
 
 from totora.sim.simulation import Plan
 
-from . import planted as planted_by_name
+from . import seeded_bug as seeded_bug_by_name
 
-__all__ = ["BREAKS", "BROKEN", "planted", "planted_everywhere"]
+__all__ = ["BREAKS", "BROKEN", "seeded_bug", "seeded_bug_environment"]
 
 NAME: Final = "log_not_compared"
 BROKEN: Final = "HandleRequestVoteRequest"
@@ -21,18 +21,18 @@ BREAKS: Final = Plan(seed=500, seconds=1.5)
 ROOT: Final = Path(__file__).parents[2]
 
 
-def planted() -> AbstractContextManager[None]:
+def seeded_bug() -> AbstractContextManager[None]:
     """In this process."""
-    return planted_by_name(NAME)
+    return seeded_bug_by_name(NAME)
 
 
-def planted_everywhere(folder: Path) -> dict[str, str]:
+def seeded_bug_environment(folder: Path) -> dict[str, str]:
     """In every Python process that is started with these variables."""
     (folder / "sitecustomize.py").write_text(
         "import sys\n"
         f"sys.path.append({str(ROOT)!r})\n"
-        "from tests.mutants import planted\n"
-        f"for_good = planted({NAME!r})\n"
-        "for_good.__enter__()\n"
+        "from tests.mutants import seeded_bug\n"
+        f"context = seeded_bug({NAME!r})\n"
+        "context.__enter__()\n"
     )
     return {"PYTHONPATH": os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH"))))}

@@ -47,7 +47,7 @@ def hunt(name: str, seeds: Iterable[int] = range(SEEDS_MAX)) -> Catch:
         plan = plan_of(name, seed)
         catch.runs += 1
         try:
-            with bug.plant():
+            with bug.insert():
                 broken = simulate(plan).broken
         except InvalidPatch as error:
             catch.violated[str(error)] += 1

@@ -50,7 +50,7 @@ class _Plugin:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_call(self):
         try:
-            with self.bug.plant():
+            with self.bug.insert():
                 return (yield)
         except BaseException as error:
             self.error = error

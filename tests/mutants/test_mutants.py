@@ -67,7 +67,7 @@ def test_patch_applies_and_is_checked(bug):
     assert bug.tests
     assert set(bug.tests) <= locations().keys()
     before = {function: function.__code__ for function in bug.sources()}
-    with bug.plant():
+    with bug.insert():
         assert all(function.__code__ is not code for function, code in before.items())
     assert all(function.__code__ is code for function, code in before.items())
 
@@ -80,7 +80,7 @@ def test_missing_text_is_refused():
 @pytest.mark.parametrize("wrong", ["unknown", "voters.unknown", "len()", "voters[9]"])
 def test_crash_of_a_patch_does_not_count(wrong):
     bug = Bug("crash", "", "", [(quorum._majority, "len(voters)", wrong)])
-    with pytest.raises(InvalidPatch, match="crashed"), bug.plant(), suppress(Exception):
+    with pytest.raises(InvalidPatch, match="crashed"), bug.insert(), suppress(Exception):
         quorum._majority([1])
 
 

@@ -6,7 +6,7 @@ import json
 import re
 from typing import Any, Final
 
-from tests.mutants.example import BREAKS, planted
+from tests.mutants.example import BREAKS, seeded_bug
 from totora.sim.simulation import Simulation
 from totora.trace.records import Record, dump_record
 
@@ -23,7 +23,7 @@ def trace_with_a_violation() -> list[bytes]:
     def record(what: Record) -> None:
         lines.append(dump_record(what))
 
-    with planted():
+    with seeded_bug():
         assert Simulation(BREAKS, record=record).run().violation is not None
     return lines
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.in_process import AGAIN, SEED, InThreads, invoke
-from tests.mutants.example import BROKEN, planted
+from tests.mutants.example import BROKEN, seeded_bug
 from tests.player.runs import data_of
 from tests.sim.plugin.runs import Run, printed, run
 from totora.trace.check import check_trace
@@ -46,7 +46,7 @@ def test_a_failing_test_names_the_page_of_its_run(run: Run) -> None:
 
 def test_a_replay_that_fails_writes_the_page_beside_its_trace(tmp_path: Path) -> None:
     trace = tmp_path / "run.jsonl"
-    with planted():
+    with seeded_bug():
         words = [word for word in AGAIN if word not in ("--jobs", "1")]
         result = invoke("simulate", "--replay", SEED, *words, "--trace", str(trace))
     assert f"  page of the run: {tmp_path / 'run.html'}\n" in result.stdout
@@ -57,7 +57,7 @@ def test_a_campaign_writes_the_page_of_the_reduced_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("totora.cli.simulate.runs.Workers", InThreads)
-    with planted():
+    with seeded_bug():
         result = invoke("simulate", "--seeds", SEED, *AGAIN, "--cases", str(tmp_path), "--json")
     shrunk = json.loads(result.stdout.splitlines()[1])
     assert shrunk["event"] == "shrunk"

@@ -52,9 +52,9 @@ def test_lost_late_and_duplicate_messages_are_distinguished() -> None:
         follower = min(cluster.others(leader))
         cluster.advance(1).slow(leader, follower, delay=0.2, loss=0.3, doubled=0.3).advance(2)
         cluster.settle()
-    fates = Counter(data_of(make_page(map(dump_record, records), title="Datagrams"))["messages"]["fate"])
-    assert set(fates) >= {0, LOST, LATE, TWICE}
-    assert fates.most_common(1)[0][0] == 0
+    outcomes = Counter(data_of(make_page(map(dump_record, records), title="Datagrams"))["messages"]["fate"])
+    assert set(outcomes) >= {0, LOST, LATE, TWICE}
+    assert outcomes.most_common(1)[0][0] == 0
 
 
 def test_an_election_and_an_entry_are_explained() -> None:
@@ -87,8 +87,8 @@ def test_an_election_and_an_entry_are_explained() -> None:
         "The end",
         "it is broken",
     ]
-    places = [texts.index(text) for text in wanted]
-    assert places == sorted(places)
+    positions = [texts.index(text) for text in wanted]
+    assert positions == sorted(positions)
     assert set(data["messages"]["fate"]) == {0}
 
 
@@ -108,8 +108,8 @@ def test_a_recorded_partition_is_shown_from_its_beginning_to_its_end() -> None:
         data = data_of(recording.page("A partition", cluster.world))
     texts = texts_of(data)
     before, begins, ends, after = (texts.index(note) for note in ("before", "begins", "ends", "after"))
-    ways = {(way[0], way[1]) for way in data["cuts"]}
-    assert ways == {way for other in cluster.others(away) for way in ((away, other), (other, away))}
+    links = {(link[0], link[1]) for link in data["cuts"]}
+    assert links == {link for other in cluster.others(away) for link in ((away, other), (other, away))}
     ((first, last),) = {tuple(cut[2:]) for cut in data["cuts"]}
     assert before < first < begins < ends <= last < after
 
@@ -155,9 +155,9 @@ def test_replay_writes_the_page_and_names_the_violation(tmp_path: Path) -> None:
     data = data_of(output.read_text("utf-8"))
     assert "votes for" in texts_of(data)[-1]
     assert texts_of(data)[-1] in result.stdout
-    told = json.loads(invoke("replay", str(trace), "--json").stdout)
-    assert told["page"] == str(tmp_path / "run.html")
-    assert told["violation"] == texts_of(data)[-1]
+    report = json.loads(invoke("replay", str(trace), "--json").stdout)
+    assert report["page"] == str(tmp_path / "run.html")
+    assert report["violation"] == texts_of(data)[-1]
 
 
 def test_replay_rejects_invalid_trace(tmp_path: Path) -> None:

@@ -17,10 +17,10 @@ CALLERS: Final = 16
 class Appends:
     """Clients that append 1 to 4 unique lines at a time, and the acknowledged entries."""
 
-    def __init__(self, chance: random.Random) -> None:
+    def __init__(self, rng: random.Random) -> None:
         self.lines: list[str] = []
         self.acknowledged: dict[int, Entry[str]] = {}
-        self._chance = chance
+        self._rng = rng
         self._ending = False
         self._grew = asyncio.Event()
 
@@ -36,7 +36,7 @@ class Appends:
     async def _call(self, client: Client[str]) -> None:
         while not self._ending:
             first = len(self.lines)
-            lines = [f"line {first + n}" for n in range(self._chance.randint(1, 4))]
+            lines = [f"line {first + n}" for n in range(self._rng.randint(1, 4))]
             self.lines += lines
             entries: Sequence[Entry[str]] = await client.append(lines, timeout_s=HANG_S)
             self.acknowledged.update(enumerate(entries, first))

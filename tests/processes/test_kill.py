@@ -25,20 +25,20 @@ def test_sigkill_loses_and_duplicates_nothing(tmp_path: Path) -> None:
     At the end the test reads the logs from disk.
     """
     kills = by_level(quick=2, ci=30)
-    chance = random.SystemRandom()
+    rng = random.SystemRandom()
 
     async def scenario() -> None:
         addresses = free_addresses(3)
-        appends = Appends(chance)
+        appends = Appends(rng)
         with Cluster(tmp_path) as cluster:
             await asyncio.gather(*(cluster.start_node(id, addresses) for id in addresses))
             async with Client(addresses, entry_type=str) as client, asyncio.TaskGroup() as tasks:
                 tasks.create_task(appends.run(client))
                 for _ in range(kills):
-                    await appends.more(chance.randint(1, 500))
-                    victim = chance.choice(sorted(addresses))
+                    await appends.more(rng.randint(1, 500))
+                    victim = rng.choice(sorted(addresses))
                     cluster.kill(victim)
-                    await appends.more(chance.randint(1, 500))
+                    await appends.more(rng.randint(1, 500))
                     await cluster.start_node(victim, addresses)
                     await cluster.caught_up(victim)
                 appends.end()

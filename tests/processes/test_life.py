@@ -70,12 +70,12 @@ def test_address_in_use_releases_resources(tmp_path: Path) -> None:
 def test_bind_failure_is_reported(
     bind: Address, advice: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    look_up = socket.getaddrinfo
+    lookup = socket.getaddrinfo
 
     def getaddrinfo(host: str, *others: Any, **more: Any) -> Any:
         if host == "host.invalid":
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
-        return look_up(host, *others, **more)
+        return lookup(host, *others, **more)
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
 
@@ -277,7 +277,7 @@ def test_client_life_cycle() -> None:
 # -- stopping -------------------------------------------------------------------------------------
 
 
-class Trouble(Exception):
+class BodyError(Exception):
     """An exception of the program that uses a node."""
 
 
@@ -290,9 +290,9 @@ def test_exception_stops_node_and_propagates(tmp_path: Path) -> None:
         async def use() -> None:
             async with node:
                 await node.propose("entry")
-                raise Trouble
+                raise BodyError
 
-        with pytest.raises(Trouble):
+        with pytest.raises(BodyError):
             await use()
         assert await node.stopped() is None
         async with alone(data_dir=tmp_path) as again:

@@ -29,18 +29,18 @@ def test_members_are_replaced_while_others_are_killed(tmp_path: Path) -> None:
     At the end it reads the members' logs from disk.
     """
     replaced = 12
-    chance = random.SystemRandom()
+    rng = random.SystemRandom()
 
     async def scenario() -> None:
         addresses = free_addresses(3 + replaced)
 
         founders = {id: addresses[id] for id in (1, 2, 3)}
         members = [1, 2, 3]
-        appends = Appends(chance)
+        appends = Appends(rng)
 
         async def kill_one() -> None:
-            await asyncio.sleep(chance.random() * 0.1)
-            victim = chance.choice(members)
+            await asyncio.sleep(rng.random() * 0.1)
+            victim = rng.choice(members)
             cluster.kill(victim)
             await cluster.start_node(victim, nodes={victim: addresses[victim]}, join=True)
 
@@ -50,8 +50,8 @@ def test_members_are_replaced_while_others_are_killed(tmp_path: Path) -> None:
             async with Client(addresses, entry_type=str) as client, asyncio.TaskGroup() as tasks:
                 tasks.create_task(appends.run(client))
                 for new in range(4, 4 + replaced):
-                    await appends.more(chance.randint(1, 500))
-                    old = chance.choice(members)
+                    await appends.more(rng.randint(1, 500))
+                    old = rng.choice(members)
                     await cluster.start_node(new, nodes={new: addresses[new]}, join=True)
                     killing = asyncio.ensure_future(kill_one())
                     after = await client.members.replace(old, new, addresses[new], timeout_s=HANG_S)

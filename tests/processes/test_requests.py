@@ -44,7 +44,7 @@ Call: TypeAlias = Callable[[LogApi[str]], Awaitable[Any]]
 
 
 @asynccontextmanager
-async def faces(folder: Path) -> AsyncGenerator[dict[str, LogApi[str]]]:
+async def apis(folder: Path) -> AsyncGenerator[dict[str, LogApi[str]]]:
     """Provide the leader of three nodes, a follower, and a client that is connected to the other follower."""
     nodes = free_addresses(3)
     async with running(nodes, folder) as started:
@@ -56,19 +56,19 @@ async def faces(folder: Path) -> AsyncGenerator[dict[str, LogApi[str]]]:
 
 
 def appends(entries: Any, **prev: Any) -> Call:
-    return lambda face: face.append(entries, **prev)
+    return lambda api: api.append(entries, **prev)
 
 
 def reads(start: Any, end: Any) -> Call:
-    return lambda face: face.index_range(start, end)
+    return lambda api: api.index_range(start, end)
 
 
 def proposes(entry: Any) -> Call:
-    return lambda face: face.propose(entry)
+    return lambda api: api.propose(entry)
 
 
-async def first_of(face: LogApi[str], start_index: int) -> object:
-    return await anext(face.entries(start_index))
+async def first_of(api: LogApi[str], start_index: int) -> object:
+    return await anext(api.entries(start_index))
 
 
 BAD: Final[list[tuple[str, Call, type[Exception], str]]] = [
@@ -128,8 +128,8 @@ BAD: Final[list[tuple[str, Call, type[Exception], str]]] = [
     ("a range beyond the log", reads(1, 1_000_000), OutOfRange, "the committed log holds indexes 1 to "),
     ("a range beyond every log", reads(1, 1 << 80), InvalidRequest, "end_index is a whole number"),
     ("a fraction of a range", reads(1, 2.5), InvalidRequest, "end_index is a whole number"),
-    ("entries from 0", lambda face: first_of(face, 0), InvalidRequest, "the first place in the log is 1"),
-    ("entries from below", lambda face: first_of(face, -1), InvalidRequest, "start_index is a whole number"),
+    ("entries from 0", lambda api: first_of(api, 0), InvalidRequest, "the first place in the log is 1"),
+    ("entries from below", lambda api: first_of(api, -1), InvalidRequest, "start_index is a whole number"),
     ("a single entry too large", proposes("x" * (ENTRY_MAX + 1)), EntryTooLarge, "an entry of"),
     ("a single entry of another type", proposes(7), InvalidRequest, "of type int, not str"),
 ]
@@ -140,14 +140,14 @@ def test_every_api_rejects_invalid_requests(tmp_path: Path, caplog: pytest.LogCa
     caplog.set_level(logging.INFO, "totora")
 
     async def scenario() -> None:
-        async with faces(tmp_path) as found:
+        async with apis(tmp_path) as found:
             expected = ["first"]
             links_lost = events(caplog).count("link_lost")
-            for where, face in found.items():
+            for where, api in found.items():
                 for what, call, error, why in BAD:
                     good = [f"before {what}, {where}", f"behind {what}, {where}"]
                     before, wrong, behind = await asyncio.gather(
-                        face.propose(good[0]), call(face), face.propose(good[1]), return_exceptions=True
+                        api.propose(good[0]), call(api), api.propose(good[1]), return_exceptions=True
                     )
                     assert type(wrong) is error, (what, where, wrong)
                     assert re.search(why, str(wrong)), (what, where, wrong)
@@ -165,10 +165,10 @@ def test_every_api_accepts_largest_request(tmp_path: Path) -> None:
     """The request has one large entry, or many entries with the same total size."""
 
     async def scenario() -> None:
-        async with faces(tmp_path) as found:
-            for face in found.values():
+        async with apis(tmp_path) as found:
+            for api in found.values():
                 for entries in (["x" * LARGEST], ["x" * ((LARGEST + 4) // 4 - 4)] * 4):
-                    appended = await face.append(entries)
+                    appended = await api.append(entries)
                     assert [entry.value for entry in appended] == entries
 
     run(scenario())
@@ -178,15 +178,15 @@ def test_entries_are_copied_at_call_time(tmp_path: Path) -> None:
     """The appended and returned entries are those at the time of the call."""
 
     async def scenario() -> None:
-        async with faces(tmp_path) as found:
-            for face in found.values():
+        async with apis(tmp_path) as found:
+            for api in found.values():
                 entries = ["a", "b"]
-                appending = face.append(entries)
+                appending = api.append(entries)
                 await asyncio.sleep(0)
                 entries.clear()
                 appended = await appending
                 assert [entry.value for entry in appended] == ["a", "b"]
-                assert await face.index_range(appended[0].index, appended[1].index) == appended
+                assert await api.index_range(appended[0].index, appended[1].index) == appended
 
     run(scenario())
 
@@ -195,17 +195,17 @@ def test_a_request_that_became_empty_is_refused(tmp_path: Path) -> None:
     """An empty batch would have an index in the log without an entry."""
 
     async def scenario() -> None:
-        async with faces(tmp_path) as found:
-            for face in found.values():
+        async with apis(tmp_path) as found:
+            for api in found.values():
                 entries = ["a"]
                 request = append_request(entries)
                 entries.clear()
                 answers: list[Response[str]] = []
-                face.submit(request, answers.append)
+                api.submit(request, answers.append)
                 (answer,) = answers
                 assert isinstance(answer, Err)
                 assert type(answer.error) is InvalidRequest
-                await face.propose("the next one")
+                await api.propose("the next one")
 
     run(scenario())
 

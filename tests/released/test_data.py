@@ -33,10 +33,10 @@ async def members(folder: Path, name: str, **options: Sequence[Any]) -> AsyncGen
                     id,
                     addresses,
                     data_dir=folder / f"{name}-{id}",
-                    **{option: values[place] for option, values in options.items()},
+                    **{option: values[position] for option, values in options.items()},
                 )
             )
-            for place, id in enumerate(addresses)
+            for position, id in enumerate(addresses)
         ]
 
 

@@ -81,9 +81,9 @@ def test_replicas_of_both_releases_are_the_same_at_each_step_of_an_upgrade(tmp_p
             nodes[id] = Shelf(stack, None, id, tmp_path, *ports)
             eventually_in_thread("all are the same", lambda: len(states(nodes.values())) == 1)
         before = nodes[1].ask("state")
-        while (told := nodes[2].ask("add_twice pear")) == "done":
+        while (reply := nodes[2].ask("add_twice pear")) == "done":
             pass  # the last node has just been upgraded
-        assert "call add.direct(...) there" in told
+        assert "call add.direct(...) there" in reply
         (after,) = states(nodes.values())
         assert after.count("end") >= before.count("end") == 9
         for node in nodes.values():

@@ -268,19 +268,19 @@ def test_retry_across_leaders_and_a_snapshot() -> None:
         cluster.hold(leader, asking, one_way=True).cut(asking, other)
         asked = cluster.spawn(lambda node: node.propose("once", timeout_s=50), at=asking)
         cluster.expect(lambda: "once" in cluster.values(leader), "it is committed")
-        place = next(entry for entry in cluster.log(leader) if entry.value == "once")
+        original = next(entry for entry in cluster.log(leader) if entry.value == "once")
         cluster.lose_power(other)
         cluster.partition({asking}, {leader, other}).start(other)
         for number in range(60):
             cluster.propose(f"{number} " + "x" * 500, at=leader)
-        assert place.index < min(cluster.status(id).first_index for id in (leader, other))
+        assert original.index < min(cluster.status(id).first_index for id in (leader, other))
         cluster.lose_power(leader, other).start(leader, other)
         cluster.leader()
         cluster.heal()
-        assert asked.result() == place
+        assert asked.result() == original
         cluster.propose("next", at=asking)
         cluster.settle()
-        assert all(place.index < cluster.status(id).first_index for id in cluster.ids)
+        assert all(original.index < cluster.status(id).first_index for id in cluster.ids)
 
 
 def test_retry_across_leaders_after_the_session_is_forgotten() -> None:

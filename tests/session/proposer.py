@@ -16,7 +16,7 @@ from totora.types import LogIndex, Term
 FAR = 10**12
 
 
-class Bench:
+class Harness:
     """A session whose requests have names, with the outcome of each request."""
 
     def __init__(self, batch_limit_bytes: int = 1 << 20, retransmit_ns: int = 0) -> None:
@@ -24,7 +24,7 @@ class Bench:
             random.Random(1), count(1).__next__, batch_limit_bytes, retransmit_ns=retransmit_ns
         )
         self.outcomes: dict[str, Appended | RaftError] = {}
-        self.patience_ns: set[int] = set()
+        self.deadlines_ns: set[int] = set()
         """The deadlines in the messages that were sent last."""
         self.now = 0
 
@@ -43,7 +43,7 @@ class Bench:
 
     def out(self, commit_index: LogIndex = 0) -> list[Proposal]:
         calls = self.proposals.outgoing(self.now, commit_index)
-        self.patience_ns = {self.now + call.remaining_ns for call in calls}
+        self.deadlines_ns = {self.now + call.remaining_ns for call in calls}
         sent = {call.request_id for call in calls}
         return [proposal for proposal in self.proposals.in_flight if proposal.request_id in sent]
 

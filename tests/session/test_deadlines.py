@@ -38,12 +38,12 @@ def read_steps(retransmit_ns, outcomes):
 @pytest.mark.parametrize("retransmit_ns", [0, 2 * RETRY_NS])
 @pytest.mark.parametrize("steps", [proposal_steps, read_steps])
 def test_cached_deadline_is_never_late(steps, retransmit_ns):
-    chance, outcomes, sent, now = random.Random(1), [], [], 0
+    rng, outcomes, sent, now = random.Random(1), [], [], 0
     part, submit, outgoing, accept, reject = steps(retransmit_ns, outcomes)
     for _ in range(10_000):
-        match chance.randrange(8):
+        match rng.randrange(8):
             case 0 if part.pending < 2:
-                submit(now + chance.choice([1, 1, 2 * RETRY_NS]))
+                submit(now + rng.choice([1, 1, 2 * RETRY_NS]))
             case 1:
                 sent += [call.request_id for call in outgoing(now)]
             case 2 if sent:
@@ -51,9 +51,9 @@ def test_cached_deadline_is_never_late(steps, retransmit_ns):
             case 3 if sent:
                 reject(sent.pop(), now)
             case 4:
-                now += chance.choice([RETRY_NS // 4, RETRY_NS])
+                now += rng.choice([RETRY_NS // 4, RETRY_NS])
                 part.expire(now, str)
-            case 5 if chance.random() < 0.1:
+            case 5 if rng.random() < 0.1:
                 part.leader_changed()
             case _:
                 part.deadline()

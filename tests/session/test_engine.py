@@ -8,7 +8,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.session.cluster import MS, Asked, Client, Cluster, Envelope, S, is_kind, is_to
+from tests.session.cluster import MS, Client, Cluster, Envelope, S, TrackedRequest, is_kind, is_to
 from totora.config import Settings
 from totora.core import summary
 from totora.core.batch import HEADER_BYTES, join_payloads
@@ -194,8 +194,8 @@ def test_leader_dies_with_requests_in_flight(cluster: Cluster) -> None:
     leader = cluster.lead()
     cluster.advance(500)
     assert leader == 3, "it alone holds what was replicated"
-    places = [a.appended.first_index for a in asked]
-    assert places == sorted(places)
+    indexes = [a.appended.first_index for a in asked]
+    assert indexes == sorted(indexes)
     assert [a.appended.term for a in replicated] == [1, 1, 1], (
         "answered by the place where the former leader put it"
     )
@@ -726,9 +726,9 @@ def test_concurrent_conditionals_exactly_one_wins(cluster: Cluster) -> None:
     """All nodes and several clients append with a condition on the same last entry."""
     base = cluster.append(1, b"base")
     cluster.settle()
-    place = base.appended.first_index, base.appended.term
+    condition = base.appended.first_index, base.appended.term
     bys: list[int | Client] = [1, 2, 3, cluster.client(2), cluster.client(3)]
-    asked = [cluster.append(by, b"%d" % n, condition=place) for n, by in enumerate(bys)]
+    asked = [cluster.append(by, b"%d" % n, condition=condition) for n, by in enumerate(bys)]
     cluster.settle()
     winners = [a for a in asked if isinstance(a.outcome, Appended)]
     assert len(winners) == 1
@@ -839,7 +839,7 @@ def test_handler_gets_role_and_configuration_changes() -> None:
 # -- stopping
 
 
-def outcomes(asked: list[Asked]) -> list[type]:
+def outcomes(asked: list[TrackedRequest]) -> list[type]:
     return [type(a.outcome) for a in asked]
 
 
@@ -896,7 +896,7 @@ def test_response_for_earlier_incarnation_is_dropped(cluster: Cluster) -> None:
     cluster.restart(2)
     cluster.advance(200)
     after = cluster.append(2, b"after")
-    cluster.hand_over(Envelope((1, 0), cluster.hosts[2].place, answer.message))
+    cluster.hand_over(Envelope((1, 0), cluster.hosts[2].endpoint, answer.message))
     assert after.outcome is None
     cluster.settle()
     assert after.appended == Appended(3, 1)

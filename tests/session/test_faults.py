@@ -11,7 +11,7 @@ from typing import Literal
 import pytest
 
 from tests.levels import by_level
-from tests.session.cluster import MS, Asked, Client, Cluster, Envelope
+from tests.session.cluster import MS, Client, Cluster, Envelope, TrackedRequest
 from totora.config import Settings
 from totora.core import summary
 from totora.core.batch import Kind
@@ -38,7 +38,7 @@ class Chaos:
             self.random.choice((3, 3, 5)), seed=seed, settings=Settings(transport=transport)
         )
         self.clients = [self.cluster.client(self.a_node()) for _ in range(2)]
-        self.graveyard: list[Envelope] = []
+        self.delayed: list[Envelope] = []
         self.written = 0
 
     def a_node(self) -> NodeId:
@@ -53,7 +53,7 @@ class Chaos:
             self.read: 2,
             self.lose: 4,
             self.double: 4,
-            self.exhume: 2,
+            self.deliver_delayed: 2,
             self.flap: 0.5,
             self.crash: 0.25,
             self.restart: 1,
@@ -90,12 +90,12 @@ class Chaos:
         )
 
     def lose(self) -> None:
-        self.bury(copy=False)
+        self.delay_message(copy=False)
 
     def double(self) -> None:
-        self.bury(copy=True)
+        self.delay_message(copy=True)
 
-    def bury(self, *, copy: bool) -> None:
+    def delay_message(self, *, copy: bool) -> None:
         """Lose or duplicate a datagram. A copy of a Propose may arrive at any later time."""
         messages = self.cluster.messages
         if not (self.udp and messages):
@@ -105,21 +105,21 @@ class Chaos:
         if isinstance(chosen.to, Client) or isinstance(chosen.sender, Client):
             return
         if isinstance(chosen.message, Propose):
-            self.graveyard.append(chosen)
+            self.delayed.append(chosen)
         elif copy:
             messages.append(chosen)
         if not copy:
             del messages[at]
 
-    def exhume(self) -> None:
+    def deliver_delayed(self) -> None:
         """Deliver a delayed copy of a message, also to a later process of the node."""
-        if self.graveyard:
-            self.arrive_late(self.random.choice(self.graveyard))
+        if self.delayed:
+            self.arrive_late(self.random.choice(self.delayed))
 
     def arrive_late(self, envelope: Envelope) -> None:
         assert not isinstance(envelope.to, Client)
         self.cluster.hand_over(
-            Envelope(envelope.sender, self.cluster.hosts[envelope.to[0]].place, envelope.message)
+            Envelope(envelope.sender, self.cluster.hosts[envelope.to[0]].endpoint, envelope.message)
         )
 
     def write(self) -> None:
@@ -166,7 +166,7 @@ class Chaos:
         )
         if one == other or {one, other} & self.cluster.down:
             return
-        pair = {self.cluster.hosts[one].place, self.cluster.hosts[other].place}
+        pair = {self.cluster.hosts[one].endpoint, self.cluster.hosts[other].endpoint}
         lost = self.cluster.take(lambda e: {e.sender, e.to} == pair)
         if self.random.random() < 0.5 and not self.udp:
             # Messages that had already arrived are still handled: the first part of each stream.
@@ -228,7 +228,7 @@ class Chaos:
         if isinstance(last.outcome, SessionExpired):
             # The session of an idle sender has expired. Over UDP a first attempt cannot be distinguished from a duplicate.
             last = cluster.append(cluster.lead(), b"the very last")
-        for envelope in self.random.sample(self.graveyard, len(self.graveyard)):
+        for envelope in self.random.sample(self.delayed, len(self.delayed)):
             self.arrive_late(envelope)
             if self.random.random() < 0.1:
                 cluster.settle()
@@ -237,22 +237,22 @@ class Chaos:
         assert last.acknowledged, "a healed cluster works"
         self.check()
 
-    def of_the_living(self) -> list[Asked]:
-        lives = {host.place for host in self.cluster.hosts.values()}
+    def of_the_living(self) -> list[TrackedRequest]:
+        lives = {host.endpoint for host in self.cluster.hosts.values()}
         return [asked for asked in self.cluster.requests if isinstance(asked.by, Client) or asked.by in lives]
 
     def check(self) -> None:
         cluster = self.cluster
         cluster.check_outcomes()
         log = cluster.log_of_all()
-        places = {value: index for index, value in log.items()}
+        index_of = {value: index for index, value in log.items()}
         indexes = sorted(log)
         terms = {
             batch.last_index: batch.term for batch in cluster.hosts[1].log() if batch.kind == Kind.ENTRIES
         }
         for asked in cluster.requests:
             outcome = asked.outcome
-            found = [places[value] for value in asked.values if value in places]
+            found = [index_of[value] for value in asked.values if value in index_of]
             assert found in ([], list(range(found[0], found[0] + len(asked.values)))) if found else True, (
                 "a request is appended as a whole"
             )
@@ -262,13 +262,13 @@ class Chaos:
             if found and asked.condition is not None:
                 before = [index for index in indexes if index < found[0]]
                 assert asked.condition[0] == (before[-1] if before else 0), "a condition held where it stands"
-        senders: dict[object, list[Asked]] = {}
+        senders: dict[object, list[TrackedRequest]] = {}
         for asked in cluster.requests:
             senders.setdefault(asked.by, []).append(asked)
         for requests in senders.values():
-            self.check_order(requests, places)
+            self.check_order(requests, index_of)
 
-    def check_order(self, requests: list[Asked], places: dict[bytes, int]) -> None:
+    def check_order(self, requests: list[TrackedRequest], indexes: dict[bytes, int]) -> None:
         acknowledged = [
             a.appended.first_index for a in requests if isinstance(a.outcome, Appended) and a.values
         ]
@@ -281,12 +281,12 @@ class Chaos:
             for offset in range(batch.count)
         }
         for asked in requests:
-            if asked.values and asked.values[0] in places:
+            if asked.values and asked.values[0] in indexes:
                 assert not isinstance(asked.outcome, NotAppended)
-                place = places[asked.values[0]]
+                position = indexes[asked.values[0]]
                 # A datagram or an old stream of a client may still deliver a request of an abandoned session.
                 late = self.udp or isinstance(asked.by, Client)
-                runs.setdefault(session_at[place] if late else 0, []).append(place)
+                runs.setdefault(session_at[position] if late else 0, []).append(position)
         for found in runs.values():
             assert found == sorted(found), "whatever the outcome, values of one sender stand in sending order"
 

@@ -25,13 +25,13 @@ WALKS: Final = by_level(quick=100, ci=1_000)
 STEPS: Final = 300
 
 
-def place(id: int) -> Address:
+def address_of(id: int) -> Address:
     return f"host-{id}", 7000
 
 
 @cache
 def member(id: int, life: int = 0) -> Member:
-    return Member(id, *place(id), bytes([id, life]) * 8)
+    return Member(id, *address_of(id), bytes([id, life]) * 8)
 
 
 # -- a model of three hosts, each with a disk and a process
@@ -49,8 +49,8 @@ class Machine(NamedTuple):
     life: int = 0
     promised: tuple[Member, ...] = ()
     begun: tuple[Member, ...] = ()
-    told: tuple[Present | None, ...] | None = None
-    vowed: frozenset[tuple[bytes, bytes]] = frozenset()
+    responses: tuple[Present | None, ...] | None = None
+    promises: frozenset[tuple[bytes, bytes]] = frozenset()
     ended: str = ""
 
     @property
@@ -59,7 +59,7 @@ class Machine(NamedTuple):
 
     @property
     def is_looking(self) -> bool:
-        return self.told is not None and not self.begun and not self.ended
+        return self.responses is not None and not self.begun and not self.ended
 
 
 State: TypeAlias = tuple[Machine, ...]
@@ -73,11 +73,11 @@ def store_of(member: Member) -> bytes:
 
 def founding_of(machine: Machine) -> Bootstrap:
     founding = Bootstrap(machine.member, EXPECT, machine.promised)
-    founding.look_at([place(id + 1) for id in IDS if id != machine.id], {})
-    founding._promises.update(machine.vowed)
-    for id, told in enumerate(machine.told or ()):
-        if told is not None and id != machine.id:
-            founding.heard(place(id + 1), told)
+    founding.look_at([address_of(id + 1) for id in IDS if id != machine.id], {})
+    founding._promises.update(machine.promises)
+    for id, response in enumerate(machine.responses or ()):
+        if response is not None and id != machine.id:
+            founding.heard(address_of(id + 1), response)
     return founding
 
 
@@ -104,9 +104,9 @@ class Model:
         """Yield the results of steps without other machines, each with its number of crashes and lost disks."""
         if machine.is_looking:
             yield self.acts(machine), 0, 0
-        down = machine._replace(told=None, vowed=frozenset(), ended="")
-        if machine.told is None:
-            yield down._replace(told=NOBODY), 0, 0
+        down = machine._replace(responses=None, promises=frozenset(), ended="")
+        if machine.responses is None:
+            yield down._replace(responses=NOBODY), 0, 0
             yield Machine(machine.id, machine.life + 1), 0, 1
         else:
             yield down, int(machine.ended != "refused"), 0
@@ -117,28 +117,36 @@ class Model:
         if key not in self._answers:
             self._answers[key] = self._answer(*key)
         answer = self._answers[key]
-        told = list(asking.told or NOBODY)
-        told[asked.id] = answer
-        after = asking._replace(told=tuple(told))
+        responses = list(asking.responses or NOBODY)
+        responses[asked.id] = answer
+        after = asking._replace(responses=tuple(responses))
         if answer is None:
             return after
         if after not in self._heard:
             # The process remembers a promise that it has received, whatever the next response is.
             promises = frozenset(founding_of(after)._promises.items())
-            self._heard[after] = after._replace(vowed=promises)
+            self._heard[after] = after._replace(promises=promises)
         return self._heard[after]
 
     def _answer(self, asked: Machine, other: Member) -> Present | None:
-        if asked.told is None or asked.ended == "refused":
+        if asked.responses is None or asked.ended == "refused":
             return None
-        me = asked.member
+        local_node = asked.member
         if asked.begun:
             # The response of a running node, as in `present_of`.
             you = acquaintance(asked.begun, other.id, store_of(other))
             founders = digest_of(asked.begun)
-            return Present(1, me.id, store_of(me), me.host, me.port, founders=founders, you=you)
+            return Present(
+                1,
+                local_node.id,
+                store_of(local_node),
+                local_node.host,
+                local_node.port,
+                founders=founders,
+                you=you,
+            )
         if asked.ended == "joined":
-            return Present(1, me.id, store_of(me), me.host, me.port)
+            return Present(1, local_node.id, store_of(local_node), local_node.host, local_node.port)
         return founding_of(asked).present(1, other.id, store_of(other))
 
     def acts(self, machine: Machine) -> Machine:
@@ -159,7 +167,7 @@ class Model:
                 assert not machine.promised, "a directory promises once"
                 assert machine.member in members, "a list that a node promises names it and its directory"
                 founding.promised_durably(members)
-                return machine._replace(promised=members, vowed=frozenset(founding._promises.items()))
+                return machine._replace(promised=members, promises=frozenset(founding._promises.items()))
             case Begin(members):
                 return machine._replace(begun=members)
             case Join():
@@ -223,7 +231,7 @@ def search_all(model: Model, crashes: int, wipes: int) -> tuple[int, int]:
         """Return whether the disk changes. `check` depends only on the disks."""
         return machines[before][:4] != machines[after][:4]
 
-    start = tuple(number(Machine(id, told=NOBODY)) for id in IDS)
+    start = tuple(number(Machine(id, responses=NOBODY)) for id in IDS)
     first = (start, crashes, wipes, Lists())
     seen, stack, begun = {first}, [first], 0
     while stack:
@@ -249,7 +257,7 @@ def search_all(model: Model, crashes: int, wipes: int) -> tuple[int, int]:
 
 def walk(model: Model, seed: int, crashes: int, wipes: int) -> State:
     """Make one long random run, with more faults than the search through all orders can cover."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     state: State = tuple(Machine(id) for id in IDS)
     ever = Lists()
     for _ in range(STEPS):
@@ -257,7 +265,7 @@ def walk(model: Model, seed: int, crashes: int, wipes: int) -> State:
         if not found:
             break
         usual = [move for move in found if move[1:] == (crashes, wipes)] or found
-        state, crashes, wipes = chance.choice(found if chance.random() < 0.1 else usual)
+        state, crashes, wipes = rng.choice(found if rng.random() < 0.1 else usual)
         ever = check(state, ever)
     return state
 
@@ -284,8 +292,8 @@ def test_bootstrap_completes_without_disk_loss() -> None:
         for _ in range(30):
             for machine in state:
                 now = state[machine.id]
-                if now.told is None or now.ended:
-                    now = now._replace(told=NOBODY, ended="")
+                if now.responses is None or now.ended:
+                    now = now._replace(responses=NOBODY, ended="")
                 for other in state:
                     if now.is_looking and other.id != now.id:
                         now = model.asks(now, other)
@@ -316,7 +324,7 @@ class _BeginsAlone(_ComparesNothing):
         return Begin(self.promised)
 
 
-class _PromisesAnew(Bootstrap):
+class _PromisesAgain(Bootstrap):
     """A variant that replaces its promise with the nodes that it sees now."""
 
     def _keep(self, others: list[tuple[Address, Present]]) -> Step:
@@ -331,7 +339,7 @@ def test_safety_holds_without_view_comparison() -> None:
 
 @pytest.mark.parametrize(
     ("wrong", "what"),
-    [(_BeginsAlone, "two lists|in two lists"), (_PromisesAnew, "promises once")],
+    [(_BeginsAlone, "two lists|in two lists"), (_PromisesAgain, "promises once")],
 )
 def test_model_checker_finds_seeded_bugs(wrong: type[Bootstrap], what: str) -> None:
     with pytest.raises(AssertionError, match=what):
@@ -341,10 +349,12 @@ def test_model_checker_finds_seeded_bugs(wrong: type[Bootstrap], what: str) -> N
 # -- steps and messages of one node
 
 
-def me(promised: tuple[Member, ...] = (), expect: int = EXPECT, places: int = EXPECT) -> Bootstrap:
+def local_node(
+    promised: tuple[Member, ...] = (), expect: int = EXPECT, address_count: int = EXPECT
+) -> Bootstrap:
     founding = Bootstrap(member(1), expect, promised)
-    founding.look_at([place(id) for id in range(1, places + 1)], {})
-    founding.heard(place(1), founding.present(1, 1, store_of(member(1))))
+    founding.look_at([address_of(id) for id in range(1, address_count + 1)], {})
+    founding.heard(address_of(1), founding.present(1, 1, store_of(member(1))))
     return founding
 
 
@@ -355,9 +365,9 @@ def present(id: int, life: int = 0, **fields: Any) -> Present:
 
 
 def all_here(**fields: Any) -> Bootstrap:
-    founding = me()
+    founding = local_node()
     for id in (2, 3):
-        founding.heard(place(id), present(id, **fields))
+        founding.heard(address_of(id), present(id, **fields))
     return founding
 
 
@@ -380,28 +390,28 @@ def test_bootstrap_follows_agreement_and_promises() -> None:
     founding = all_here()
     assert founding.present(1, 2, b"").seen == digest_of(LIST)
     assert waits(founding) == "nodes 1, 2, 3 are here and compare what they see"
-    founding.heard(place(2), present(2, seen=digest_of(LIST)))
-    founding.heard(place(3), present(3, promised=digest_of(LIST)))
+    founding.heard(address_of(2), present(2, seen=digest_of(LIST)))
+    founding.heard(address_of(3), present(3, promised=digest_of(LIST)))
     assert founding.step() == Promise(LIST)
     founding.promised_durably(LIST)
     assert founding.present(1, 2, b"").promised == digest_of(LIST)
     assert waits(founding) == "2 of 3 nodes are known to have promised (1, 3)"
-    founding.heard(place(2), present(2, promised=digest_of(LIST)))
+    founding.heard(address_of(2), present(2, promised=digest_of(LIST)))
     assert founding.step() == Begin(LIST)
 
 
 def test_returning_node_completes_bootstrap() -> None:
-    founding = me(LIST)
-    founding.heard(place(3), present(3, expect=0, founders=digest_of(LIST), you="same"))
+    founding = local_node(LIST)
+    founding.heard(address_of(3), present(3, expect=0, founders=digest_of(LIST), you="same"))
     assert founding.step() == Begin(LIST)
 
 
 def test_missing_nodes_are_explained() -> None:
-    founding = me()
-    founding.missed(place(2), "refused")
-    founding.heard(place(3), present(3))
+    founding = local_node()
+    founding.missed(address_of(2), "refused")
+    founding.heard(address_of(3), present(3))
     assert waits(founding) == "2 of 3 nodes are here (1, 3); host-2:7000: refused"
-    founding.look_at([place(1), place(3)], {"more": "no such name"})
+    founding.look_at([address_of(1), address_of(3)], {"more": "no such name"})
     assert waits(founding) == "2 of 3 nodes are here (1, 3); more: no such name"
 
 
@@ -409,35 +419,35 @@ def test_silent_address_prevents_promise() -> None:
     """A node that does not respond may belong to a cluster."""
     founding = all_here(seen=digest_of(LIST))
     assert founding.step() == Promise(LIST)
-    founding.look_at([place(id) for id in (1, 2, 3, 4)], {})
+    founding.look_at([address_of(id) for id in (1, 2, 3, 4)], {})
     assert "host-4:7000: no answer yet" in waits(founding)
-    founding.heard(place(4), present(4, expect=0))
+    founding.heard(address_of(4), present(4, expect=0))
     assert waits(founding) == "node 4 at host-4:7000 waits to be added to a cluster"
 
 
 def test_node_with_two_addresses_counts_once() -> None:
     founding = all_here(seen=digest_of(LIST))
-    founding.look_at([*(place(id) for id in (1, 2, 3)), ("::1", 7000)], {})
+    founding.look_at([*(address_of(id) for id in (1, 2, 3)), ("::1", 7000)], {})
     founding.heard(("::1", 7000), present(3, seen=digest_of(LIST)))
     assert founding.step() == Promise(LIST)
 
 
 def test_lists_with_different_addresses_differ() -> None:
     founding = all_here(seen=digest_of(LIST))
-    founding.heard(place(3), replace(present(3, seen=digest_of(LIST)), host="elsewhere"))
+    founding.heard(address_of(3), replace(present(3, seen=digest_of(LIST)), host="elsewhere"))
     assert waits(founding) == "nodes 1, 2, 3 are here and compare what they see"
 
 
 @pytest.mark.parametrize("you", ["absent", "unmet", "same"])
 def test_node_joins_existing_cluster(you: Any) -> None:
-    founding = me()
-    founding.heard(place(2), present(2, expect=0, cluster_id=b"c" * 16, you=you))
+    founding = local_node()
+    founding.heard(address_of(2), present(2, expect=0, cluster_id=b"c" * 16, you=you))
     assert founding.step() == Join("node 2 at host-2:7000 belongs to a cluster")
 
 
 def test_replaced_directory_gets_hint() -> None:
-    founding = me()
-    founding.heard(place(2), present(2, expect=0, founders=b"f" * 16, you="another"))
+    founding = local_node()
+    founding.heard(address_of(2), present(2, expect=0, founders=b"f" * 16, you="another"))
     assert refused(founding) == (
         "node 1 of the cluster that node 2 at host-2:7000 belongs to had another data directory: restore that, or remove the "
         "member and add it again (totora members)"
@@ -445,53 +455,53 @@ def test_replaced_directory_gets_hint() -> None:
 
 
 def test_promised_node_does_not_join_other_cluster() -> None:
-    founding = me(LIST)
-    founding.heard(place(2), present(2, 1, expect=0, founders=b"f" * 16))
+    founding = local_node(LIST)
+    founding.heard(address_of(2), present(2, 1, expect=0, founders=b"f" * 16))
     assert "has agreed to start a cluster with nodes 1, 2, 3" in refused(founding)
-    founding.heard(place(2), present(2, expect=0, cluster_id=b"c" * 16, you="same"))
+    founding.heard(address_of(2), present(2, expect=0, cluster_id=b"c" * 16, you="same"))
     assert isinstance(founding.step(), Join), (
         "one of its own cluster, which was added later, has no list to show"
     )
 
 
 def test_permanent_problem_is_an_error() -> None:
-    same_id = me()
-    same_id.heard(place(2), present(1, 1))
+    same_id = local_node()
+    same_id.heard(address_of(2), present(1, 1))
     assert refused(same_id).startswith("host-2:7000 has the id 1 too, and another data directory")
-    other_number = me()
-    other_number.heard(place(2), present(2, expect=5))
+    other_number = local_node()
+    other_number.heard(address_of(2), present(2, expect=5))
     assert (
         refused(other_number) == "node 2 at host-2:7000 expects 5 nodes, this one 3: give all the same number"
     )
-    too_many = me(places=4)
+    too_many = local_node(address_count=4)
     for id in (2, 3, 4):
-        too_many.heard(place(id), present(id))
+        too_many.heard(address_of(id), present(id))
     assert refused(too_many).startswith("found nodes 1, 2, 3, 4, but the new cluster starts with 3")
     with pytest.raises(ConfigurationError, match="has 63 addresses"):
-        me(places=PLACES_MAX + 1)
+        local_node(address_count=PLACES_MAX + 1)
 
 
 def test_node_waits_on_problems_of_peers() -> None:
-    twins = me()
-    twins.heard(place(2), present(2))
-    twins.heard(place(3), present(2, 1))
+    twins = local_node()
+    twins.heard(address_of(2), present(2))
+    twins.heard(address_of(3), present(2, 1))
     assert waits(twins) == "two nodes have the id 2, at host-2:7000 and host-3:7000: give each its own"
-    one_place = all_here()
-    one_place.heard(place(3), replace(present(3), host="host-2"))
-    assert "nodes 2 and 3 share the address host-2:7000" in waits(one_place)
-    others_promise = me()
+    same_address = all_here()
+    same_address.heard(address_of(3), replace(present(3), host="host-2"))
+    assert "nodes 2 and 3 share the address host-2:7000" in waits(same_address)
+    others_promise = local_node()
     for id in (2, 3):
-        others_promise.heard(place(id), present(id, promised=b"p" * 16))
+        others_promise.heard(address_of(id), present(id, promised=b"p" * 16))
     assert "has agreed to start a cluster with other nodes or directories" in waits(others_promise)
-    lost = me(LIST)
-    lost.heard(place(2), present(2, 1))
+    lost = local_node(LIST)
+    lost.heard(address_of(2), present(2, 1))
     assert waits(lost).startswith(
         "node 2 at host-2:7000 has another data directory than the one that was agreed on"
     )
 
 
 def test_single_node_bootstrap() -> None:
-    founding = me(expect=1, places=1)
+    founding = local_node(expect=1, address_count=1)
     assert founding.step() == Promise((member(1),))
     founding.promised_durably((member(1),))
     assert founding.step() == Begin((member(1),))

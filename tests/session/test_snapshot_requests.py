@@ -12,7 +12,7 @@ from totora.errors import NodeStopped, Overloaded, RaftError, SnapshotFailed
 from totora.session.pending import PENDING_MAX as PENDING_SNAPSHOTS_MAX
 
 
-class Taking:
+class SnapshotHarness:
     """A node that takes requested snapshots, and the outcomes of the requests."""
 
     def __init__(self) -> None:
@@ -41,7 +41,7 @@ class Taking:
 
 def test_request_returns_snapshot() -> None:
     """If nothing was committed since then, a second request immediately gets the same snapshot."""
-    taking = Taking()
+    taking = SnapshotHarness()
     taking.ask()
     (at,) = taking.due
     assert at.index == taking.host.engine.raft.commit_index
@@ -54,7 +54,7 @@ def test_request_returns_snapshot() -> None:
 
 def test_earlier_snapshot_does_not_satisfy_request() -> None:
     """If the request arrives while an older snapshot is being taken, the node takes another one for all waiting requests."""
-    taking = Taking()
+    taking = SnapshotHarness()
     taking.ask()
     taking.append()
     taking.ask()
@@ -69,7 +69,7 @@ def test_earlier_snapshot_does_not_satisfy_request() -> None:
 
 def test_failure_reason_is_reported() -> None:
     """The snapshot could not be written, it took too long, the node stopped, or there were too many requests."""
-    taking = Taking()
+    taking = SnapshotHarness()
     taking.ask()
     taking.host.engine.snapshot_failed("the disk is full")
     taking.ask(timeout_ms=10)
@@ -85,7 +85,7 @@ def test_failure_reason_is_reported() -> None:
 
 
 def test_no_snapshot_without_commits() -> None:
-    taking = Taking()
+    taking = SnapshotHarness()
     engine = Cluster().engine(1)
     engine.snapshot(1, taking.outcomes.append)
     assert isinstance(taking.outcomes[0], SnapshotFailed)

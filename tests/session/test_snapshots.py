@@ -64,7 +64,7 @@ class Node:
     """A snapshot carrier. The test decides when its pieces arrive and are written."""
 
     def __init__(self, settings: Settings | None = None) -> None:
-        self.outlet = EffectHandler()
+        self.handler = EffectHandler()
         self.clock = Clock()
         self.linked = {2, 3}
         self.fetched: list[tuple[Snapshot, LogSummary]] = []
@@ -72,7 +72,7 @@ class Node:
         numbers = count(1)
         self.carrier = Carrier(
             raft,
-            self.outlet,
+            self.handler,
             settings or Settings(),
             self.clock,
             self.linked,
@@ -85,7 +85,7 @@ class Node:
 
     def write(self) -> None:
         """Complete the pending write of a piece."""
-        snapshot, offset, size_bytes = self.outlet.written[-1]
+        snapshot, offset, size_bytes = self.handler.written[-1]
         self.carrier.chunk_kept(snapshot, offset + size_bytes)
 
 
@@ -100,33 +100,33 @@ def test_chunk_requests_are_windowed() -> None:
     """Pieces that have arrived but are not written count, so memory is limited. Each completed write allows another request."""
     node = Node()
     node.carrier.fetch(2, FILE)
-    asked = node.outlet.calls()
+    asked = node.handler.calls()
     assert [(peer, call.offset) for peer, call in asked] == [
         (2, n * CHUNK_BYTES) for n in range(CHUNK_WINDOW)
     ]
     for _, call in asked:
         node.arrive(call)
-    assert node.outlet.calls() == []
-    assert node.outlet.written == [(FILE, 0, CHUNK_BYTES)]
+    assert node.handler.calls() == []
+    assert node.handler.written == [(FILE, 0, CHUNK_BYTES)]
     assert node.carrier.fetching == (FILE, 0)
     node.write()
-    assert [call.offset for _, call in node.outlet.calls()] == [CHUNK_WINDOW * CHUNK_BYTES]
-    assert node.outlet.written[-1] == (FILE, CHUNK_BYTES, CHUNK_BYTES)
+    assert [call.offset for _, call in node.handler.calls()] == [CHUNK_WINDOW * CHUNK_BYTES]
+    assert node.handler.written[-1] == (FILE, CHUNK_BYTES, CHUNK_BYTES)
     assert node.carrier.fetching == (FILE, CHUNK_BYTES)
 
 
 def whole(node: Node) -> Iterator[tuple[NodeId, RequestChunk]]:
     """Yield each request for a piece, then let the piece arrive and be written. The order differs from that in the file."""
-    calls = node.outlet.calls()
+    calls = node.handler.calls()
     while calls:
         yield calls[-1]
         node.arrive(calls.pop()[1])
-        while node.outlet.written and node.carrier.fetching is not None and not node.outlet.whole:
-            before = len(node.outlet.written)
+        while node.handler.written and node.carrier.fetching is not None and not node.handler.whole:
+            before = len(node.handler.written)
             node.write()
-            if len(node.outlet.written) == before:
+            if len(node.handler.written) == before:
                 break
-        calls += node.outlet.calls()
+        calls += node.handler.calls()
 
 
 def test_file_is_written_in_order_and_reported_when_complete() -> None:
@@ -135,12 +135,12 @@ def test_file_is_written_in_order_and_reported_when_complete() -> None:
     node.carrier.fetch(2, FILE)
     sizes = {call.offset: call.size_bytes for _, call in whole(node)}
     assert sum(sizes.values()) == SIZE
-    assert [offset for _, offset, _ in node.outlet.written] == sorted(sizes)
-    assert node.outlet.whole == [FILE]
+    assert [offset for _, offset, _ in node.handler.written] == sorted(sizes)
+    assert node.handler.whole == [FILE]
     assert node.fetched == []
-    told = summary()
-    node.carrier.snapshot_kept(FILE, told)
-    assert node.fetched == [(FILE, told)]
+    received = summary()
+    node.carrier.snapshot_kept(FILE, received)
+    assert node.fetched == [(FILE, received)]
     assert node.carrier.fetching is None
 
 
@@ -156,13 +156,13 @@ def test_invalid_file_is_not_installed() -> None:
     node.carrier.snapshot_kept(FILE, None)
     assert (node.fetched, node.carrier.fetching) == ([], None)
     node.carrier.fetch(2, FILE)
-    assert node.outlet.calls() == []
+    assert node.handler.calls() == []
     node.carrier.fetch(2, OTHER)
     assert node.carrier.fetching == (OTHER, 0)
-    node.outlet.calls()
+    node.handler.calls()
     node.clock.now += STUCK_NS
     node.carrier.fetch(2, FILE)
-    assert node.outlet.calls()[0][1].offset == 0
+    assert node.handler.calls()[0][1].offset == 0
 
 
 def test_transfer_resumes_after_reconnect() -> None:
@@ -170,19 +170,19 @@ def test_transfer_resumes_after_reconnect() -> None:
     for other in (2, 3):
         node = Node()
         node.carrier.fetch(2, FILE)
-        asked = node.outlet.calls()
+        asked = node.handler.calls()
         node.arrive(asked[0][1])
         node.linked.discard(2)
         node.carrier.link_lost(2)
         node.write()
-        assert node.outlet.calls() == [], "there is nobody to ask"
+        assert node.handler.calls() == [], "there is nobody to ask"
         node.linked.add(2)
         node.carrier.fetch(other, FILE)
-        again = node.outlet.calls()
+        again = node.handler.calls()
         assert {peer for peer, _ in again} == {other}
         assert [call.offset for _, call in again] == [n * CHUNK_BYTES for n in range(1, CHUNK_WINDOW + 1)]
         node.arrive(asked[1][1])
-        assert len(node.outlet.written) == 1, "an answer on the old link is none to the new question"
+        assert len(node.handler.written) == 1, "an answer on the old link is none to the new question"
 
 
 STUCK_NS: Final = STUCK_TIMEOUTS * Settings().election_max_ns
@@ -192,20 +192,20 @@ def test_new_offer_does_not_interrupt_transfer() -> None:
     """If no more pieces arrive, the new snapshot is requested from its beginning."""
     node = Node()
     node.carrier.fetch(2, FILE)
-    first = node.outlet.calls()
+    first = node.handler.calls()
     node.carrier.fetch(3, OTHER)
     node.carrier.fetch(3, FILE)
-    assert node.outlet.calls() == []
+    assert node.handler.calls() == []
     node.arrive(first[0][1])
     node.clock.now += STUCK_NS
     node.write()
-    node.outlet.calls()
+    node.handler.calls()
     node.carrier.fetch(3, OTHER)
     assert node.carrier.fetching == (FILE, CHUNK_BYTES)
     node.clock.now += STUCK_NS
     node.carrier.fetch(3, OTHER)
     assert node.carrier.fetching == (OTHER, 0)
-    assert {(peer, call.snapshot) for peer, call in node.outlet.calls()} == {(3, OTHER)}
+    assert {(peer, call.snapshot) for peer, call in node.handler.calls()} == {(3, OTHER)}
     node.carrier.chunk_kept(FILE, CHUNK_BYTES)
     assert node.carrier.fetching == (OTHER, 0), "what is written of the former one counts for nothing"
 
@@ -214,25 +214,25 @@ def test_reliable_link_requests_chunk_once() -> None:
     """Otherwise every chunk would be sent twice over a slow connection, which would stay overloaded."""
     node = Node()
     node.carrier.fetch(2, FILE)
-    asked = node.outlet.calls()
+    asked = node.handler.calls()
     for seconds in range(10):
         assert node.carrier.deadline() == FAR_NS
         node.clock.now += S
         node.carrier.fetch(2, FILE)
         node.carrier.expire(node.clock.now)
-        assert node.outlet.calls() == [], seconds
+        assert node.handler.calls() == [], seconds
     node.arrive(asked[0][1])
-    assert node.outlet.written == [(FILE, 0, CHUNK_BYTES)]
+    assert node.handler.written == [(FILE, 0, CHUNK_BYTES)]
 
 
 def test_stalled_transfer_retries_with_same_ids() -> None:
     """A response to either request counts."""
     node = Node()
     node.carrier.fetch(2, FILE)
-    asked = node.outlet.calls()
+    asked = node.handler.calls()
     node.clock.now += STUCK_NS
     node.carrier.fetch(2, FILE)
-    assert node.outlet.calls() == asked
+    assert node.handler.calls() == asked
 
 
 def test_missing_chunk_is_requested_again() -> None:
@@ -240,15 +240,15 @@ def test_missing_chunk_is_requested_again() -> None:
     settings = Settings(transport="udp")
     node = Node(settings)
     node.carrier.fetch(2, FILE)
-    asked = node.outlet.calls()
+    asked = node.handler.calls()
     assert node.carrier.deadline() == settings.retransmit_ns
     node.carrier.accepted(asked[0][1].request_id, b"short")
-    ((_, again),) = node.outlet.calls()
+    ((_, again),) = node.handler.calls()
     assert again.offset == 0
     node.arrive(asked[1][1])
     node.clock.now = node.carrier.deadline()
     node.carrier.expire(node.clock.now)
-    assert [call for _, call in node.outlet.calls()] == [*(call for _, call in asked[2:]), again]
+    assert [call for _, call in node.handler.calls()] == [*(call for _, call in asked[2:]), again]
 
 
 def test_leader_is_notified_of_verification() -> None:
@@ -258,36 +258,36 @@ def test_leader_is_notified_of_verification() -> None:
     """
     node = Node()
     node.carrier.fetch(2, FILE)
-    assert node.outlet.is_at_work()
+    assert node.handler.is_at_work()
     node.clock.now += STUCK_NS - 1
     node.carrier.fetch(3, OTHER)
-    assert node.outlet.is_at_work(), "this file comes first"
+    assert node.handler.is_at_work(), "this file comes first"
     node = Node()
     node.carrier.fetch(2, FILE)
     for _ in whole(node):
         pass
-    assert node.outlet.whole == [FILE]
+    assert node.handler.whole == [FILE]
     node.clock.now += 100 * STUCK_NS
     node.carrier.fetch(3, OTHER)
-    assert node.outlet.is_at_work()
+    assert node.handler.is_at_work()
     assert node.carrier.fetching == (FILE, SIZE)
     node.carrier.snapshot_kept(FILE, None)
     node.carrier.fetch(2, FILE)
-    assert not node.outlet.is_at_work(), "it is damaged there"
+    assert not node.handler.is_at_work(), "it is damaged there"
 
 
 def test_transfer_aborts_if_source_file_is_gone() -> None:
     """The leader offers another snapshot. A response to an old request changes nothing."""
     node = Node()
     node.carrier.fetch(2, FILE)
-    asked = node.outlet.calls()
+    asked = node.handler.calls()
     node.carrier.rejected(4_711)
     assert node.carrier.fetching == (FILE, 0)
     node.carrier.rejected(asked[0][1].request_id)
     assert node.carrier.fetching is None
     assert node.carrier.deadline() == FAR_NS
     node.arrive(asked[1][1])
-    assert node.outlet.written == []
+    assert node.handler.written == []
 
 
 # -- sending
@@ -299,15 +299,15 @@ def test_chunks_are_rate_limited() -> None:
     calls = [RequestChunk(n, FILE, n * CHUNK_BYTES, CHUNK_BYTES) for n in range(4)]
     for peer, call in zip((2, 3, 2, 3), calls, strict=True):
         node.carrier.asked(peer, call)
-    assert node.outlet.read == [(2, calls[0])]
+    assert node.handler.read == [(2, calls[0])]
     for n in range(1, 4):
         assert node.carrier.deadline() == n * 100 * MS
         node.clock.now = node.carrier.deadline()
         node.carrier.expire(node.clock.now)
-        assert len(node.outlet.read) == n + 1
+        assert len(node.handler.read) == n + 1
     node.clock.now += S
     node.carrier.asked(2, calls[0])
-    assert len(node.outlet.read) == 5, "what was not used is not saved up, and not owed"
+    assert len(node.handler.read) == 5, "what was not used is not saved up, and not owed"
 
 
 def test_chunk_request_gets_data_or_refusal() -> None:
@@ -316,7 +316,7 @@ def test_chunk_request_gets_data_or_refusal() -> None:
     call = RequestChunk(7, FILE, 0, 5)
     node.carrier.chunk_read(2, call, b"bytes")
     node.carrier.chunk_read(3, call, None)
-    assert node.outlet.sent == [
+    assert node.handler.sent == [
         (2, ChunkAccepted(0, None, 7, b"bytes")),
         (3, ChunkRejected(0, None, 7)),
     ]
@@ -340,22 +340,22 @@ def test_engine_routes_chunks() -> None:
     """The pieces go from the message of a peer to the file, and back."""
     cluster = Cluster(3)
     engine: Engine = cluster.engine(1)
-    outlet = EffectHandler()
-    engine.snapshots._handler = outlet
+    handler = EffectHandler()
+    engine.snapshots._handler = handler
     engine.snapshots.fetch(2, FILE)
-    (_, call), *_ = outlet.calls()
+    (_, call), *_ = handler.calls()
     engine.message(2, ChunkAccepted(1, None, call.request_id, bytes(CHUNK_BYTES)))
-    assert outlet.written == [(FILE, 0, CHUNK_BYTES)]
+    assert handler.written == [(FILE, 0, CHUNK_BYTES)]
     assert engine.deadline() <= engine.snapshots.deadline()
     engine.link_lost(2)
     engine.link_up(2, bytes([2]) * 16)
     engine.snapshots.fetch(2, FILE)
-    again = [call for _, call in outlet.calls()]
+    again = [call for _, call in handler.calls()]
     assert [call.offset for call in again] == [n * CHUNK_BYTES for n in range(1, CHUNK_WINDOW)]
     engine.message(2, ChunkRejected(1, None, again[0].request_id))
     assert engine.snapshots.fetching is None
     engine.message(3, RequestChunk(5, FILE, 0, 100))
-    assert [peer for peer, _ in outlet.read] == [3]
+    assert [peer for peer, _ in handler.read] == [3]
 
 
 def test_unsolicited_chunk_is_dropped() -> None:

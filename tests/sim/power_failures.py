@@ -8,26 +8,28 @@ from totora.errors import RaftError
 from totora.sim.world import World
 
 
-def restless(world: World, acknowledge: Callable[[int], None] = lambda index: None, *, rounds: int) -> None:
+def append_under_faults(
+    world: World, acknowledge: Callable[[int], None] = lambda index: None, *, rounds: int
+) -> None:
     """Append through all nodes while power, processes and links fail. Then check that every node reads the same entries."""
-    chance = world.fork()
+    rng = world.fork()
     acknowledged: dict[int, str] = {}
 
     async def append(number: int) -> None:
         up = [host for host in world.hosts.values() if host.up]
         if not up:
             return
-        node = up[int(chance.random() * len(up))].running
+        node = up[int(rng.random() * len(up))].running
         try:
-            entry = await node.propose(f"entry {number}", timeout_s=0.5 + 2 * chance.random())
+            entry = await node.propose(f"entry {number}", timeout_s=0.5 + 2 * rng.random())
         except RaftError:
             return
         acknowledge(entry.index)
         acknowledged[entry.index] = entry.value
 
     async def disturb() -> None:
-        host = world.hosts[1 + int(chance.random() * len(world.hosts))]
-        kind = int(chance.random() * 7)
+        host = world.hosts[1 + int(rng.random() * len(world.hosts))]
+        kind = int(rng.random() * 7)
         if not host.up:
             await host.start()
         elif kind == 0:
@@ -35,7 +37,7 @@ def restless(world: World, acknowledge: Callable[[int], None] = lambda index: No
         elif kind == 1:
             host.kill()
         elif kind == 2:
-            host.gate.crash_after = int(chance.random() * 40)
+            host.gate.crash_after = int(rng.random() * 40)
         elif kind == 3:
             world.isolate(host.id)
         elif kind == 4:
@@ -48,11 +50,11 @@ def restless(world: World, acknowledge: Callable[[int], None] = lambda index: No
         number = 0
         for _ in range(rounds):
             tasks = []
-            for _ in range(int(chance.random() * 4)):
+            for _ in range(int(rng.random() * 4)):
                 number += 1
                 tasks.append(world.loop.create_task(append(number)))
-            await world.sleep(chance.random() * 0.3)
-            if chance.random() < 0.3:
+            await world.sleep(rng.random() * 0.3)
+            if rng.random() < 0.3:
                 await disturb()
         world.heal()
         for host in world.hosts.values():

@@ -18,7 +18,7 @@ import pytest
 
 from support.waiting import eventually_in_thread
 from tests.levels import by_level
-from tests.mutants.example import BREAKS, BROKEN, planted
+from tests.mutants.example import BREAKS, BROKEN, seeded_bug
 from totora.sim import campaign as campaigns
 from totora.sim.campaign import Campaign, Result, Run, Summary, play
 from totora.sim.ledger import Failed, Ledger, Played, plan_key, read_ledger, source_hash
@@ -30,7 +30,7 @@ SHORT = Plan(seed=0, seconds=by_level(quick=3, ci=5))
 SEEDS = range(by_level(quick=3, ci=15))
 
 
-class Here(Executor):
+class InlineExecutor(Executor):
     """An executor that runs each task immediately in the same thread and records it."""
 
     def __init__(self) -> None:
@@ -98,10 +98,10 @@ def played(executor: Executor, **options: Any) -> Summary:
     campaign = Campaign(SHORT, SEEDS, executor=executor, **options)
     results = list(campaign.run())
     assert len(results) == campaign.summary.played - campaign.summary.resumed
-    return account(campaign.summary)
+    return comparable(campaign.summary)
 
 
-def account(summary: Summary) -> Summary:
+def comparable(summary: Summary) -> Summary:
     """Return the summary without the values that differ between runs."""
     return replace(summary, took_ms=0, resumed=0)
 
@@ -148,7 +148,7 @@ def test_summary_is_order_independent(expected: Summary) -> None:
 
 
 def test_each_seed_runs_with_each_plan() -> None:
-    executor = Here()
+    executor = InlineExecutor()
     plans = [SHORT, Plan(seed=0, seconds=2, transport="udp")]
     results = list(Campaign(plans, range(3, 5), executor=executor).run())
     assert [(plan.seed, plan.seconds, plan.transport) for plan in executor.plans] == [
@@ -162,7 +162,7 @@ def test_each_seed_runs_with_each_plan() -> None:
 
 def test_simulated_hours_limit() -> None:
     """No run begins after the runs that have begun cover this time."""
-    executor = Here()
+    executor = InlineExecutor()
     campaign = Campaign(SHORT, range(1_000), executor=executor, hours=20 / 3_600, in_flight=2)
     list(campaign.run())
     assert 20 / 3_600 <= campaign.summary.simulated_hours < 60 / 3_600
@@ -171,7 +171,7 @@ def test_simulated_hours_limit() -> None:
 
 def test_an_unknown_kind_of_fault_is_refused() -> None:
     with pytest.raises(ValueError, match=r"no such kind of fault: boredom; there are .*power, kill"):
-        Campaign(Plan(seed=0, faults=("kill", "boredom")), range(1), executor=Here())
+        Campaign(Plan(seed=0, faults=("kill", "boredom")), range(1), executor=InlineExecutor())
 
 
 def test_campaign_can_be_stopped(tmp_path: Path) -> None:
@@ -200,7 +200,7 @@ def test_example_runs_on_any_executor(tmp_path: Path, expected: Summary) -> None
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as executor:
         summary = example.play(executor, SEEDS, ledger, seconds=SHORT.seconds)
     assert summary.resumed == len(SEEDS) - 1
-    assert account(summary) == expected
+    assert comparable(summary) == expected
 
 
 # -- failures
@@ -244,7 +244,7 @@ def test_results_of_other_version_are_ignored(monkeypatch: pytest.MonkeyPatch) -
         return Run(report=simulate(plan), source="0123", took_s=0)
 
     monkeypatch.setattr(campaigns, "play", elsewhere)
-    results = list(Campaign(SHORT, range(1), executor=Here()).run())
+    results = list(Campaign(SHORT, range(1), executor=InlineExecutor()).run())
     assert "another version of the source: 0123" in failures(results)[0]
 
 
@@ -265,7 +265,7 @@ def test_workers_pass_results_and_errors() -> None:
         assert executor.submit(len, "abc").result() == 3
 
 
-def is_deaf() -> bool:
+def ignores_sigint() -> bool:
     return signal.SIGINT in signal.pthread_sigmask(signal.SIG_BLOCK, [])
 
 
@@ -273,8 +273,8 @@ def is_deaf() -> bool:
 def test_workers_ignore_sigint() -> None:
     """This applies to all workers from their start. The process that started them gets the interrupt."""
     with workers(2) as executor:
-        assert all(future.result() for future in [executor.submit(is_deaf) for _ in range(4)])
-    assert not is_deaf()
+        assert all(future.result() for future in [executor.submit(ignores_sigint) for _ in range(4)])
+    assert not ignores_sigint()
 
 
 def test_workers_end_when_they_are_shut_down() -> None:
@@ -301,8 +301,8 @@ def test_ledger_resumes(tmp_path: Path, expected: Summary) -> None:
     """Only the missing seeds run. The summary is the same as without an interruption."""
     path = tmp_path / "ledger"
     with Ledger(path) as ledger:
-        list(Campaign(SHORT, SEEDS[:2], executor=Here(), ledger=ledger).run())
-    executor = Here()
+        list(Campaign(SHORT, SEEDS[:2], executor=InlineExecutor(), ledger=ledger).run())
+    executor = InlineExecutor()
     with Ledger(path) as ledger:
         assert played(executor, ledger=ledger) == expected
     assert [plan.seed for plan in executor.plans] == list(SEEDS[2:])
@@ -310,19 +310,19 @@ def test_ledger_resumes(tmp_path: Path, expected: Summary) -> None:
         again = Campaign(SHORT, SEEDS, executor=executor, ledger=ledger)
         assert list(again.run()) == []
         assert again.summary.resumed == len(SEEDS)
-        assert account(again.summary) == expected
+        assert comparable(again.summary) == expected
 
 
 def test_torn_ledger_line_is_ignored(tmp_path: Path) -> None:
     """The ledger may be truncated at any byte. It keeps the complete lines and continues."""
     path = tmp_path / "ledger"
     with Ledger(path) as ledger:
-        list(Campaign(SHORT, range(2), executor=Here(), ledger=ledger).run())
+        list(Campaign(SHORT, range(2), executor=InlineExecutor(), ledger=ledger).run())
     whole = path.read_bytes()
     begins = whole[:-1].rfind(b"\n") + 1
     for end in (begins + 1, (begins + len(whole)) // 2, len(whole) - 1):
         path.write_bytes(whole[:end])
-        executor = Here()
+        executor = InlineExecutor()
         with Ledger(path) as ledger:
             list(Campaign(SHORT, range(2), executor=executor, ledger=ledger).run())
         assert [plan.seed for plan in executor.plans] == [1]
@@ -335,7 +335,7 @@ def test_torn_ledger_line_is_ignored(tmp_path: Path) -> None:
 def test_invalid_ledger_is_rejected_unchanged(tmp_path: Path) -> None:
     path = tmp_path / "ledger"
     with Ledger(path) as ledger:
-        list(Campaign(SHORT, range(1), executor=Here(), ledger=ledger).run())
+        list(Campaign(SHORT, range(1), executor=InlineExecutor(), ledger=ledger).run())
     newer = path.read_bytes().replace(b'"version":1', b'"version":2')
     for content, why in (
         (b"a diary\n", "line 1: JSON is malformed"),
@@ -359,7 +359,7 @@ def test_new_plan_version_or_seed_is_run(tmp_path: Path, monkeypatch: pytest.Mon
     path = tmp_path / "ledger"
 
     def seeds_played(plan: Plan, seeds: range) -> list[int]:
-        executor = Here()
+        executor = InlineExecutor()
         with Ledger(path) as ledger:
             list(Campaign(plan, seeds, executor=executor, ledger=ledger).run())
         return [plan.seed for plan in executor.plans]
@@ -380,9 +380,9 @@ def test_failed_seed_is_rerun(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     with Ledger(tmp_path / "ledger") as ledger:
         with monkeypatch.context() as patch:
             patch.setattr(campaigns, "play", breaks)
-            results = list(Campaign(SHORT, range(1), executor=Here(), ledger=ledger).run())
+            results = list(Campaign(SHORT, range(1), executor=InlineExecutor(), ledger=ledger).run())
             assert failures(results) == {0: "no room"}
-        campaign = Campaign(SHORT, range(1), executor=Here(), ledger=ledger)
+        campaign = Campaign(SHORT, range(1), executor=InlineExecutor(), ledger=ledger)
         list(campaign.run())
     assert campaign.summary.played == 1
     assert campaign.summary.ok
@@ -400,7 +400,7 @@ def test_source_change_changes_version() -> None:
 def test_seeded_bug_is_found_and_recorded(tmp_path: Path) -> None:
     """A campaign that continues with the ledger reports the violation again. A new run of its seed violates the same property."""
     seeds = range(BREAKS.seed - 1, BREAKS.seed + 2)
-    with planted(), Ledger(tmp_path / "ledger") as ledger:
+    with seeded_bug(), Ledger(tmp_path / "ledger") as ledger:
         with ThreadPoolExecutor(2) as executor:
             campaign = Campaign(BREAKS, seeds, executor=executor, ledger=ledger)
             results = list(campaign.run())
@@ -411,7 +411,7 @@ def test_seeded_bug_is_found_and_recorded(tmp_path: Path) -> None:
         assert report.last
         again = simulate(report.plan)
         assert (again.violation, again.at_s) == (report.violation, report.at_s)
-        resumed = Campaign(BREAKS, seeds, executor=Here(), ledger=ledger)
+        resumed = Campaign(BREAKS, seeds, executor=InlineExecutor(), ledger=ledger)
         assert not resumed.summary.ok
         assert {plan.seed for plan, _ in resumed.summary.violations} == set(found)
         assert resumed.summary.violations[0][1].broken == BROKEN

@@ -47,11 +47,11 @@ def kv(machine: Callable[[], Any] = KeyValue, seed: int = 1, size: int = 3) -> C
 # -- reproducible runs
 
 
-def script(seed: int = 7, *, look: bool = False) -> str:
+def script(seed: int = 7, *, inspect_state: bool = False) -> str:
     """Run a script that uses most methods, and return its log."""
 
     def see(cluster: Cluster) -> None:
-        if look:
+        if inspect_state:
             _ = str(cluster), repr(cluster), [cluster.log(id) for id in cluster.running], cluster.leader
             _ = [cluster.status(id) for id in cluster.running], cluster.check()
 
@@ -80,7 +80,7 @@ def test_script_and_seed_determine_run() -> None:
 
 
 def test_inspection_has_no_side_effects() -> None:
-    assert script(look=True) == script()
+    assert script(inspect_state=True) == script()
 
 
 @pytest.mark.ci
@@ -353,7 +353,7 @@ def test_divergent_commands_are_reported(monkeypatch: pytest.MonkeyPatch) -> Non
 
     apply, twice = Applier._apply, list[object]()
 
-    def planted(self: Any, payloads: Any) -> None:
+    def patched(self: Any, payloads: Any) -> None:
         if not (payloads := list(payloads)):
             return
         if len(twice) == 1 and self not in twice:
@@ -361,7 +361,7 @@ def test_divergent_commands_are_reported(monkeypatch: pytest.MonkeyPatch) -> Non
         twice.append(self)
         apply(self, payloads)
 
-    monkeypatch.setattr(Applier, "_apply", planted)
+    monkeypatch.setattr(Applier, "_apply", patched)
 
     def script(cluster: Cluster) -> None:
         for suffix in "ab":

@@ -49,7 +49,7 @@ class Named:
                 self.listed.append(self.world.addresses[id])
         return {id: self.world.loop.create_task(self.world.hosts[id].start()) for id in ids}
 
-    def told(self, *events: str) -> list[tuple[int, str, Any]]:
+    def logged(self, *events: str) -> list[tuple[int, str, Any]]:
         return [
             (fields["node"], event, fields.get("why"))
             for _, _, event, fields in self.world.log
@@ -111,7 +111,7 @@ def test_bootstrap_waits_for_all_nodes() -> None:
         await world.sleep(20)
         assert not any(task.done() for task in first.values())
         assert all(not read_identity(world.hosts[id].disk).promised for id in (1, 2))
-        waits = [why for id, _, why in named.told("waiting") if id == 1]
+        waits = [why for id, _, why in named.logged("waiting") if id == 1]
         assert waits == [
             "1 of 3 nodes are here (1); raft: Name or service not known",
             "2 of 3 nodes are here (1, 2)",
@@ -189,7 +189,7 @@ async def refusals(named: Named, tasks: dict[int, asyncio.Task[Any]]) -> dict[in
     world = named.world
     await world.sleep(60)
     assert not any(read_identity(world.hosts[id].disk).promised for id in tasks)
-    assert not named.told("promised", "agreed", "started")
+    assert not named.logged("promised", "agreed", "started")
     errors = {id: task.exception() for id, task in tasks.items() if task.done()}
     assert all(isinstance(error, ConfigurationError) for error in errors.values())
     for task in tasks.values():
@@ -259,21 +259,21 @@ def test_one_cluster_under_faults(seed: int) -> None:
     """Nodes crash, lose power and lose links at any moment, but keep their disks. In the end there is one cluster."""
 
     async def scenario(named: Named) -> None:
-        world, chance = named.world, named.world.fork()
+        world, rng = named.world, named.world.fork()
         tasks = named.start(1, 2, 3)
-        for _ in range(1 + int(chance.random() * 8)):
-            await world.sleep(chance.random() * 0.6)
-            host = world.hosts[1 + int(chance.random() * 3)]
-            match int(chance.random() * 4):
+        for _ in range(1 + int(rng.random() * 8)):
+            await world.sleep(rng.random() * 0.6)
+            host = world.hosts[1 + int(rng.random() * 3)]
+            match int(rng.random() * 4):
                 case 0:
                     host.kill()
                 case 1:
                     host.lose_power()
                 case 2:
-                    host.lose_power_after(int(chance.random() * 6))
+                    host.lose_power_after(int(rng.random() * 6))
                 case _:
                     world.isolate(host.id)
-            await world.sleep(chance.random() * 0.6)
+            await world.sleep(rng.random() * 0.6)
             world.heal()
             for id, host in world.hosts.items():
                 if host.gate.crashed:
@@ -298,20 +298,20 @@ def test_disk_loss_creates_no_second_cluster(seed: int) -> None:
     """Some runs end without a cluster and report the reason. None ends with two."""
 
     async def scenario(named: Named) -> None:
-        world, chance = named.world, named.world.fork()
+        world, rng = named.world, named.world.fork()
         tasks = named.start(1, 2, 3)
         lists: set[object] = set()
         for _ in range(8):
-            await world.sleep(chance.random() * 0.3)
-            host = world.hosts[1 + int(chance.random() * 3)]
-            if host.gate.crashed or chance.random() < 0.3:
-                await world.sleep(chance.random())
+            await world.sleep(rng.random() * 0.3)
+            host = world.hosts[1 + int(rng.random() * 3)]
+            if host.gate.crashed or rng.random() < 0.3:
+                await world.sleep(rng.random())
                 continue
-            host.lose_power_after(int(chance.random() * 6))
-            await world.sleep(chance.random() * 0.5)
+            host.lose_power_after(int(rng.random() * 6))
+            await world.sleep(rng.random() * 0.5)
             for id, host in world.hosts.items():
                 if host.gate.crashed:
-                    if chance.random() < 0.5:
+                    if rng.random() < 0.5:
                         host.wipe()
                     tasks |= named.start(id)
             await world.sleep(0.3)

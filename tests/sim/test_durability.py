@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from tests.levels import by_level
-from tests.sim.power_failures import restless
+from tests.sim.power_failures import append_under_faults
 from tests.sim.witness import Witness
 from totora.sim.world import World
 
@@ -23,7 +23,7 @@ def test_messages_wait_for_their_sync(seeds: range) -> None:
     for seed in seeds:
         world = World(seed)
         witness = Witness(world)
-        restless(world, witness.acknowledged, rounds=60)
+        append_under_faults(world, witness.acknowledged, rounds=60)
         seen += witness.seen
     for kind in (
         "Hello",

@@ -187,7 +187,7 @@ def test_lost_lock_cancels_body(cluster: Cluster) -> None:
     """The body is cancelled when the lock is lost and before another client gets it. LeaseLost contains the reason."""
     holder = min(cluster.others(cluster.leader()))
     locks = cluster.attach(Locks())
-    told: list[float] = []
+    notified_at: list[float] = []
 
     async def work(_: object) -> None:
         async with locks.lock("x", ttl_s=TTL_S) as held:
@@ -195,7 +195,7 @@ def test_lost_lock_cancels_body(cluster: Cluster) -> None:
                 await asyncio.sleep(1_000)
             except asyncio.CancelledError:
                 assert not held.is_held
-                told.append(cluster.now)
+                notified_at.append(cluster.now)
                 raise
 
     working = cluster.spawn(work, at=holder)
@@ -205,8 +205,8 @@ def test_lost_lock_cancels_body(cluster: Cluster) -> None:
     token, began, _ = hold(cluster, 1, at=cluster.leader()).result()
     with pytest.raises(LeaseLost, match="did not reach the cluster in time"):
         working.result()
-    assert 0.5 * TTL_S <= told[0] - cut_off <= 0.8 * TTL_S
-    assert told[0] < began <= cut_off + TTL_S + 1 + SLACK_S
+    assert 0.5 * TTL_S <= notified_at[0] - cut_off <= 0.8 * TTL_S
+    assert notified_at[0] < began <= cut_off + TTL_S + 1 + SLACK_S
     assert token == 2
 
 
@@ -351,9 +351,9 @@ def test_election_is_observed(cluster: Cluster) -> None:
     for name, seconds in (("ann", 20.0), ("bob", 10.0)):
         cluster.spawn(lambda _, name=name, seconds=seconds: campaign(name, seconds), at=leader)  # type: ignore[misc]
         cluster.advance(0.1)
-    in_office = cluster.call(lambda _: watching.leader())
-    assert in_office is not None
-    assert in_office.note == "ann"
+    elected = cluster.call(lambda _: watching.leader())
+    assert elected is not None
+    assert elected.note == "ann"
     cluster.advance(40)
     assert [name for name, _ in seen] == [None, "ann", "bob", None]
     assert seen[3][1] - seen[2][1] == pytest.approx(10, abs=SLACK_S)

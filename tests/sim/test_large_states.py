@@ -36,9 +36,9 @@ def seconds_to_join(prepare: Callable[[World, Host], None]) -> float:
         for id in (1, 2, 3):
             await world.hosts[id].start()
         leader = await world.until(world.leader)
-        chance = random.Random(1)
+        rng = random.Random(1)
         for number in range(KEYS):
-            value = b85encode(chance.randbytes(STATE_BYTES // KEYS * 4 // 5)).decode()
+            value = b85encode(rng.randbytes(STATE_BYTES // KEYS * 4 // 5)).decode()
             await leader.running.apply(Put(f"key {number}", value))
         await world.sleep(1)
         assert leader.running.status().first_index > 1, "the log's beginning is gone"
@@ -56,8 +56,8 @@ def seconds_to_join(prepare: Callable[[World, Host], None]) -> float:
 
 def slow_lines(world: World, new: Host, delay_s: float, bytes_per_s: float) -> None:
     for other in world.hosts.values():
-        for way in ((other.name, new.name), (new.name, other.name)):
-            world.network.set_distance(*way, round(delay_s * 1e9), round(bytes_per_s))
+        for link in ((other.name, new.name), (new.name, other.name)):
+            world.network.set_distance(*link, round(delay_s * 1e9), round(bytes_per_s))
 
 
 def test_node_joins_over_slow_link() -> None:

@@ -132,15 +132,15 @@ def test_removed_node_reports_removal_and_does_not_disrupt(settings: Settings) -
         gone = next(host for host in world.hosts.values() if host is not leader)
         after = await gone.running.members.remove(gone.id)
         assert gone.id not in roles(after)
-        told = f"node {gone.id} was removed from the cluster: stop it, or add it again"
-        await world.until(lambda: gone.running.status().why == told)
+        message = f"node {gone.id} was removed from the cluster: stop it, or add it again"
+        await world.until(lambda: gone.running.status().why == message)
         assert gone.running.status().member is None
         with pytest.raises(Unavailable, match="was removed from the cluster"):
             await gone.running.propose("x", timeout_s=1)
         term = leader.running.status().term
         await gone.stop()
         await gone.start()
-        assert gone.running.status().why == told
+        assert gone.running.status().why == message
         await world.sleep(10)
         assert (leader.role, leader.running.status().term) == ("leader", term)
         assert roles(await add(world, leader.id, gone.id))[gone.id] == "voter"

@@ -51,14 +51,14 @@ A lease answered the copy of a read before the read itself was confirmed.
 """
 
 
-def told(report: Report) -> str:
+def describe(report: Report) -> str:
     lines = [f"seed {report.plan.seed}, at {report.at_s} s: {report.violation}"]
     return "\n".join([*lines, *map(str, report.last)])
 
 
 def play(**plan: Any) -> Report:
     report = simulate(Plan(**plan))
-    assert report.violation is None, told(report)
+    assert report.violation is None, describe(report)
     return report
 
 
@@ -82,7 +82,7 @@ def test_regression_seeds(seed: int) -> None:
 )
 def test_regression_plans(plan: Plan) -> None:
     report = simulate(plan)
-    assert report.violation is None, told(report)
+    assert report.violation is None, describe(report)
 
 
 @pytest.mark.ci

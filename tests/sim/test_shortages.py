@@ -23,10 +23,10 @@ def test_snapshots_that_fit_on_no_disk_stop_no_node() -> None:
     async def scenario(world: World) -> None:
         await world.start_all()
         await world.elected()
-        chance = world.fork()
+        rng = world.fork()
         leader = await world.until(world.leader)
         for number in range(60):
-            text = chance.randbytes(10_000).hex()
+            text = rng.randbytes(10_000).hex()
             await leader.running.apply(Put(f"large {number}", text))
         await fill(world, 20)
         await settled(world)

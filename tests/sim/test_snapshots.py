@@ -106,9 +106,9 @@ def test_interrupted_transfer_resumes() -> None:
         leader = await world.elected()
         away = next(host for host in world.hosts.values() if host is not leader)
         away.kill()
-        chance = random.Random(1)
+        rng = random.Random(1)
         for number in range(100):
-            value = chance.randbytes(15_000).hex()
+            value = rng.randbytes(15_000).hex()
             await leader.running.apply(Put(f"key {number}", value))
         await settled(world)
         size_bytes = events(world, leader, "snapshotted")[-1]["size_bytes"]
@@ -147,9 +147,9 @@ def test_transfer_resumes_with_new_leader() -> None:
         leader = await world.elected()
         away = next(host for host in world.hosts.values() if host is not leader)
         away.kill()
-        chance = random.Random(1)
+        rng = random.Random(1)
         for number in range(70):
-            await leader.running.apply(Put(f"key {number}", chance.randbytes(15_000).hex()))
+            await leader.running.apply(Put(f"key {number}", rng.randbytes(15_000).hex()))
         await settled(world)
         size_bytes = events(world, leader, "snapshotted")[-1]["size_bytes"]
         await away.start()

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 import totora.storage
-from tests.sim.power_failures import restless
+from tests.sim.power_failures import append_under_faults
 from tests.sim.witness import Witness
 from tests.storage import (
     test_backup,
@@ -36,7 +36,7 @@ KNOWN_LIVES = (0, 1, 9, 24, 81)
 """Seeds of random runs that detected a missing sync before. They make the search fast in most cases."""
 KNOWN_OPERATIONS = (0, 75)
 """Operations in the sequence of snapshots. A crash at one of them detected a missing sync before."""
-LIVES_BEFORE_STORIES = 200
+RUNS_BEFORE_SCRIPTS = 200
 LIVES_MAX = 4_000
 """The maximum number of random runs. The rarest missing sync is detected by one run in 400."""
 
@@ -96,7 +96,7 @@ def without(sync: Sync, patch: pytest.MonkeyPatch) -> None:
     leave_out(MemoryDisk, "sync_dir")
 
 
-def turns_red() -> bool:
+def is_detected() -> bool:
     """Return whether a test detects the missing sync.
 
     The tests are random runs of a cluster and of a disk, and two long sequences with a power failure at every operation. Runs
@@ -111,15 +111,15 @@ def turns_red() -> bool:
         live(KNOWN_LIVES)
         for seed in range(3):
             world = World(seed)
-            restless(world, Witness(world).acknowledged, rounds=60)
+            append_under_faults(world, Witness(world).acknowledged, rounds=60)
         for number in KNOWN_OPERATIONS:
             test_snapshot_crashes.crash_before(number, "lost", seed=number)
-        live(range(LIVES_BEFORE_STORIES))
-        for tell in (test_snapshot_crashes.crash_before, crash_before):
+        live(range(RUNS_BEFORE_SCRIPTS))
+        for script in (test_snapshot_crashes.crash_before, crash_before):
             number = 0
-            while tell(number, "lost", seed=number):
+            while script(number, "lost", seed=number):
                 number += 1
-        live(range(LIVES_BEFORE_STORIES, LIVES_MAX))
+        live(range(RUNS_BEFORE_SCRIPTS, LIVES_MAX))
     except Exception:
         return True
     return False
@@ -139,4 +139,4 @@ def test_the_syncs_are_found() -> None:
 @pytest.mark.parametrize("sync", syncs(), ids=str)
 def test_missing_sync_is_detected(sync: Sync, monkeypatch: pytest.MonkeyPatch) -> None:
     without(sync, monkeypatch)
-    assert turns_red(), f"{sync} is missed by nobody: is it needed?"
+    assert is_detected(), f"{sync} is missed by nobody: is it needed?"

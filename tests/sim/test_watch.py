@@ -46,9 +46,9 @@ async def keep(watching: AsyncIterator[Entry[str]], seen: list[Entry[str]]) -> N
         seen += [entry]
 
 
-async def follow(face: Node[Any] | Client[Any], seen: list[Entry[str]]) -> None:
+async def follow(api: Node[Any] | Client[Any], seen: list[Entry[str]]) -> None:
     """Watch from the first entry, or continue after the last received one."""
-    await keep(face.watch(seen[-1].index + 1 if seen else 1), seen)
+    await keep(api.watch(seen[-1].index + 1 if seen else 1), seen)
 
 
 def leads_beside(world: World, lonely: NodeId) -> Host | None:
@@ -214,9 +214,9 @@ def test_slow_watcher_gets_first_retained_index(at_client: bool) -> None:
         await world.start_all()
         node = (await world.elected()).running
         async with client_elsewhere(world, node.status().id) as client:
-            face: Node[str] | Client[str] = client if at_client else node
+            api: Node[str] | Client[str] = client if at_client else node
             written = [await node.propose(f"{number} {'x' * 500}") for number in range(3)]
-            watching = face.watch(1)
+            watching = api.watch(1)
             seen = [await anext(watching)]
             written += [await node.propose(f"{number} {'x' * 500}") for number in range(3, 100)]
             await world.sleep(1)
@@ -228,7 +228,7 @@ def test_slow_watcher_gets_first_retained_index(at_client: bool) -> None:
             assert raised.value.first_index == first_index > seen[-1].index + 1
             with pytest.raises(Compacted):
                 await anext(watching)
-            rest = face.watch(first_index)
+            rest = api.watch(first_index)
             expected = [entry for entry in written if entry.index >= first_index]
             assert [await anext(rest) for _ in expected] == expected
         await world.stop_all()
@@ -282,9 +282,7 @@ def test_abandoned_watch_is_cleaned_up() -> None:
         async with client_elsewhere(world, host.id) as client:
             waiting = client._find_backend()._watchers.waiting
             steps = [
-                asyncio.ensure_future(anext(face.watch()))
-                for face in (host.running, client)
-                for _ in range(5)
+                asyncio.ensure_future(anext(api.watch())) for api in (host.running, client) for _ in range(5)
             ]
             await world.until(lambda: waiting_at(host) == 6 and len(waiting) == 5)
             for step in steps:
@@ -306,8 +304,8 @@ def test_a_step_that_is_cancelled_loses_nothing() -> None:
         await world.start_all()
         host = await world.elected()
         async with client_elsewhere(world) as client:
-            for face in (host.running, client):
-                watching = face.watch((await host.running.read_index()) + 1)
+            for api in (host.running, client):
+                watching = api.watch((await host.running.read_index()) + 1)
                 for number in range(20):
                     with pytest.raises(TimeoutError):
                         async with asyncio.timeout(number / 100):

@@ -75,11 +75,11 @@ def test_double_bootstrap_gives_one_cluster(settings: Settings, restarted: bool)
         world.isolate(first.id)
         await world.until(lambda: first.running.status().durable_index == 1)
         assert first.running.status().commit_index == 0
-        minted = founded(first)
+        first_id = founded(first)
         assert first.running.status().cluster_id is None, "not before it is committed"
         second = others(world, first)[0]
         await second.running.propose("x")
-        assert founded(second) != minted
+        assert founded(second) != first_id
         if restarted:
             first.kill()
             await first.start()
@@ -215,8 +215,8 @@ def test_separate_iterations_have_separate_timeouts() -> None:
         await world.sleep(2)
         second = world.loop.create_task(propose())
         await asyncio.gather(first, second)
-        patience_s = world.settings.request_timeout_s
-        assert ended == pytest.approx([began + patience_s, began + 2 + patience_s], abs=0.1)
+        timeout_s = world.settings.request_timeout_s
+        assert ended == pytest.approx([began + timeout_s, began + 2 + timeout_s], abs=0.1)
         await world.stop_all()
 
     play(scenario)
@@ -331,24 +331,24 @@ def digest(seed: int) -> str:
     world = World(seed)
     seen = hashlib.sha256()
     world.network.tap = lambda end, data: seen.update(data)
-    chance = world.fork()
+    rng = world.fork()
 
     async def scenario(world: World) -> None:
         await world.start_all()
         tasks: list[asyncio.Task[None]] = []
         for n in range(30):
-            host = world.hosts[1 + int(chance.random() * 3)]
+            host = world.hosts[1 + int(rng.random() * 3)]
             if not host.up:
                 await host.start()
-            elif chance.random() < 0.2:
+            elif rng.random() < 0.2:
                 host.lose_power()
-            elif chance.random() < 0.2:
+            elif rng.random() < 0.2:
                 world.isolate(host.id)
             else:
                 world.heal()
             up = [other for other in world.hosts.values() if other.up]
             tasks += [world.loop.create_task(_quietly(other, f"{n} by {other.id}")) for other in up]
-            await world.sleep(chance.random())
+            await world.sleep(rng.random())
         await asyncio.wait(tasks, timeout=2)
         await world.stop_all()
 

@@ -8,14 +8,14 @@ from typing import Final
 
 from tests.levels import by_level
 from tests.storage.crashing import CRASHES, Crash, crashes_before, end
-from tests.storage.model import Model, batch, check_sound, check_summary, contents, open_log
+from tests.storage.model import Model, batch, check_integrity, check_summary, contents, open_log
 from totora.core.effects import HardState, Persist
 from totora.sim.env.disk import MemoryDisk
 
 SEGMENT_BYTES: Final = 16 << 10
 
 
-class Story:
+class Script:
     """A sequence of writes with full segments, truncations within one and across several segments, and restarts.
 
     possible: the states that the log may have after a crash at this moment. The last one is the state without any loss.
@@ -47,7 +47,7 @@ class Story:
         batches = tuple(batch(last_index + 1 + n, term, size=size) for n, size in enumerate(sizes))
         return Persist(self._token, truncate_after, hard_state, batches, 0)
 
-    def tell(self) -> None:
+    def run(self) -> None:
         for _ in range(2):
             log, recovered = open_log(self._disk, 1, SEGMENT_BYTES)
             found = contents(log, recovered)
@@ -80,24 +80,24 @@ def crash_before(number: int, crash: Crash, seed: int = 0) -> bool:
     Return False if the sequence has no such operation.
     """
     disk = MemoryDisk()
-    story = Story(disk)
-    if not crashes_before(number, disk, story.tell, frozenset(("pread",))):
+    script = Script(disk)
+    if not crashes_before(number, disk, script.run, frozenset(("pread",))):
         return False
-    chance = random.Random(seed)
-    end(disk, crash, chance)
+    rng = random.Random(seed)
+    end(disk, crash, rng)
     if number // len(CRASHES) % by_level(quick=4, ci=1) == 0:
-        check_sound(disk)
+        check_integrity(disk)
     log, recovered = open_log(disk, 2, SEGMENT_BYTES)
     found = contents(log, recovered)
-    assert found in story.possible, f"{found.last_index} is not what was written before {crash}"
+    assert found in script.possible, f"{found.last_index} is not what was written before {crash}"
     check_summary(recovered, found)
-    story.possible = [found]
+    script.possible = [found]
     # The log has the same content after another restart, and new writes are durable.
     for sizes in ((), (10, 20), (6_000, 6_000, 6_000)):
         if sizes:
-            story.write(log.write, story.persist(*sizes, term=found.last_term + 1))
-        disk.crash(chance, "lost")
+            script.write(log.write, script.persist(*sizes, term=found.last_term + 1))
+        disk.crash(rng, "lost")
         log, recovered = open_log(disk, 3, SEGMENT_BYTES)
-        assert contents(log, recovered) == story.possible[-1], "what a log was opened with is durable"
-        check_summary(recovered, story.possible[-1])
+        assert contents(log, recovered) == script.possible[-1], "what a log was opened with is durable"
+        check_summary(recovered, script.possible[-1])
     return True

@@ -27,24 +27,24 @@ class Crashed(Exception):
 
 
 def crashes_before(
-    number: int, disk: MemoryDisk, tell: Callable[[], None], passed_over: frozenset[str] = QUIET
+    number: int, disk: MemoryDisk, script: Callable[[], None], skipped: frozenset[str] = QUIET
 ) -> bool:
-    """Call `tell` and crash before its operation `number`.
+    """Call `script` and crash before its operation `number`.
 
-    Return False if `tell` ended before that operation.
+    Return False if `script` ended before that operation.
     """
     left = number
 
     def fault(what: str, name: str) -> None:
         nonlocal left
-        if what not in passed_over:
+        if what not in skipped:
             left -= 1
             if left < 0:
                 raise Crashed
 
     disk.fault = fault
     try:
-        tell()
+        script()
     except Crashed:
         return True
     finally:
@@ -52,9 +52,9 @@ def crashes_before(
     return False
 
 
-def end(disk: MemoryDisk, crash: Crash, chance: random.Random) -> None:
+def end(disk: MemoryDisk, crash: Crash, rng: random.Random) -> None:
     """Apply the effect of the crash to the disk."""
     if crash == "killed":
         disk.process_died()
     else:
-        disk.crash(chance, crash)
+        disk.crash(rng, crash)

@@ -97,12 +97,12 @@ def open_node(
     segment_bytes: int = SEGMENT_BYTES,
 ) -> Opened:
     """Open the directory and its log, and increment the number of starts."""
-    chance = random.Random(seed)
-    directory = open_directory(disk, chance, node_id, configuration, types)
+    rng = random.Random(seed)
+    directory = open_directory(disk, rng, node_id, configuration, types)
     try:
         log = WriteAheadLog(
             disk,
-            chance,
+            rng,
             store_id=directory.store_id,
             configuration=directory.identity.configuration,
             segment_bytes=segment_bytes,
@@ -174,12 +174,12 @@ class Writer:
         assert 0 <= self.log._room_bytes <= 2 * FOOTER_PAIR_BYTES
 
 
-def tell(opened: Opened) -> Writer:
+def write_sample_log(opened: Opened) -> Writer:
     """Write a log that contains all cases: full segments, and truncations within one segment, across several,
     and of a full one.
     """
     writer = Writer(opened.log)
-    live(writer)
+    write_samples(writer)
     return writer
 
 
@@ -203,8 +203,8 @@ def suppress_shortages() -> Generator[None]:
             raise
 
 
-def live(writer: Writer) -> None:
-    """Write the log of `tell` with an existing writer, which the caller can inspect after a failure."""
+def write_samples(writer: Writer) -> None:
+    """Write the log of `write_sample_log` with an existing writer, which the caller can inspect after a failure."""
     writer.write(hard_state=HardState(1, 1))
     for sequence in range(1, 18, 3):
         writer.write(700, 20, 800, session=7, sequence=sequence)
@@ -230,13 +230,13 @@ def closed_directory(segment_bytes: int = SEGMENT_BYTES) -> tuple[dict[str, byte
     """Return the files of a directory after a clean shutdown, and the content of its log."""
     disk = WatchedDisk()
     opened = open_node(disk, segment_bytes=segment_bytes)
-    model = tell(opened).model
+    model = write_sample_log(opened).model
     opened.close()
     return files_of(disk), model
 
 
 @dataclass(frozen=True)
-class Place:
+class RecordSpan:
     """The position of a record or footer in a segment."""
 
     type: int
@@ -245,14 +245,14 @@ class Place:
     synced: int
 
 
-def places(data: bytes) -> list[Place]:
+def record_spans(data: bytes) -> list[RecordSpan]:
     """Return the records of a segment. They are found only by their lengths."""
-    found: list[Place] = []
+    found: list[RecordSpan] = []
     salt, offset = data[12:16], FIRST_RECORD
     while data[offset : offset + 4] == salt and (not found or found[-1].type != RecordType.FOOTER):
         length, synced = struct.unpack_from("<II", data, offset + 8)
         end = offset + RECORD_HEADER_BYTES + length
-        found.append(Place(data[offset + 24], offset, end, synced))
+        found.append(RecordSpan(data[offset + 24], offset, end, synced))
         offset = end
     return found
 

@@ -32,7 +32,7 @@ def open_log(
     return log, log.recover()
 
 
-def check_sound(disk: MemoryDisk, kept: Kept | None = None, store_id: bytes = STORE_ID) -> None:
+def check_integrity(disk: MemoryDisk, kept: Kept | None = None, store_id: bytes = STORE_ID) -> None:
     """Check that a read-only scan of the whole log finds no damage.
 
     kept: the newest valid snapshot.

@@ -18,9 +18,9 @@ from tests.storage.directory import (
     disk_of,
     files_of,
     open_node,
-    places,
+    record_spans,
     segments_of,
-    tell,
+    write_sample_log,
 )
 from tests.storage.model import Model, batch
 from totora.core.effects import HardState, Persist
@@ -51,13 +51,13 @@ def read_all(disk: MemoryDisk) -> Model | str:
     return str(damage[0]) if damage else found
 
 
-def any_bit(chance: random.Random, files: dict[str, bytes]) -> tuple[str, int, int]:
+def any_bit(rng: random.Random, files: dict[str, bytes]) -> tuple[str, int, int]:
     """Return a random bit, usually of a byte that is not zero."""
     while True:
-        name = chance.choice(sorted(files))
-        offset = chance.randrange(len(files[name]))
-        if files[name][offset] or chance.random() < 0.02:
-            return name, offset, chance.randrange(8)
+        name = rng.choice(sorted(files))
+        offset = rng.randrange(len(files[name]))
+        if files[name][offset] or rng.random() < 0.02:
+            return name, offset, rng.randrange(8)
 
 
 @pytest.mark.parametrize("part", range(by_level(quick=4, ci=20)))
@@ -66,9 +66,9 @@ def test_flip_after_clean_close_is_harmless_or_detected(part: int) -> None:
 
     Therefore no flipped bit looks like a torn tail.
     """
-    chance = random.Random(part)
+    rng = random.Random(part)
     for _ in range(150):
-        name, offset, bit = any_bit(chance, FILES)
+        name, offset, bit = any_bit(rng, FILES)
         outcome = read_all(flipped(FILES, name, offset, bit))
         assert outcome == MODEL or str(outcome).startswith("/disk/"), f"{name} at {offset}, bit {bit}"
 
@@ -80,7 +80,7 @@ def crashed_directory() -> tuple[dict[str, bytes], Model, list[Model]]:
     """
     disk = WatchedDisk()
     opened = open_node(disk)
-    writer = tell(opened)
+    writer = write_sample_log(opened)
     before = model = writer.model
     group = []
     stages = [before]
@@ -102,13 +102,13 @@ def test_flip_after_crash_is_detected_except_in_last_group(part: int) -> None:
     is detected.
     """
     files, model, stages = CRASHED
-    records = places(files[NEWEST])
-    last_group = [place for place in records if place.synced == records[-1].synced]
+    records = record_spans(files[NEWEST])
+    last_group = [span for span in records if span.synced == records[-1].synced]
     assert len(last_group) == 4
-    chance = random.Random(part)
-    flips = [any_bit(chance, files) for _ in range(110)]
+    rng = random.Random(part)
+    flips = [any_bit(rng, files) for _ in range(110)]
     start, end = last_group[0].offset, last_group[-1].end
-    flips += [(NEWEST, chance.randrange(start, end), chance.randrange(8)) for _ in range(40)]
+    flips += [(NEWEST, rng.randrange(start, end), rng.randrange(8)) for _ in range(40)]
     for name, offset, bit in flips:
         outcome = read_all(flipped(files, name, offset, bit))
         if outcome == model or isinstance(outcome, str):
@@ -117,9 +117,9 @@ def test_flip_after_crash_is_detected_except_in_last_group(part: int) -> None:
         assert name == NEWEST, f"{name} at {offset}, bit {bit}"
         assert start <= offset < end, f"{name} at {offset}, bit {bit}"
         assert outcome in stages
-        damaged = next(place for place in last_group if place.offset <= offset < place.end)
-        kept = [place for place in last_group if place.offset < damaged.offset]
-        batches = [place for place in kept if place.type == RecordType.BATCH]
+        damaged = next(span for span in last_group if span.offset <= offset < span.end)
+        kept = [span for span in last_group if span.offset < damaged.offset]
+        batches = [span for span in kept if span.type == RecordType.BATCH]
         assert len(outcome.batches) == len(stages[0].batches) + len(batches), "all before the flip is there"
 
 
@@ -129,7 +129,9 @@ CRASHED = crashed_directory()
 def test_next_write_protects_last_group() -> None:
     """Every record after the group proves that the group was synced."""
     files, _, _ = CRASHED
-    group = [place for place in places(files[NEWEST]) if place.synced == places(files[NEWEST])[-1].synced]
+    group = [
+        span for span in record_spans(files[NEWEST]) if span.synced == record_spans(files[NEWEST])[-1].synced
+    ]
     offset = group[1].offset + 40
     assert isinstance(read_all(flipped(files, NEWEST, offset)), Model)
     ends: list[Callable[[Opened], object]] = [
@@ -151,7 +153,7 @@ def test_torn_record_proves_earlier_sync() -> None:
     opened.log.write([Persist(1, None, None, (batch(1),), 0)])
     opened.log.write([Persist(2, None, None, (batch(2, size=900),), 0)])
     disk.crash(random.Random(1), "lost")
-    first, second = places(files_of(disk)[SEALED])
+    first, second = record_spans(files_of(disk)[SEALED])
     disk.flip(SEALED, second.end - 5)
     assert open_node(disk_of(files_of(disk))).contents() == Model([batch(1)])
     disk.flip(SEALED, first.end - 5)

@@ -100,7 +100,7 @@ def at(request: pytest.FixtureRequest) -> int:
 
 def test_backup_round_trip(at: int) -> None:
     disk = WatchedDisk()
-    account = write(disk, at)
+    report = write(disk, at)
     assert (disk.list(), disk.open_files) == (["backup"], [])
     with open_backup(disk, "backup") as backup:
         read = backup.verify()
@@ -109,9 +109,9 @@ def test_backup_round_trip(at: int) -> None:
             assert list(backup.snapshot()[1]) == PARTS
     assert disk.open_files == []
     assert (read.details, read.batches, read.entries, read.size_bytes) == (
-        account.details,
-        account.batches,
-        account.entries,
+        report.details,
+        report.batches,
+        report.entries,
         len(files_of(disk)["backup"]),
     )
     assert read.entries == sum(
@@ -205,13 +205,13 @@ def test_next_backup_removes_leftovers() -> None:
     mine = {name: name.encode() for name in ("backup.tmp", "backup.5.part", "backup.x.part", "other.7.part")}
     for name, data in mine.items():
         disk.names[name] = Inode(bytearray(data), bytearray(data))
-    under_way = BackupWriter(disk, "backup", details_of(None))
+    unfinished = BackupWriter(disk, "backup", details_of(None))
     assert left not in disk.names or files_of(disk)[left] != b""
     for batch in log():
-        under_way.write_batch(batch)
+        unfinished.write_batch(batch)
     write(disk, 4)
-    assert sorted(disk.names) == sorted({"backup", *mine, under_way.part})
-    under_way.abandon()
+    assert sorted(disk.names) == sorted({"backup", *mine, unfinished.part})
+    unfinished.abandon()
     assert {name: files_of(disk)[name] for name in mine} == mine
     assert sorted(disk.list()) == sorted({"backup", *mine})
 
@@ -226,10 +226,10 @@ def test_a_crash_leaves_the_former_backup_or_the_new_one(crash: Crash) -> None:
         while True:
             disk = disk_of(files)
 
-            def tell(disk: MemoryDisk = disk, files: dict[str, bytes] = files) -> None:
+            def script(disk: MemoryDisk = disk, files: dict[str, bytes] = files) -> None:
                 write(disk, replace=bool(files))
 
-            if not crashes_before(number, disk, tell):
+            if not crashes_before(number, disk, script):
                 break
             end(disk, crash, random.Random(number))
             found = files_of(disk).get("backup")
@@ -298,12 +298,12 @@ def test_bit_flips_are_detected(at: int) -> None:
     disk = MemoryDisk()
     write(disk, at)
     data = files_of(disk)["backup"]
-    chance = random.Random(at)
-    for offset in {0, 9, 13, 17, 21, len(data) - 1, *(chance.randrange(len(data)) for _ in range(150))}:
-        spoilt = bytearray(data)
-        spoilt[offset] ^= 1 << chance.randrange(8)
+    rng = random.Random(at)
+    for offset in {0, 9, 13, 17, 21, len(data) - 1, *(rng.randrange(len(data)) for _ in range(150))}:
+        corrupted = bytearray(data)
+        corrupted[offset] ^= 1 << rng.randrange(8)
         with pytest.raises((StorageError, ConfigurationError)) as raised:
-            _verify(bytes(spoilt))
+            _verify(bytes(corrupted))
         assert "/disk/backup" in str(raised.value)
 
 

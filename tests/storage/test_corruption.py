@@ -10,13 +10,13 @@ import random
 import pytest
 
 from tests.storage.directory import (
-    Place,
+    RecordSpan,
     WatchedDisk,
     closed_directory,
     disk_of,
     files_of,
     open_node,
-    places,
+    record_spans,
     segments_of,
     unchanged,
 )
@@ -47,8 +47,8 @@ def refused(disk: WatchedDisk, error: type[RaftError] = StorageError) -> str:
     return str(raised.value)
 
 
-def first(name: str, kind: RecordType) -> Place:
-    return next(place for place in places(FILES[name]) if place.type == kind)
+def first(name: str, kind: RecordType) -> RecordSpan:
+    return next(span for span in record_spans(FILES[name]) if span.type == kind)
 
 
 # -- damage in the middle of the log
@@ -63,7 +63,7 @@ def test_midlog_corruption() -> None:
     opened = open_node(disk)
     for index in range(1, 6):
         opened.log.write([Persist(index, None, None, (batch(index),), 0)])
-    damaged = places(files_of(disk)[SEALED])[2]
+    damaged = record_spans(files_of(disk)[SEALED])[2]
     disk.crash(random.Random(1), "lost")
     disk.flip(SEALED, damaged.offset + RECORD_HEADER_BYTES + 70)
     before = files_of(disk)
@@ -93,18 +93,18 @@ def test_header_flip_is_detected_on_open(at: int) -> None:
 def test_newest_segment_flip_is_detected_on_open(kind: RecordType, region: str) -> None:
     """The test covers each field of each kind of record. A later record proves that the damaged one was synced."""
     where = {"salt": 1, "checksum": 5, "length": 9, "synced": 13, "commit": 17, "type": 24, "payload": 32}
-    place = first(NEWEST, kind)
-    why = refused(flipped(FILES, NEWEST, place.offset + where[region], bit=2))
-    assert f"/disk/{NEWEST} at offset {place.offset:,}: damaged" in why
+    span = first(NEWEST, kind)
+    why = refused(flipped(FILES, NEWEST, span.offset + where[region], bit=2))
+    assert f"/disk/{NEWEST} at offset {span.offset:,}: damaged" in why
     assert REMEDY in why
 
 
 @pytest.mark.parametrize("bit", range(8))
 def test_batch_body_flip_is_detected_on_open(bit: int) -> None:
     """The checksum of the record does not cover the body, but the checksum of the batch does."""
-    place = first(NEWEST, RecordType.BATCH)
-    why = refused(flipped(FILES, NEWEST, place.end - 1, bit))
-    assert f"/disk/{NEWEST} at offset {place.offset:,}: damaged" in why
+    span = first(NEWEST, RecordType.BATCH)
+    why = refused(flipped(FILES, NEWEST, span.end - 1, bit))
+    assert f"/disk/{NEWEST} at offset {span.offset:,}: damaged" in why
 
 
 def test_first_record_flip_is_detected() -> None:
@@ -116,39 +116,39 @@ def test_first_record_flip_is_detected() -> None:
 def test_sealed_segment_flip_is_detected_on_read() -> None:
     """Opening reads only the footer of the segment. A read and `verify` check the records."""
     at = 3
-    place = [place for place in places(FILES[SEALED]) if place.type == RecordType.BATCH][at]
-    for offset in (place.offset + 4, place.offset + RECORD_HEADER_BYTES + 8, place.end - 1):
+    span = [span for span in record_spans(FILES[SEALED]) if span.type == RecordType.BATCH][at]
+    for offset in (span.offset + 4, span.offset + RECORD_HEADER_BYTES + 8, span.end - 1):
         disk = flipped(FILES, SEALED, offset)
         opened = open_node(disk)
-        sound = opened.log.read(1, at, 1 << 20)
-        assert sound == MODEL.batches[:at], "what stands before the damage is served"
+        intact = opened.log.read(1, at, 1 << 20)
+        assert intact == MODEL.batches[:at], "what stands before the damage is served"
         (found,) = opened.log.verify()
-        assert (found.path, found.offset) == (f"/disk/{SEALED}", place.offset)
+        assert (found.path, found.offset) == (f"/disk/{SEALED}", span.offset)
         assert str(found).endswith(
             "damaged: not served, not cut; restore the file from a copy of this directory"
         )
-        with pytest.raises(StorageError, match=rf"{SEALED} at offset {place.offset:,}: damaged") as raised:
+        with pytest.raises(StorageError, match=rf"{SEALED} at offset {span.offset:,}: damaged") as raised:
             opened.log.read(1, MODEL.last_index, 1 << 20)
         with pytest.raises(StorageError) as again:
             opened.log.write([Persist(1, None, HardState(9, None), (), 0)])
         assert again.value is raised.value, "a node that holds damage stops"
         opened.close()
-        assert places(files_of(disk)[NEWEST]) == places(FILES[NEWEST]), "no mark of a clean end"
+        assert record_spans(files_of(disk)[NEWEST]) == record_spans(FILES[NEWEST]), "no mark of a clean end"
 
 
 def test_mutable_sealed_segment_flip_is_detected_on_open() -> None:
     """Entries that may be uncommitted are read at the start, so that they can be truncated later."""
     name = SEGMENTS[3]
-    place = places(FILES[name])[1]
-    why = refused(flipped(FILES, name, place.offset + 50))
-    assert f"/disk/{name} at offset {place.offset:,}: damaged" in why
+    span = record_spans(FILES[name])[1]
+    why = refused(flipped(FILES, name, span.offset + 50))
+    assert f"/disk/{name} at offset {span.offset:,}: damaged" in why
     assert "restore the file" in why
 
 
 @pytest.mark.parametrize("name", SEGMENTS[:-1])
 def test_damaged_footer_loses_no_data(name: str) -> None:
     """The records contain the same information. The segment is read instead of its footer, and `verify` reports the footer."""
-    footer = places(FILES[name])[-1]
+    footer = record_spans(FILES[name])[-1]
     size = len(FILES[name])
     assert footer.type == RecordType.FOOTER
     for offset in (footer.offset, footer.offset + 9, footer.end - 1, size - 16, size - 11, size - 7):
@@ -166,7 +166,7 @@ def test_later_footer_damage_is_detected_on_use() -> None:
     """The index of a sealed segment is read from its footer when it is needed, not when the log is opened."""
     disk = disk_of(FILES)
     opened = open_node(disk)
-    footer = places(FILES[SEALED])[-1]
+    footer = record_spans(FILES[SEALED])[-1]
     disk.flip(SEALED, footer.end - 1)
     assert [(error.path, error.offset) for error in opened.log.verify()] == [
         (f"/disk/{SEALED}", footer.offset)
@@ -178,7 +178,7 @@ def test_later_footer_damage_is_detected_on_use() -> None:
 def test_bytes_after_end_are_ignored() -> None:
     """The zeros after the records, the rest of the header block and the reserve file contain no data."""
     size = len(FILES[NEWEST])
-    end = places(FILES[NEWEST])[-1].end
+    end = record_spans(FILES[NEWEST])[-1].end
     for offset in (2_000, end, end + 5, size - TRAILER_BYTES - 1, size - TRAILER_BYTES, size - 1):
         opened = open_node(flipped(FILES, NEWEST, offset))
         assert opened.contents() == MODEL
@@ -196,8 +196,8 @@ def test_a_batch_that_began_a_segment_is_protected_by_the_mark() -> None:
         opened.log.write([Persist(1, None, None, (batch(index, 9, size=900),), 0)])
     opened.close()
     name = segments_of(disk)[-1]
-    written = places(files_of(disk)[name])
-    assert [place.type for place in written] == [RecordType.BATCH, RecordType.MARK]
+    written = record_spans(files_of(disk)[name])
+    assert [span.type for span in written] == [RecordType.BATCH, RecordType.MARK]
     disk.flip(name, written[0].end - 1)
     with pytest.raises(StorageError, match=f"{name} at offset {written[0].offset:,}: damaged"):
         open_node(disk)
@@ -206,9 +206,9 @@ def test_a_batch_that_began_a_segment_is_protected_by_the_mark() -> None:
 def test_verify_checks_all_data() -> None:
     """This includes data other than entries: hard states, truncations, truncated entries and the rest of the header block."""
     kinds = (RecordType.HARD_STATE, RecordType.TRUNCATION)
-    records = [place for place in places(FILES[NEWEST]) if place.type in kinds]
-    truncated = places(FILES[NEWEST])[5]
-    wanted = [(place.offset + 36, place.offset) for place in (*records, truncated)]
+    records = [span for span in record_spans(FILES[NEWEST]) if span.type in kinds]
+    truncated = record_spans(FILES[NEWEST])[5]
+    wanted = [(span.offset + 36, span.offset) for span in (*records, truncated)]
     for offset, named in [*wanted, (3_000, 0)]:
         disk = disk_of(FILES)
         opened = open_node(disk)

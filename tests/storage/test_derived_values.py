@@ -112,13 +112,13 @@ class Run:
         self.committed.update(up_to(self.batches, index))
 
     def next_write(self):
-        chance = self.random
-        index = self.truncate() if chance.random() < 0.3 else None
-        batches = tuple(self.append() for _ in range(chance.choice([0, 1, 1, 4])))
-        if chance.random() < 0.4:
-            self.commit(chance.choice([self.commit_index, *self.uncommitted_ends()]))
-        write = Persist(1, index, chance.choice([None, HardState(self.term)]), batches, self.commit_index)
-        if chance.random() < 0.15:
+        rng = self.random
+        index = self.truncate() if rng.random() < 0.3 else None
+        batches = tuple(self.append() for _ in range(rng.choice([0, 1, 1, 4])))
+        if rng.random() < 0.4:
+            self.commit(rng.choice([self.commit_index, *self.uncommitted_ends()]))
+        write = Persist(1, index, rng.choice([None, HardState(self.term)]), batches, self.commit_index)
+        if rng.random() < 0.15:
             write.summary = LogSummary(CONFIGURATION)
             for batch in self.batches:
                 write.summary.append(batch)

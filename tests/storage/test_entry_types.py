@@ -114,7 +114,7 @@ def test_the_fingerprint_of_plain_text_is_the_same_everywhere() -> None:
 
 
 @pytest.mark.parametrize(
-    ("now", "said"),
+    ("now", "message"),
     [
         (
             codec(TakeFloat, Add),
@@ -124,14 +124,14 @@ def test_the_fingerprint_of_plain_text_is_the_same_everywhere() -> None:
         (codec(Take, Add, More), "Shop.more is new: mark it with @command(since=2)"),
     ],
 )
-def test_a_changed_command_is_named(now: EntryCodec[Any], said: str) -> None:
+def test_a_changed_command_is_named(now: EntryCodec[Any], message: str) -> None:
     """This also applies if the existing entries could be decoded.
 
     The directory does not change, so the previous program still works.
     """
     disk = directory()
     before = files_of(disk)
-    assert refused(disk, now).startswith(said)
+    assert refused(disk, now).startswith(message)
     assert files_of(disk) == before
 
 

@@ -21,11 +21,11 @@ from tests.storage.directory import (
     closed_directory,
     disk_of,
     files_of,
-    live,
     open_node,
-    places,
     prepare,
+    record_spans,
     segments_of,
+    write_samples,
 )
 from tests.storage.model import Model, batch
 from totora.core.effects import HardState, Persist
@@ -55,7 +55,7 @@ On a file system with delayed allocation or copy-on-write, each of them may need
 FILES, MODEL = closed_directory()
 
 
-class Life:
+class FailingRun:
     """The run of a node on a disk that fails once. The node opens its log, writes all cases, reads the log and closes it."""
 
     def __init__(self, disk: WatchedDisk) -> None:
@@ -67,7 +67,7 @@ class Life:
     def possible(self) -> list[Model]:
         return self.writer.possible if self.writer is not None else [Model()]
 
-    def live(self) -> None:
+    def run(self) -> None:
         """Run until the end or until the first StorageError.
 
         No other error may occur, and after the error the disk must not change.
@@ -79,7 +79,7 @@ class Life:
             return
         self.writer = Writer(opened.log)
         try:
-            live(self.writer)
+            write_samples(self.writer)
             opened.log.read(1, self.writer.model.last_index, 1 << 20)
         except StorageError as error:
             self.error = error
@@ -114,53 +114,53 @@ class Life:
         opened.close()
 
 
-def fail_at(number: int, code: int, kinds: tuple[str, ...], *, for_good: bool) -> Life | None:
+def fail_at(number: int, code: int, kinds: tuple[str, ...], *, permanent: bool) -> FailingRun | None:
     """Run a node on a disk on which operation `number` of these kinds fails. Return None if there is no such operation.
 
     for_good: all later operations of these kinds fail too.
     """
-    life = Life(WatchedDisk())
+    run = FailingRun(WatchedDisk())
     left = number
 
     def fault(what: str, name: str) -> None:
         nonlocal left
         if what in kinds:
             left -= 1
-            if left == -1 or (for_good and left < 0):
+            if left == -1 or (permanent and left < 0):
                 raise OSError(code, "it says no")
 
-    life.disk.fault = fault
-    life.live()
-    life.disk.fault = None
-    return life if left < 0 else None
+    run.disk.fault = fault
+    run.run()
+    run.disk.fault = None
+    return run if left < 0 else None
 
 
-def each_failure(code: int, kinds: tuple[str, ...], *, for_good: bool) -> list[Life]:
-    lives: list[Life] = []
+def each_failure(code: int, kinds: tuple[str, ...], *, permanent: bool) -> list[FailingRun]:
+    runs: list[FailingRun] = []
     number = 0
-    while (life := fail_at(number, code, kinds, for_good=for_good)) is not None:
-        lives.append(life)
+    while (run := fail_at(number, code, kinds, permanent=permanent)) is not None:
+        runs.append(run)
         number += 1
-    return lives
+    return runs
 
 
 @pytest.mark.parametrize("what", KINDS)
-@pytest.mark.parametrize("for_good", [False, True], ids=["once", "for good"])
-def test_any_io_error_fails_store(what: str, *, for_good: bool) -> None:
+@pytest.mark.parametrize("permanent", [False, True], ids=["once", "for good"])
+def test_any_io_error_fails_store(what: str, *, permanent: bool) -> None:
     """The test raises EIO in each call of each kind, from the first start to the mark of a clean shutdown.
 
     The store does not trust the disk afterwards.
     """
-    lives = each_failure(errno.EIO, (what,), for_good=for_good)
-    assert lives, f"{what} is used"
-    for life in lives:
-        assert life.error is not None, "no failure is passed over"
+    runs = each_failure(errno.EIO, (what,), permanent=permanent)
+    assert runs, f"{what} is used"
+    for run in runs:
+        assert run.error is not None, "no failure is passed over"
         assert re.match(
-            r"/disk(/\S+)?( at offset [\d,]+)?: it says no: check the disk and start", str(life.error)
+            r"/disk(/\S+)?( at offset [\d,]+)?: it says no: check the disk and start", str(run.error)
         )
         if what in ("open", "pread", "pwrite", "rename"):
-            assert life.error.path != "/disk", "the file is named"
-        life.check_next()
+            assert run.error.path != "/disk", "the file is named"
+        run.check_next()
 
 
 def test_full_disk_is_reported_at_any_operation() -> None:
@@ -168,28 +168,28 @@ def test_full_disk_is_reported_at_any_operation() -> None:
 
     After space was freed, all acknowledged data is there.
     """
-    lives = each_failure(errno.ENOSPC, ALLOCATING, for_good=True)
-    assert len(lives) > 100
-    for life in lives:
-        if life.error is None:
-            life.check_next()
+    runs = each_failure(errno.ENOSPC, ALLOCATING, permanent=True)
+    assert len(runs) > 100
+    for run in runs:
+        if run.error is None:
+            run.check_next()
             continue
         needs = re.fullmatch(
             r"/disk/\S+( at offset [\d,]+)?: no space left: free at least ([\d,]+) bytes there "
             "and start the node again",
-            str(life.error),
+            str(run.error),
         )
-        assert needs is not None, str(life.error)
+        assert needs is not None, str(run.error)
         assert int(needs[2].replace(",", "")) >= SEGMENT_BYTES
-        life.check_next()
+        run.check_next()
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT])
 def test_quota_error_counts_as_full_disk(code: int) -> None:
     """For the operator, an exceeded quota is the same as a full disk."""
-    life = fail_at(24, code, ALLOCATING, for_good=True)
-    assert life is not None
-    assert "free at least 81,920 bytes there" in str(life.error)
+    run = fail_at(24, code, ALLOCATING, permanent=True)
+    assert run is not None
+    assert "free at least 81,920 bytes there" in str(run.error)
 
 
 def need_of(error: StorageError) -> int:
@@ -205,20 +205,20 @@ def test_requested_space_is_sufficient() -> None:
     """
     met: set[str] = set()
     for capacity in range(0, 110_000, by_level(quick=900, ci=300)):
-        life = Life(WatchedDisk())
-        life.disk.capacity_bytes = capacity
-        life.live()
-        error = life.error
+        run = FailingRun(WatchedDisk())
+        run.disk.capacity_bytes = capacity
+        run.run()
+        error = run.error
         if error is None:
             break
         met.add(error.path)
-        life.disk.capacity_bytes = life.disk.used_bytes + need_of(error)
+        run.disk.capacity_bytes = run.disk.used_bytes + need_of(error)
         if error.path == "/disk/IDENTITY":
             try:
-                open_node(life.disk).close()
+                open_node(run.disk).close()
             except StorageError as another:
-                life.disk.capacity_bytes += need_of(another)
-        life.check_next()
+                run.disk.capacity_bytes += need_of(another)
+        run.check_next()
     else:
         pytest.fail("no disk is large enough")
     assert {"/disk/IDENTITY", "/disk/reserve"} <= met
@@ -337,9 +337,9 @@ def test_closed_log_raises() -> None:
 SHORTAGES: Final = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE)
 
 
-def short_of(code: int, *whats: str) -> Callable[[str, str], None]:
+def short_of(code: int, *operations: str) -> Callable[[str, str], None]:
     def fault(what: str, name: str) -> None:
-        if what in whats:
+        if what in operations:
             raise OSError(code, "it says no")
 
     return fault
@@ -446,7 +446,7 @@ def test_corruption_is_reported_during_compaction() -> None:
     disk = disk_of(FILES)
     opened = open_node(disk)
     first, second = opened.log._segments.extents[:2]
-    disk.flip(second.name, places(FILES[second.name])[0].offset + 40)
+    disk.flip(second.name, record_spans(FILES[second.name])[0].offset + 40)
 
     def compact(what: str, name: str) -> None:
         if (what, name) == ("open", second.name):

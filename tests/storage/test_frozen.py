@@ -17,7 +17,7 @@ from tests.storage.directory import (
     disk_of,
     files_of,
     open_node,
-    places,
+    record_spans,
     segments_of,
 )
 from tests.storage.model import CONFIGURATION, batch
@@ -33,12 +33,12 @@ from totora.storage.snapshots import snapshot_name
 FILES, MODEL = closed_directory()
 
 
-def chance() -> random.Random:
+def rng() -> random.Random:
     return random.Random(1)
 
 
 def test_content_matches_normal_open() -> None:
-    with frozen(disk_of(FILES), chance()) as found:
+    with frozen(disk_of(FILES), rng()) as found:
         started = open_node(disk_of(FILES))
         assert found.identity.node_id == 1
         assert found.identity.store_id == started.directory.identity.store_id
@@ -57,7 +57,7 @@ def test_nothing_changes_and_nothing_stays_open() -> None:
     """A start would prepare the next segment and increment the number of starts."""
     files = {name: data for name, data in FILES.items() if not name.startswith("reserve")}
     disk = disk_of(files)
-    with frozen(disk, chance()) as found:
+    with frozen(disk, rng()) as found:
         assert list(found.batches(1, 1 << 40)) == MODEL.batches
     assert files_of(disk) == files
     assert disk.open_files == []
@@ -78,7 +78,7 @@ def test_torn_tail_is_not_repaired() -> None:
     torn[opened.log._offset - 10] ^= 1
     files[name] = bytes(torn)
     again = disk_of(files)
-    with frozen(again, chance()) as found:
+    with frozen(again, rng()) as found:
         assert found.recovered.last_index == 1
     assert files_of(again) == files
 
@@ -87,11 +87,11 @@ def test_corruption_in_old_segment_is_reported() -> None:
     """The segment is damaged at two positions. The first one is reported, and no entries are returned from there on."""
     files = dict(FILES)
     name = segments_of(files)[0]
-    spoilt = bytearray(files[name])
-    spoilt[FIRST_RECORD + 60] ^= 1
-    spoilt[FIRST_RECORD + 900] ^= 1
-    files[name] = bytes(spoilt)
-    with frozen(disk_of(files), chance()) as found:
+    corrupted = bytearray(files[name])
+    corrupted[FIRST_RECORD + 60] ^= 1
+    corrupted[FIRST_RECORD + 900] ^= 1
+    files[name] = bytes(corrupted)
+    with frozen(disk_of(files), rng()) as found:
         (damage,) = found.damages()
         assert f"/{name} at offset 4,1" in str(damage)
         with pytest.raises(StorageError, match=name):
@@ -101,26 +101,26 @@ def test_corruption_in_old_segment_is_reported() -> None:
 def compacted() -> tuple[dict[str, bytes], Past]:
     """Return a closed directory with a compacted log and two snapshots."""
     disk = WatchedDisk()
-    directory = open_directory(disk, chance(), 1, CONFIGURATION, TYPES)
+    directory = open_directory(disk, rng(), 1, CONFIGURATION, TYPES)
     directory.begin()
-    told = compacted_past(disk, chance(), directory.store_id)
-    told.snapshot(15)
-    told.node.log.close()
+    sample = compacted_past(disk, rng(), directory.store_id)
+    sample.snapshot(15)
+    sample.node.log.close()
     directory.release()
-    return files_of(disk), told
+    return files_of(disk), sample
 
 
 def test_compacted_log_is_read() -> None:
     """The directory does not change."""
-    files, told = compacted()
+    files, sample = compacted()
     disk = disk_of(files)
-    with frozen(disk, chance()) as found:
+    with frozen(disk, rng()) as found:
         base = found.recovered.base_index
         assert base > 0
         assert found.recovered.snapshot is not None
         assert found.recovered.snapshot.last_included_index == 15
-        assert found.recovered.hard_state == told.history.hard_state
-        assert list(found.batches(1, 1 << 40)) == told.history.batches[base:]
+        assert found.recovered.hard_state == sample.history.hard_state
+        assert list(found.batches(1, 1 << 40)) == sample.history.batches[base:]
         assert list(found.damages()) == []
     assert files_of(disk) == files
     assert disk.open_files == []
@@ -130,24 +130,24 @@ def test_unfinished_snapshots_are_kept() -> None:
     """A start would remove them."""
     files = {**FILES, "snapshot.tmp": b"x", "incoming.tmp": b"y"}
     disk = disk_of(files)
-    with frozen(disk, chance()) as found:
+    with frozen(disk, rng()) as found:
         assert list(found.damages()) == []
     assert files_of(disk) == files
 
 
 @pytest.mark.parametrize("index", [9, 15])
-@pytest.mark.parametrize("place", [10, 0.6, -10])
-def test_damage_in_a_snapshot_is_named(index: int, place: float) -> None:
+@pytest.mark.parametrize("fraction", [10, 0.6, -10])
+def test_damage_in_a_snapshot_is_named(index: int, fraction: float) -> None:
     """The damage is in the header, the middle or the end, of the newest snapshot or of an older one."""
-    files, told = compacted()
+    files, sample = compacted()
     name = snapshot_name(index)
     size = len(files[name])
     disk = disk_of(files)
-    disk.flip(name, {10: 20, 0.6: size - 70, -10: size - 10}[place])
-    with frozen(disk, chance()) as found:
+    disk.flip(name, {10: 20, 0.6: size - 70, -10: size - 10}[fraction])
+    with frozen(disk, rng()) as found:
         assert found.recovered.snapshot is not None
         assert found.recovered.snapshot.last_included_index == (9 if index == 15 else 15)
-        assert list(found.batches(16, 17)) == told.history.batches[15:17]
+        assert list(found.batches(16, 17)) == sample.history.batches[15:17]
         (damage,) = found.damages()
         assert damage.path == f"/disk/{name}"
         assert damage.offset is not None
@@ -155,11 +155,11 @@ def test_damage_in_a_snapshot_is_named(index: int, place: float) -> None:
 
 def test_pending_reset_is_reflected() -> None:
     """The log ends before its snapshot, so a start would restart it there. The result is that of the restarted log."""
-    files, told = compacted()
-    history = [*told.history.batches, *(batch(index, 5) for index in range(18, 30))]
+    files, sample = compacted()
+    history = [*sample.history.batches, *(batch(index, 5) for index in range(18, 30))]
     disk = disk_of(files | {snapshot_name(29): bytes_of(history)[1]})
     before = files_of(disk)
-    with frozen(disk, chance()) as found:
+    with frozen(disk, rng()) as found:
         assert (found.recovered.base_index, found.recovered.base_term) == (29, 5)
         assert found.recovered.last_index == 29
         assert list(found.batches(1, 1 << 40)) == []
@@ -170,7 +170,7 @@ def test_pending_reset_is_reflected() -> None:
 def test_invalid_directory_is_reported() -> None:
     with (
         pytest.raises(ConfigurationError, match="/disk is no data directory: it has no IDENTITY"),
-        frozen(WatchedDisk(), chance()),
+        frozen(WatchedDisk(), rng()),
     ):
         pass
 
@@ -178,11 +178,11 @@ def test_invalid_directory_is_reported() -> None:
 def test_corrupt_tail_error_matches_normal_open() -> None:
     files = dict(FILES)
     name = segments_of(files)[-1]
-    spoilt = bytearray(files[name])
-    spoilt[FIRST_RECORD + 5] ^= 1
-    files[name] = bytes(spoilt)
+    corrupted = bytearray(files[name])
+    corrupted[FIRST_RECORD + 5] ^= 1
+    files[name] = bytes(corrupted)
     disk = disk_of(files)
-    with pytest.raises(StorageError, match=name), frozen(disk, chance()):
+    with pytest.raises(StorageError, match=name), frozen(disk, rng()):
         pass
     assert disk.open_files == []
 
@@ -192,12 +192,12 @@ def test_directory_in_use_is_untouched() -> None:
     opened = open_node(disk)
     with (
         pytest.raises(ConfigurationError, match="is in use: stop the node, or ask it"),
-        frozen(disk, chance()),
+        frozen(disk, rng()),
     ):
         pass
     opened.close()
     disk.names["LOCK"] = Inode()
-    with frozen(disk, chance()) as found:
+    with frozen(disk, rng()) as found:
         assert found.recovered.last_index == 0
         assert disk.locks == {"LOCK"}, "no node starts meanwhile"
     assert disk.locks == set()
@@ -208,14 +208,14 @@ def test_unlockable_directory_is_read(why: int) -> None:
     """The directory is a copy on a read-only disk, so no node can run there."""
     disk = disk_of({**FILES, "LOCK": b""})
     disk.fault = lambda what, name: refuse(why) if what == "lock" else None
-    with frozen(disk, chance()) as found:
+    with frozen(disk, rng()) as found:
         assert list(found.batches(1, 1 << 40)) == MODEL.batches
 
 
 def test_other_lock_errors_propagate() -> None:
     disk = disk_of({**FILES, "LOCK": b""})
     disk.fault = lambda what, name: refuse(errno.EIO) if what == "lock" else None
-    with pytest.raises(OSError, match="Input/output error"), frozen(disk, chance()):
+    with pytest.raises(OSError, match="Input/output error"), frozen(disk, rng()):
         pass
 
 
@@ -227,8 +227,8 @@ def refuse(why: int) -> None:
 def test_a_directory_whose_node_has_not_started_yet_holds_an_empty_log(configuration: Configuration) -> None:
     """The process was killed after it created the directory, or is still looking for the other nodes. This is not damage."""
     disk = MemoryDisk()
-    open_directory(disk, chance(), 1, configuration, TYPES).release()
-    with frozen(disk, chance()) as found:
+    open_directory(disk, rng(), 1, configuration, TYPES).release()
+    with frozen(disk, rng()) as found:
         assert (found.recovered.last_index, found.recovered.summary.configuration) == (0, configuration)
         assert list(found.batches(1, 1 << 40)) == []
         assert list(found.damages()) == []
@@ -248,7 +248,7 @@ def test_crash_in_first_start_is_not_corruption(crash: Crash) -> None:
             break
         end(disk, crash, random.Random(number))
         if "IDENTITY" in disk.names:
-            with frozen(disk, chance()) as found:
+            with frozen(disk, rng()) as found:
                 assert found.recovered.last_index == 0
                 assert [str(damage) for damage in found.damages()] == []
         number += 1
@@ -258,7 +258,7 @@ def test_crash_in_first_start_is_not_corruption(crash: Crash) -> None:
 def test_empty_directory_after_first_start_is_reported() -> None:
     """The process was killed before it wrote the identity file."""
     disk = disk_of({"LOCK": b"", "IDENTITY.tmp": b"{"})
-    with pytest.raises(ConfigurationError, match="holds nothing yet"), frozen(disk, chance()):
+    with pytest.raises(ConfigurationError, match="holds nothing yet"), frozen(disk, rng()):
         pass
 
 
@@ -279,14 +279,14 @@ def test_a_full_segment_may_lack_its_footer_until_its_successor_is_written() -> 
     disk.fault = None
     disk.crash(random.Random(1), "lost")
     without = files_of(disk)
-    assert places(without[first])[-1].type != RecordType.FOOTER
-    with frozen(disk, chance()) as found:
+    assert record_spans(without[first])[-1].type != RecordType.FOOTER
+    with frozen(disk, rng()) as found:
         assert [str(damage) for damage in found.damages()] == []
     Writer(open_node(disk).log, writer.possible[0]).write(20)
     disk.crash(random.Random(1), "lost")
-    with frozen(disk, chance()) as found:
+    with frozen(disk, rng()) as found:
         assert [str(damage) for damage in found.damages()] == []
-    with frozen(disk_of(files_of(disk) | {first: without[first]}), chance()) as found:
+    with frozen(disk_of(files_of(disk) | {first: without[first]}), rng()) as found:
         (damage,) = found.damages()
         assert damage.path == f"/disk/{first}"
 
@@ -296,5 +296,5 @@ def test_a_log_that_lost_all_segments_after_the_first_start_is_damaged() -> None
     open_node(disk).close()
     for name in segments_of(disk):
         disk.remove(name)
-    with pytest.raises(StorageError, match="all segments of the log are missing"), frozen(disk, chance()):
+    with pytest.raises(StorageError, match="all segments of the log are missing"), frozen(disk, rng()):
         pass

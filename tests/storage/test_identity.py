@@ -404,11 +404,11 @@ def test_a_program_that_locks_the_directory_may_start_the_node(tmp_path: Path) -
 # -- members that nodes agree on
 
 
-def met(*ids: int) -> tuple[Member, ...]:
+def members_with_stores(*ids: int) -> tuple[Member, ...]:
     return tuple(Member(id, "127.0.0.1", 7000 + id, bytes([id]) * 16) for id in ids)
 
 
-def unbegun() -> MemoryDisk:
+def before_bootstrap() -> MemoryDisk:
     disk = MemoryDisk()
     opened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
     assert opened.identity.may_begin
@@ -418,23 +418,23 @@ def unbegun() -> MemoryDisk:
 
 def test_promise_and_member_list_are_durable() -> None:
     """The final list contains the data directories of all members from the first entry on."""
-    disk = unbegun()
+    disk = before_bootstrap()
     opened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
-    opened.promise(met(1, 2, 3))
+    opened.promise(members_with_stores(1, 2, 3))
     opened.release()
     disk.crash(random.Random(1), "lost")
-    assert read_identity(disk).promise == met(1, 2, 3)
+    assert read_identity(disk).promise == members_with_stores(1, 2, 3)
     assert read_identity(disk).may_begin
     assert not read_identity(disk).configuration.voters, "a promise is no list"
     opened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
     with pytest.raises(AssertionError, match="never changed"):
-        opened.promise(met(1, 2))
+        opened.promise(members_with_stores(1, 2))
     opened.keep_promise()
     opened.release()
     disk.crash(random.Random(1), "lost")
     identity = read_identity(disk)
     assert (identity.promise, identity.may_begin) == ((), False)
-    assert identity.configuration == Configuration(met(1, 2, 3), frozenset((1, 2, 3)))
+    assert identity.configuration == Configuration(members_with_stores(1, 2, 3), frozenset((1, 2, 3)))
 
 
 def test_promise_is_durable_before_it_is_sent() -> None:
@@ -442,7 +442,7 @@ def test_promise_is_durable_before_it_is_sent() -> None:
 
     The next start makes the promise durable before it reports it.
     """
-    disk = unbegun()
+    disk = before_bootstrap()
     directory = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
 
     def kill(what: str, name: str) -> None:
@@ -451,26 +451,26 @@ def test_promise_is_durable_before_it_is_sent() -> None:
 
     disk.fault = kill
     with suppress(Crashed):
-        directory.promise(met(1, 2, 3))
+        directory.promise(members_with_stores(1, 2, 3))
     disk.fault = None
     disk.process_died()
-    told = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES).identity.promise
-    assert told == met(1, 2, 3)
+    reopened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES).identity.promise
+    assert reopened == members_with_stores(1, 2, 3)
     disk.crash(random.Random(1), "lost")
-    assert read_identity(disk).promise == told
+    assert read_identity(disk).promise == reopened
 
 
 def test_explicit_list_is_accepted_only_without_promise() -> None:
     """A node that has tried discovery can start with a list of nodes, but not after it has promised to found a
     cluster with other nodes.
     """
-    disk = unbegun()
+    disk = before_bootstrap()
     opened = open_directory(disk, random.Random(1), 1, configuration(1, 2), TYPES)
     assert opened.identity.configuration == configuration(1, 2)
     opened.release()
-    disk = unbegun()
+    disk = before_bootstrap()
     opened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
-    opened.promise(met(1, 2, 3))
+    opened.promise(members_with_stores(1, 2, 3))
     opened.release()
     with pytest.raises(
         ConfigurationError, match="has agreed to start a cluster with nodes 1, 2, 3, found by discovery"
@@ -479,12 +479,12 @@ def test_explicit_list_is_accepted_only_without_promise() -> None:
 
 
 def test_used_directory_cannot_bootstrap_again() -> None:
-    disk = unbegun()
+    disk = before_bootstrap()
     opened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
     opened.begin()
     assert not opened.identity.may_begin
     with pytest.raises(AssertionError, match="takes no part"):
-        opened.promise(met(1))
+        opened.promise(members_with_stores(1))
     opened.release()
 
 

@@ -17,9 +17,9 @@ from tests.storage.directory import (
     disk_of,
     files_of,
     open_node,
-    places,
+    record_spans,
     segments_of,
-    tell,
+    write_sample_log,
 )
 from tests.storage.model import Model, batch, contents, open_log
 from totora.core.effects import HardState, Persist
@@ -64,12 +64,12 @@ def start_until_it_fails(disk: MemoryDisk, number: int, seed: int = 1) -> bool:
 def test_lost_unsynced_writes() -> None:
     """All data after the last sync is lost or torn. A rename is lost if its directory was not synced."""
     for seed in range(by_level(quick=60, ci=200)):
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         disk = MemoryDisk()
         opened = open_node(disk)
-        writer = tell(opened)
+        writer = write_sample_log(opened)
         acknowledged = writer.model
-        fail_at(disk, chance.randrange(12))
+        fail_at(disk, rng.randrange(12))
         try:
             for _ in range(6):
                 writer.write(900, 800, 700, term=9, hard_state=HardState(9, 1))
@@ -78,7 +78,7 @@ def test_lost_unsynced_writes() -> None:
         except PowerFailure:
             pass
         disk.fault = None
-        disk.crash(chance, chance.choice(FATES))
+        disk.crash(rng, rng.choice(FATES))
         found = open_node(disk).contents()
         assert found in [acknowledged, *writer.possible]
         assert found.batches[: len(acknowledged.batches)] == acknowledged.batches
@@ -132,19 +132,19 @@ def test_incarnation_never_decreases(fate: Fate) -> None:
 
 def torn_directory(seed: int) -> tuple[WatchedDisk, list[Model]]:
     """Return a disk after a power failure in a truncation, a rotation or a group, and the states that its log may have."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     disk = WatchedDisk()
     opened = open_node(disk)
-    writer = tell(opened)
-    fail_at(disk, chance.randrange(20))
+    writer = write_sample_log(opened)
+    fail_at(disk, rng.randrange(20))
     try:
-        writer.write(*[chance.choice([20, 700])] * 5, truncate_after=chance.randrange(9, 28), term=9)
+        writer.write(*[rng.choice([20, 700])] * 5, truncate_after=rng.randrange(9, 28), term=9)
         writer.write(900, 800, 900, 800, 900, term=9)
         writer.write(20, 30, term=9)
     except PowerFailure:
         pass
     disk.fault = None
-    disk.crash(chance, "torn")
+    disk.crash(rng, "torn")
     return disk, writer.possible
 
 
@@ -155,23 +155,23 @@ def test_repeated_power_loss_during_repair(seed: int) -> None:
     The result is always the same.
     """
     disk, possible = torn_directory(seed)
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     found: Model | None = None
     number = 0
     while not start_until_it_fails(disk, number, seed=number):
-        disk.crash(chance, chance.choice(FATES))
+        disk.crash(rng, rng.choice(FATES))
         copy = open_node(disk_of(files_of(disk)))
         assert copy.contents() in possible
         assert found in (None, copy.contents()), "what one start found is what the next one finds"
         found = copy.contents()
         number += 1
-    disk.crash(chance, "lost")
+    disk.crash(rng, "lost")
     opened = open_node(disk)
     assert opened.contents() in possible
     assert found in (None, opened.contents())
     writer = Writer(opened.log, opened.contents())
     writer.write(700, 600, 500, term=10)
-    disk.crash(chance, "lost")
+    disk.crash(rng, "lost")
     assert open_node(disk).contents() == writer.model
 
 
@@ -204,7 +204,7 @@ def test_repaired_data_is_marked_as_synced(fate: Fate | Literal["killed"]) -> No
     assert open_node(disk).contents() == writer.model
     disk.crash(random.Random(1), "lost")
     name = segments_of(disk)[-1]
-    last = [place for place in places(files_of(disk)[name]) if place.type == RecordType.BATCH][-1]
+    last = [span for span in record_spans(files_of(disk)[name]) if span.type == RecordType.BATCH][-1]
     disk.flip(name, last.offset + 40)
     with pytest.raises(StorageError, match=f"{name} at offset {last.offset:,}: damaged"):
         open_node(disk)
@@ -246,7 +246,7 @@ def test_starts_after_crashes_do_not_fill_the_log() -> None:
     for _ in range(3):
         disk.crash(random.Random(1), "lost")
         open_node(disk)
-        sizes.append(len(places(files_of(disk)[name])))
+        sizes.append(len(record_spans(files_of(disk)[name])))
     assert sizes == [2, 2, 2]
 
 
@@ -319,14 +319,14 @@ def test_open_syncs_footer() -> None:
         writer.write(10)
     disk.fault = None
     disk.process_died()
-    assert places(files_of(disk)[first])[-1].type == RecordType.FOOTER
+    assert record_spans(files_of(disk)[first])[-1].type == RecordType.FOOTER
     opened = open_node(disk)
     writer = Writer(opened.log, opened.contents())
     writer.fill()
     writer.write(10)
     disk.crash(random.Random(1), "lost")
     for name in (first, second):
-        assert places(files_of(disk)[name])[-1].type == RecordType.FOOTER
+        assert record_spans(files_of(disk)[name])[-1].type == RecordType.FOOTER
     assert open_node(disk).contents() == writer.model
 
 
@@ -340,7 +340,7 @@ def test_torn_tail_is_erased_before_next_write() -> None:
     writer.write(10)
     name = segments_of(disk)[0]
     salt = files_of(disk)[name][12:16]
-    end = places(files_of(disk)[name])[-1].end
+    end = record_spans(files_of(disk)[name])[-1].end
     durable = disk.names[name].durable
     durable[end + 500 : end + 504] = salt
     durable[end + 2_000 : end + 2_004] = salt
@@ -349,7 +349,7 @@ def test_torn_tail_is_erased_before_next_write() -> None:
     assert opened.contents() == writer.model
     disk.crash(random.Random(1), "lost")
     data = files_of(disk)[name]
-    mark = places(data)[-1]
+    mark = record_spans(data)[-1]
     assert (mark.type, mark.offset) == (RecordType.MARK, end)
     assert not any(data[mark.end :])
 
@@ -358,16 +358,16 @@ def test_nothing_is_repaired_in_a_log_that_is_refused() -> None:
     """The newest segment has a torn tail, and an older one is damaged. The tail stays for an investigation."""
     disk = WatchedDisk()
     opened = open_node(disk)
-    writer = tell(opened)
+    writer = write_sample_log(opened)
     opened.log.write(
         [Persist(9, None, None, tuple(batch(writer.model.last_index + n, 9) for n in (1, 2)), 0)]
     )
     disk.crash(random.Random(1), "lost")
     newest, older = segments_of(disk)[-1], segments_of(disk)[-2]
-    torn = places(files_of(disk)[newest])[-2]
+    torn = record_spans(files_of(disk)[newest])[-2]
     disk.flip(newest, torn.offset + 40)
     assert open_node(disk_of(files_of(disk))).contents() == writer.model
-    disk.flip(older, places(files_of(disk)[older])[0].offset + 40)
+    disk.flip(older, record_spans(files_of(disk)[older])[0].offset + 40)
     before = files_of(disk)
     with pytest.raises(StorageError, match=f"/disk/{older} at offset"):
         open_node(disk)

@@ -44,32 +44,32 @@ def directory() -> tuple[WatchedDisk, Past]:
     disk = WatchedDisk()
     held = open_directory(disk, random.Random(1), 1, CONFIGURATION, TYPES)
     held.begin()
-    told = compacted_past(disk, random.Random(1), held.store_id)
-    newer = bytes_of(told.history.batches[:15], [b"newer"])[1]
-    told.node.log.close()
+    sample = compacted_past(disk, random.Random(1), held.store_id)
+    newer = bytes_of(sample.history.batches[:15], [b"newer"])[1]
+    sample.node.log.close()
     held.release()
-    return disk_of(files_of(disk) | {snapshot_name(15): newer}), told
+    return disk_of(files_of(disk) | {snapshot_name(15): newer}), sample
 
 
 def test_the_newest_snapshot_goes_into_the_machine() -> None:
     """The log continues after the snapshot."""
-    disk, told = directory()
+    disk, sample = directory()
     machine = Machine()
     store = opened(disk, machine.restore)
     assert machine.parts == [b"newer"]
     assert store.warnings == []
     assert store.recovered.snapshot == store.snapshots.found()[0]
-    assert store.recovered.last_index == told.history.last_index
+    assert store.recovered.last_index == sample.history.last_index
     store.close()
     assert disk.open_files == []
 
 
-@pytest.mark.parametrize("place", [20, -70, -3])
-def test_a_damaged_one_never_reaches_the_machine(place: int) -> None:
+@pytest.mark.parametrize("position", [20, -70, -3])
+def test_a_damaged_one_never_reaches_the_machine(position: int) -> None:
     """The machine gets a complete older snapshot instead, and the store reports a warning. The damage may be anywhere."""
-    disk, told = directory()
+    disk, sample = directory()
     name = snapshot_name(15)
-    disk.flip(name, place % len(files_of(disk)[name]))
+    disk.flip(name, position % len(files_of(disk)[name]))
     machine = Machine()
     store = opened(disk, machine.restore)
     assert machine.parts == list(PARTS)
@@ -77,7 +77,7 @@ def test_a_damaged_one_never_reaches_the_machine(place: int) -> None:
     assert warning.startswith(f"/disk/{name} at offset ")
     assert store.recovered.snapshot is not None
     assert store.recovered.snapshot.last_included_index == 9
-    assert store.recovered.last_index == told.history.last_index
+    assert store.recovered.last_index == sample.history.last_index
     store.close()
 
 
@@ -124,10 +124,10 @@ def test_a_machine_that_does_not_take_it_ends_the_start() -> None:
 
 
 def test_without_a_machine_the_snapshot_is_for_the_log_alone() -> None:
-    disk, told = directory()
+    disk, sample = directory()
     store = opened(disk)
     assert store.recovered.snapshot is not None
-    assert store.recovered.last_index == told.history.last_index
+    assert store.recovered.last_index == sample.history.last_index
     store.close()
 
 

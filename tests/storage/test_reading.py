@@ -11,7 +11,7 @@ from tests.storage.directory import (
     disk_of,
     files_of,
     open_node,
-    places,
+    record_spans,
     segments_of,
 )
 from tests.storage.model import Model, batch
@@ -79,7 +79,7 @@ def test_read_stops_at_last_index() -> None:
     """Damage after the last index, in the same segment or the next one, does not affect the read."""
     disk = disk_of(FILES)
     opened = open_node(disk)
-    batches = [place for place in places(FILES[segments_of(FILES)[0]]) if place.type == 1]
+    batches = [span for span in record_spans(FILES[segments_of(FILES)[0]]) if span.type == 1]
     disk.flip(segments_of(FILES)[0], batches[4].offset)
     disk.flip(segments_of(FILES)[1], batches[0].offset)
     disk.operations.clear()
@@ -193,7 +193,7 @@ def test_recovered_tail_is_contiguous() -> None:
     opened.close()
     files = files_of(disk)
     damaged = segments_of(files)[1]
-    disk.flip(damaged, places(files[damaged])[-1].offset)
+    disk.flip(damaged, record_spans(files[damaged])[-1].offset)
     opened = open_node(disk)
     assert opened.contents() == writer.model
     tail = opened.recovered.tail

@@ -75,13 +75,13 @@ def test_compacted_log_is_rescued_with_snapshot(*, ahead: bool) -> None:
     disk = WatchedDisk()
     directory = open_directory(disk, random.Random(1), 1, CONFIGURATION, TYPES)
     directory.begin()
-    told = compacted_past(disk, random.Random(1), directory.store_id)
-    last, term = told.history.last_index, told.history.last_term
+    sample = compacted_past(disk, random.Random(1), directory.store_id)
+    last, term = sample.history.last_index, sample.history.last_term
     if ahead:
         last, term = 40, 6
-        history = [*told.history.batches, *(batch(index, 6) for index in range(18, 41))]
-        receive(told.node.files, *bytes_of(history))
-    told.node.log.close()
+        history = [*sample.history.batches, *(batch(index, 6) for index in range(18, 41))]
+        receive(sample.node.files, *bytes_of(history))
+    sample.node.log.close()
     directory.release()
     survivor = rescue(disk, random.Random(7), SEGMENT_BYTES, NOW_NS)
     assert (survivor.last_index, survivor.last_term) == (last, term)

@@ -16,10 +16,10 @@ from tests.storage.directory import (
     files_of,
     header_of,
     open_node,
-    places,
     prepare,
+    record_spans,
     segments_of,
-    tell,
+    write_sample_log,
 )
 from tests.storage.model import Model, batch
 from totora.core.effects import Persist
@@ -204,7 +204,7 @@ def test_reused_file_gets_new_salt() -> None:
     for seed in (1, 2, 3):
         disk = WatchedDisk()
         opened = open_node(disk, seed=seed)
-        tell(opened)
+        write_sample_log(opened)
         files = files_of(disk)
         salts |= {header_of(name, files[name]).salt for name in segments_of(files)}
         assert len(salts) == seed * len(segments_of(files))
@@ -241,7 +241,7 @@ def test_records_of_an_earlier_use_are_never_read_as_new() -> None:
     """The old records are valid and begin where the next record will be. Salt, segment number and offset distinguish them."""
     disk, model = with_a_reserve_of_an_older_release()
     newest = segments_of(disk)[-1]
-    end = places(files_of(disk)[newest])[-1].end
+    end = record_spans(files_of(disk)[newest])[-1].end
     assert any(files_of(disk)[newest][end:]), "something of the earlier use is left"
     for _ in range(3):
         disk.crash(random.Random(1), "lost")
@@ -262,7 +262,7 @@ def test_old_record_never_reappears_after_torn_tail() -> None:
     kept = writer.model
     first = batch(2, size=50)
     opened.log.write([Persist(9, None, None, (first, batch(3, size=60)), 0)])
-    torn = places(files_of(disk)[name_of(1)])[1]
+    torn = record_spans(files_of(disk)[name_of(1)])[1]
     disk.flip(name_of(1), torn.offset + 40)
     disk.crash(random.Random(1), "lost")
     for _ in range(2):

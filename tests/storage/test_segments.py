@@ -17,7 +17,7 @@ from tests.storage.directory import (
     files_of,
     header_of,
     open_node,
-    places,
+    record_spans,
     segments_of,
 )
 from tests.storage.model import STORE_ID, Model
@@ -119,11 +119,11 @@ def test_a_full_segment_is_sealed_and_has_a_successor() -> None:
     assert names == [name_of(number) for number in range(1, 7)]
     next_index = 1
     for name, before in zip(names, [None, *names[:-1]], strict=True):
-        header, records = header_of(name, files[name]), places(files[name])
+        header, records = header_of(name, files[name]), record_spans(files[name])
         assert header.first_index == next_index
         assert header.predecessor == (number_of(before) if before else 0)
-        assert header.predecessor_end == (places(files[before])[-1].offset if before else 0)
-        next_index += sum(place.type == RecordType.BATCH for place in records)
+        assert header.predecessor_end == (record_spans(files[before])[-1].offset if before else 0)
+        next_index += sum(span.type == RecordType.BATCH for span in records)
         assert records[-1].type == (RecordType.MARK if name == names[-1] else RecordType.FOOTER)
     assert next_index == model.last_index + 1
     assert open_node(disk_of(files)).contents() == model
@@ -146,7 +146,7 @@ def test_opening_reads_headers_and_footers_and_the_newest_segment(segment_bytes:
             if reads[3:]:
                 summed_up += 1
                 assert reads[3:] == reads[1:3], "its footer once more"
-            assert reads[2] <= len(files[name]) - TRAILER_BYTES - places(files[name])[-1].offset
+            assert reads[2] <= len(files[name]) - TRAILER_BYTES - record_spans(files[name])[-1].offset
             assert any(what == "pwrite" and file == name for what, file, _ in disk.operations) == (
                 name == sealed[-1]
             )
@@ -261,7 +261,7 @@ def test_commit_index_outlives_segment() -> None:
         writer.write(40)
     disk.fault = None
     disk.crash(random.Random(1), "lost")
-    assert places(files_of(disk)[name]) == []
+    assert record_spans(files_of(disk)[name]) == []
     opened = open_node(disk)
     assert opened.recovered.commit_index == 2
     assert opened.recovered.last_index == 4
@@ -311,15 +311,15 @@ def test_clean_close_is_marked_once() -> None:
     disk = WatchedDisk()
     opened = open_node(disk)
     opened.close()
-    assert places(files_of(disk)[name_of(1)]) == [], "an empty segment has nothing to vouch for"
+    assert record_spans(files_of(disk)[name_of(1)]) == [], "an empty segment has nothing to vouch for"
     opened = open_node(disk)
     Writer(opened.log).write(10)
     opened.close()
-    once = places(files_of(disk)[name_of(1)])
-    assert [place.type for place in once] == [RecordType.BATCH, RecordType.MARK]
+    once = record_spans(files_of(disk)[name_of(1)])
+    assert [span.type for span in once] == [RecordType.BATCH, RecordType.MARK]
     for _ in range(3):
         open_node(disk).close()
-    assert places(files_of(disk)[name_of(1)]) == once
+    assert record_spans(files_of(disk)[name_of(1)]) == once
 
 
 def test_close_mark_always_fits() -> None:
@@ -329,7 +329,7 @@ def test_close_mark_always_fits() -> None:
     writer = Writer(opened.log)
     writer.fill()
     opened.close()
-    records = places(files_of(disk)[name_of(1)])
+    records = record_spans(files_of(disk)[name_of(1)])
     assert records[-1].type == RecordType.MARK
     assert segments_of(disk) == [name_of(1)]
     assert records[-1].end + RECORD_HEADER_BYTES + FOOTER_BYTES + TRAILER_BYTES <= SEGMENT_BYTES
@@ -345,7 +345,7 @@ def test_close_mark_always_fits() -> None:
 def test_term_is_written_before_its_entries():
     disk = WatchedDisk()
     Writer(open_node(disk).log).write(10, term=2, hard_state=HardState(2))
-    assert [record.type for record in places(files_of(disk)[name_of(1)])] == [
+    assert [record.type for record in record_spans(files_of(disk)[name_of(1)])] == [
         RecordType.HARD_STATE,
         RecordType.BATCH,
     ]

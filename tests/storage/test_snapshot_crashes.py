@@ -16,7 +16,7 @@ from tests.levels import by_level
 from tests.storage.compacted import Compacted, base_of, bytes_of, take
 from tests.storage.crashing import CRASHES, Crash, Crashed, crashes_before, end
 from tests.storage.directory import WatchedDisk
-from tests.storage.model import Model, batch, check_sound
+from tests.storage.model import Model, batch, check_integrity
 from totora.core.batch import Batch
 from totora.core.effects import HardState, Persist
 from totora.core.summary import Snapshot
@@ -27,7 +27,7 @@ from totora.storage.snapshots import SnapshotFiles, SnapshotWriter
 PIECE_BYTES: Final = 900
 
 
-class Story:
+class Script:
     """A sequence of operations on a log with snapshots, and the states that a restart may find.
 
     possible: the histories from the first entry on that are valid after a crash at this moment. The last one is the state
@@ -121,8 +121,8 @@ class Story:
         kept = self.history.batches[: self.last if keep is None else keep]
         return [*kept, *(batch(len(kept) + 1 + n, term, size=30) for n in range(count))]
 
-    def tell(self) -> None:
-        for life in range(2):
+    def run(self) -> None:
+        for run_with_failure in range(2):
             node = self.open()
             term = self.history.last_term + 1
             self.write(node, hard_state=HardState(term, 1))
@@ -140,7 +140,7 @@ class Story:
                 self.write(node, 900, 800, 700, term=term + 3, hard_state=HardState(term + 3, None))
             self.take(node, self.last)
             self.write(node, 900, 900, 900, term=term + 3)
-            if life:
+            if run_with_failure:
                 self.take(node, self.last - 1)
             node.log.close()
 
@@ -160,27 +160,27 @@ def crash_before(number: int, crash: Crash, seed: int = 0) -> bool:
     Return False if the sequence has no such operation.
     """
     disk = MemoryDisk()
-    story = Story(disk)
-    if not crashes_before(number, disk, story.tell):
+    script = Script(disk)
+    if not crashes_before(number, disk, script.run):
         return False
-    chance = random.Random(seed)
-    end(disk, crash, chance)
+    rng = random.Random(seed)
+    end(disk, crash, rng)
     if number // len(CRASHES) % by_level(quick=4, ci=1) == 0:
         files = SnapshotFiles(disk)
         files.look()
-        check_sound(disk, files.newest(lambda damage: None))
-    node = story.open(2)
+        check_integrity(disk, files.newest(lambda damage: None))
+    node = script.open(2)
     # The log has the same content after another restart, and new writes are durable.
     for sizes in ((), (10, 20), (900, 900, 900)):
         if sizes:
-            story.write(node, *sizes, term=story.history.last_term + 1)
-        disk.crash(chance, "lost")
-        node = story.open(3)
-    if story.last:
-        story.take(node, story.last)
-        story.write(node, 700, 900, 900, 900, term=story.history.last_term)
-        disk.crash(chance, "lost")
-        story.open(4)
+            script.write(node, *sizes, term=script.history.last_term + 1)
+        disk.crash(rng, "lost")
+        node = script.open(3)
+    if script.last:
+        script.take(node, script.last)
+        script.write(node, 700, 900, 900, 900, term=script.history.last_term)
+        disk.crash(rng, "lost")
+        script.open(4)
     return True
 
 
@@ -196,19 +196,19 @@ def test_a_crash_at_any_operation_of_a_snapshot_loses_nothing(crash: Crash) -> N
 @pytest.mark.parametrize("seed", range(by_level(quick=12, ci=50)))
 def test_repeated_crashes_during_install_on_open(seed: int) -> None:
     """The log must restart after a snapshot. The power fails at every change of this start, one after the other on one disk."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     disk = MemoryDisk()
-    story = Story(disk)
-    node = story.open()
+    script = Script(disk)
+    node = script.open()
     for _ in range(4):
-        story.write(node, 900, 900, 900, 20, hard_state=HardState(3, 1))
-    history = story.ahead(5, 4, keep=chance.choice([2, 9, story.last]))
+        script.write(node, 900, 900, 900, 20, hard_state=HardState(3, 1))
+    history = script.ahead(5, 4, keep=rng.choice([2, 9, script.last]))
     snapshot, data = bytes_of(history)
     incoming = node.files.receive(snapshot)
     incoming.write(0, data)
     incoming.finish()
-    story.possible = [Model(history, HardState(3, 1))]
-    story.snapshot = snapshot
+    script.possible = [Model(history, HardState(3, 1))]
+    script.snapshot = snapshot
     number = 0
     failed = True
     while failed:
@@ -228,13 +228,13 @@ def test_repeated_crashes_during_install_on_open(seed: int) -> None:
         except Crashed:
             number += 1
         disk.fault = None
-        end(disk, chance.choice(["lost", "kept", "torn", "killed"]), chance)
+        end(disk, rng.choice(["lost", "kept", "torn", "killed"]), rng)
     assert number > 5
-    node = story.open()
+    node = script.open()
     assert node.recovered.base_index == history[-1].last_index
-    story.write(node, 10, 20, term=5)
-    disk.crash(chance, "lost")
-    story.open()
+    script.write(node, 10, 20, term=5)
+    disk.crash(rng, "lost")
+    script.open()
 
 
 @pytest.mark.parametrize("seed", range(by_level(quick=30, ci=100)))
@@ -244,13 +244,13 @@ def test_acknowledged_writes_survive_power_loss_with_snapshots(seed: int) -> Non
 
 
 def live_through_power_failures(seed: int) -> None:
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     disk = MemoryDisk()
-    story = Story(disk)
+    script = Script(disk)
     crash: Crash = "lost"
     for _ in range(6):
-        left = chance.choice([15, 60, 200])
-        left = chance.randrange(1, left)
+        left = rng.choice([15, 60, 200])
+        left = rng.randrange(1, left)
 
         def fault(what: str, name: str) -> None:
             nonlocal left
@@ -261,36 +261,36 @@ def live_through_power_failures(seed: int) -> None:
 
         disk.fault = fault
         try:
-            node = story.open(chance.randrange(1 << 30))
-            for _ in range(chance.choice([3, 20])):
-                anything(story, node, chance)
+            node = script.open(rng.randrange(1 << 30))
+            for _ in range(rng.choice([3, 20])):
+                random_step(script, node, rng)
         except Crashed:
             pass
         disk.fault = None
         fates: list[Crash] = ["lost", "torn"] if crash == "killed" else ["lost", "kept", "torn", "killed"]
-        crash = chance.choice(fates)
-        end(disk, crash, chance)
-    story.open()
+        crash = rng.choice(fates)
+        end(disk, crash, rng)
+    script.open()
 
 
-def anything(story: Story, node: Compacted, chance: random.Random) -> None:
-    floor = story.snapshot.last_included_index if story.snapshot else 0
-    term = max(1, story.history.last_term)
-    what = chance.random()
+def random_step(script: Script, node: Compacted, rng: random.Random) -> None:
+    floor = script.snapshot.last_included_index if script.snapshot else 0
+    term = max(1, script.history.last_term)
+    what = rng.random()
     if what < 0.6:
-        sizes = [chance.choice([0, 300, 900, 3_000]) for _ in range(chance.randrange(5))]
-        hard_state = HardState(term, chance.choice([None, 1, 2])) if chance.random() < 0.3 else None
-        story.write(node, *sizes, term=term, hard_state=hard_state)
-    elif what < 0.7 and story.last > floor:
-        story.write(node, 20, truncate_after=chance.randrange(floor, story.last), term=term + 1)
-    elif what < 0.8 and story.last > floor:
-        story.take(node, chance.randrange(floor + 1, story.last + 1))
-    elif what < 0.85 and story.snapshot is not None:
-        story.compact(node)
+        sizes = [rng.choice([0, 300, 900, 3_000]) for _ in range(rng.randrange(5))]
+        hard_state = HardState(term, rng.choice([None, 1, 2])) if rng.random() < 0.3 else None
+        script.write(node, *sizes, term=term, hard_state=hard_state)
+    elif what < 0.7 and script.last > floor:
+        script.write(node, 20, truncate_after=rng.randrange(floor, script.last), term=term + 1)
+    elif what < 0.8 and script.last > floor:
+        script.take(node, rng.randrange(floor + 1, script.last + 1))
+    elif what < 0.85 and script.snapshot is not None:
+        script.compact(node)
     elif what < 0.95:
-        story.install(
+        script.install(
             node,
-            story.ahead(chance.randrange(1, 9), term + 1, chance.randrange(floor, story.last + 1)),
+            script.ahead(rng.randrange(1, 9), term + 1, rng.randrange(floor, script.last + 1)),
             term + 1,
         )
     else:
@@ -300,13 +300,15 @@ def anything(story: Story, node: Compacted, chance: random.Random) -> None:
 # -- a disk that fails, or is full
 
 
-def life(code: int, kinds: tuple[str, ...], number: int, *, for_good: bool) -> StorageError | None:
+def run_with_failure(
+    code: int, kinds: tuple[str, ...], number: int, *, for_good: bool
+) -> StorageError | None:
     """Run the sequence on a disk on which operation `number` of these kinds fails.
 
     Return the error, or None if there was none.
     """
     disk = WatchedDisk()
-    story = Story(disk)
+    script = Script(disk)
     left = number
 
     def fault(what: str, name: str) -> None:
@@ -317,27 +319,27 @@ def life(code: int, kinds: tuple[str, ...], number: int, *, for_good: bool) -> S
                 raise OSError(code, "it says no")
 
     disk.fault = fault
-    told: StorageError | None = None
+    reported: StorageError | None = None
     try:
-        story.tell()
+        script.run()
     except StorageError as error:
-        told = error
-    assert (told is None) == (left >= 0), "no failure is passed over"
+        reported = error
+    assert (reported is None) == (left >= 0), "no failure is passed over"
     disk.fault = None
-    if told is not None:
+    if reported is not None:
         disk.process_died()
-        story.open(2)
+        script.open(2)
         disk.crash(random.Random(1), "lost")
-        node = story.open(3)
+        node = script.open(3)
         assert not {"snapshot.tmp", "incoming.tmp"} & set(disk.names)
-        story.write(node, 700, 900, term=story.history.last_term + 1)
-    return told
+        script.write(node, 700, 900, term=script.history.last_term + 1)
+    return reported
 
 
 def each_failure(code: int, kinds: tuple[str, ...], *, for_good: bool) -> list[StorageError]:
     failures: list[StorageError] = []
     number = 0
-    while (error := life(code, kinds, number, for_good=for_good)) is not None:
+    while (error := run_with_failure(code, kinds, number, for_good=for_good)) is not None:
         failures.append(error)
         number += by_level(quick=5, ci=1)
     return failures
@@ -380,12 +382,12 @@ def test_failed_snapshot_leaves_log_unchanged(
 ) -> None:
     """No file stays open, the log continues to work, and the next attempt succeeds."""
     disk = WatchedDisk()
-    story = Story(disk)
-    node = story.open()
-    story.write(node, 900, 20, 900)
+    script = Script(disk)
+    node = script.open()
+    script.write(node, 900, 20, 900)
     node.log.close()
-    node = story.open()
-    snapshot, data = bytes_of(story.ahead(3, 2))
+    node = script.open()
+    snapshot, data = bytes_of(script.ahead(3, 2))
     opened = disk.open_files
 
     def fault(asked: str, name: str) -> None:
@@ -399,7 +401,7 @@ def test_failed_snapshot_leaves_log_unchanged(
     assert disk.open_files == opened
     assert node.files.found() == []
     assert not {"snapshot.tmp", "incoming.tmp"} & set(disk.names) or what == "sync_dir"
-    story.write(node, 10)
+    script.write(node, 10)
     act(node, snapshot, data)
     assert len(node.files.found()) == 1
 
@@ -421,17 +423,17 @@ def test_cleanup_error_does_not_mask_first_error() -> None:
         incoming.finish()
 
 
-def fill(writer: SnapshotWriter, chance: random.Random) -> None:
+def fill(writer: SnapshotWriter, rng: random.Random) -> None:
     for _ in range(10):
-        writer.write(chance.randbytes(1 << 20))
+        writer.write(rng.randbytes(1 << 20))
 
 
 def test_intermediate_sync_failure_is_final() -> None:
     """A second sync may succeed without writing the data. The file is removed, and further calls raise an error."""
     disk = WatchedDisk()
     node = Compacted(disk, random.Random(1))
-    chance = random.Random(1)
-    snapshot, data = bytes_of([batch(1)], [chance.randbytes(1 << 20) for _ in range(10)])
+    rng = random.Random(1)
+    snapshot, data = bytes_of([batch(1)], [rng.randbytes(1 << 20) for _ in range(10)])
     incoming, writer = node.files.receive(snapshot), node.files.begin(1, 1, b"")
 
     def fault(what: str, name: str) -> None:
@@ -442,7 +444,7 @@ def test_intermediate_sync_failure_is_final() -> None:
     with pytest.raises(StorageError, match=r"incoming\.tmp: Input/output error"):
         incoming.write(0, data)
     with pytest.raises(StorageError, match=r"snapshot\.tmp: Input/output error"):
-        fill(writer, chance)
+        fill(writer, rng)
     disk.fault = None
     assert {"snapshot.tmp", "incoming.tmp"}.isdisjoint(disk.names)
     for again in (incoming.finish, writer.finish):

@@ -128,8 +128,8 @@ def test_snapshot_round_trip(make: type[WatchedDisk | VolatileDisk]) -> None:
     """The parts and the summary are the same for the object that wrote them and after the files are opened again."""
     disk = make()
     files = opened(disk)
-    chance = random.Random(1)
-    parts = [*PARTS, chance.randbytes(PART_BYTES_MAX), b"z" * PART_BYTES_MAX, b"end"]
+    rng = random.Random(1)
+    parts = [*PARTS, rng.randbytes(PART_BYTES_MAX), b"z" * PART_BYTES_MAX, b"end"]
     snapshot = take(files, HISTORY, parts)
     for reader in (files, opened(disk)):
         assert reader.found() == [snapshot]
@@ -172,10 +172,10 @@ def test_part_size_is_limited(size: int) -> None:
 def test_large_file_is_synced_incrementally() -> None:
     """Therefore no single sync takes long."""
     disk = WatchedDisk()
-    chance = random.Random(1)
+    rng = random.Random(1)
     writer = opened(disk).begin(1, 1, b"")
     for _ in range(20):
-        writer.write(chance.randbytes(PART_BYTES_MAX))
+        writer.write(rng.randbytes(PART_BYTES_MAX))
         unsynced = sum(len(piece) for _, piece in disk.names["snapshot.tmp"].unsynced)
         assert unsynced < SYNC_BYTES
     assert writer.size_bytes > 20 * PART_BYTES_MAX
@@ -296,8 +296,8 @@ def test_chunks_must_be_in_order() -> None:
 
 def test_large_download_is_synced_incrementally() -> None:
     disk = WatchedDisk()
-    chance = random.Random(1)
-    snapshot, data = bytes_of(HISTORY, [chance.randbytes(PART_BYTES_MAX) for _ in range(9)])
+    rng = random.Random(1)
+    snapshot, data = bytes_of(HISTORY, [rng.randbytes(PART_BYTES_MAX) for _ in range(9)])
     receive(opened(disk), snapshot, data, 1 << 20)
     assert [what for what, _, _ in disk.operations].count("sync") == 2
 
@@ -471,8 +471,8 @@ def test_file_replaced_during_use_is_detected() -> None:
 
 def test_file_truncated_during_read_is_detected() -> None:
     """The file ends after any of its parts."""
-    chance = random.Random(1)
-    parts = [chance.randbytes(300_000) for _ in range(3)]
+    rng = random.Random(1)
+    parts = [rng.randbytes(300_000) for _ in range(3)]
     snapshot, data = bytes_of(HISTORY, parts)
     for size in (100, len(data) - 52 - 2 * 300_012, 300_005, 700_000):
         disk = disk_of({NAME: data})
@@ -499,11 +499,11 @@ def test_unreadable_file_counts_as_damaged() -> None:
 
         disk.fault = fault
         files = opened(disk)
-        told = list(files.damaged)
-        newest = files.newest(told.append)
+        errors = list(files.damaged)
+        newest = files.newest(errors.append)
         assert newest is not None
         assert newest[0].last_included_index == 4
-        assert [str(damage) for damage in told] == [
+        assert [str(damage) for damage in errors] == [
             f"/disk/{NAME}: Input/output error: check the disk and start the node again"
         ]
 
@@ -531,16 +531,16 @@ def test_newest_intact_snapshot_is_chosen() -> None:
     disk = disk_of({NAME: DATA})
     files = opened(disk)
     older = take(files, HISTORY[:2])
-    told: list[StorageError] = []
-    newest = files.newest(told.append)
+    errors: list[StorageError] = []
+    newest = files.newest(errors.append)
     assert newest is not None
     assert newest[0] == SNAPSHOT
     assert newest[1].encode() == fold(HISTORY).encode()
     disk.flip(NAME, len(DATA) - 70)
-    newest = files.newest(told.append)
+    newest = files.newest(errors.append)
     assert newest is not None
     assert newest[0] == older
-    assert [damage.path for damage in told] == [f"/disk/{NAME}"]
+    assert [damage.path for damage in errors] == [f"/disk/{NAME}"]
 
 
 def test_the_summary_is_a_copy() -> None:
@@ -558,18 +558,18 @@ def test_intact_snapshot_is_kept_over_damaged_one() -> None:
     The next new snapshot does not remove the valid ones.
     """
     disk = WatchedDisk()
-    sound = take(opened(disk), HISTORY[:2])
-    spoilt = take(opened(disk), HISTORY[:3])
-    name = snapshot_name(spoilt.last_included_index)
+    intact = take(opened(disk), HISTORY[:2])
+    corrupted = take(opened(disk), HISTORY[:3])
+    name = snapshot_name(corrupted.last_included_index)
     disk.flip(name, len(files_of(disk)[name]) // 2)
     files = opened(disk)
     newest = files.newest(lambda damage: None)
     assert newest is not None
-    assert newest[0] == sound
-    assert files.found() == [sound], "neither sent to peers nor copied into a backup"
+    assert newest[0] == intact
+    assert files.found() == [intact], "neither sent to peers nor copied into a backup"
     latest = take(files, HISTORY)
     files.remove_older(files.found()[:2])
-    assert opened(disk).found() == [latest, sound]
+    assert opened(disk).found() == [latest, intact]
 
 
 # -- disk space
@@ -586,12 +586,12 @@ def test_a_snapshot_leaves_room_for_the_log() -> None:
     disk.capacity_bytes = 5 << 20
     writer = files.begin(5, 2, fold(HISTORY).encode())
     least = disk.free_bytes()
-    chance = random.Random(1)
+    rng = random.Random(1)
 
     def fill_disk() -> None:
         nonlocal least
         while True:
-            writer.write(chance.randbytes(100_000))
+            writer.write(rng.randbytes(100_000))
             least = min(least, disk.free_bytes())
 
     with pytest.raises(StorageError, match="no space left: free at least") as raised:

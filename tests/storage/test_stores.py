@@ -134,9 +134,9 @@ def test_truncated_entries_are_removed(store: LogStore, index: int) -> None:
     """The entries that replaced them are there."""
     log = entries(30)
     write(store, *log)
-    anew = entries(12, first=index + 1, term=2)
-    write(store, *anew, truncate_after=index)
-    assert store.read(1, index + 12, LIMIT) == [*log[:index], *anew]
+    replacement = entries(12, first=index + 1, term=2)
+    write(store, *replacement, truncate_after=index)
+    assert store.read(1, index + 12, LIMIT) == [*log[:index], *replacement]
 
 
 def test_truncation_without_append(store: LogStore) -> None:
@@ -215,10 +215,10 @@ def test_compaction(store: LogStore, index: int) -> None:
     for first in (1, index, index + 1):
         found = store.read(first, 60, LIMIT)
         assert found == log[first - 1 :] or (first <= index and found == [])
-    anew = entries(20, first=index + 1, term=2)
-    write(store, *anew, truncate_after=index)
+    replacement = entries(20, first=index + 1, term=2)
+    write(store, *replacement, truncate_after=index)
     store.compact(index + 5)
-    assert store.read(index + 6, index + 20, LIMIT) == anew[5:]
+    assert store.read(index + 6, index + 20, LIMIT) == replacement[5:]
 
 
 def test_reset_to_new_base(store: LogStore) -> None:
@@ -249,9 +249,9 @@ def test_data_survives_reopen(make: Make) -> None:
         assert recovered.tail == held
         assert (store.read(1, len(held), LIMIT) if held else []) == held
         kept = held[:-5]
-        anew = entries(25, first=len(kept) + 1, term=term)
-        write(store, *anew, truncate_after=len(kept), hard_state=HardState(term, term))
-        held = [*kept, *anew]
+        replacement = entries(25, first=len(kept) + 1, term=term)
+        write(store, *replacement, truncate_after=len(kept), hard_state=HardState(term, term))
+        held = [*kept, *replacement]
         store.close()
 
 

@@ -22,7 +22,7 @@ from tests.storage.directory import (
     files_of,
     header_of,
     open_node,
-    places,
+    record_spans,
     segments_of,
 )
 from tests.storage.model import CONFIGURATION, Model, batch
@@ -68,11 +68,11 @@ def test_a_truncation_within_the_newest_segment_is_a_record() -> None:
     """The removed entries are not overwritten. They stay in the file but are ignored."""
     disk = WatchedDisk()
     writer = written(disk, 3)
-    before = places(files_of(disk)["000000000001.log"])
+    before = record_spans(files_of(disk)["000000000001.log"])
     writer.write(10, 20, truncate_after=1, term=2)
-    after = places(files_of(disk)["000000000001.log"])
+    after = record_spans(files_of(disk)["000000000001.log"])
     assert after[: len(before)] == before
-    assert [place.type for place in after[len(before) :]] == [
+    assert [span.type for span in after[len(before) :]] == [
         RecordType.TRUNCATION,
         RecordType.BATCH,
         RecordType.BATCH,
@@ -99,16 +99,16 @@ def test_a_truncation_to_any_index(index: int) -> None:
 def test_repeated_truncations() -> None:
     """The indexes rise and fall within the remaining log, with and without writes in between."""
     for seed in range(by_level(quick=15, ci=60)):
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         disk = WatchedDisk()
         writer = written(disk, 12)
         for term in range(2, 12):
             last = writer.model.last_index
-            sizes = [chance.choice([10, 500, 1_500]) for _ in range(chance.randrange(4))]
-            writer.write(*sizes, truncate_after=chance.randrange(max(1, last)), term=term)
-            if chance.random() < 0.3:
+            sizes = [rng.choice([10, 500, 1_500]) for _ in range(rng.randrange(4))]
+            writer.write(*sizes, truncate_after=rng.randrange(max(1, last)), term=term)
+            if rng.random() < 0.3:
                 check(disk, writer)
-            if chance.random() < 0.2:
+            if rng.random() < 0.2:
                 writer.log.close()
                 disk.process_died()
                 opened = open_node(disk, seed=term)
@@ -161,7 +161,7 @@ def test_truncation_rotates_full_segment() -> None:
         kept = [f"{kept:012d}.log" for kept in range(1, predecessor + 1)]
         assert segments_of(disk) == [*kept, name]
         for before in kept:
-            assert places(files_of(disk)[before])[-1].type == RecordType.FOOTER
+            assert record_spans(files_of(disk)[before])[-1].type == RecordType.FOOTER
         check(disk, writer)
 
 
@@ -382,7 +382,7 @@ def test_corruption_is_not_mistaken_for_truncation() -> None:
     assert not writer.log.wants_reserve
 
 
-class LetsIn(list[tuple[int, int]]):
+class HookedIndex(list[tuple[int, int]]):
     """A segment index that calls a function when a reader asks for its length.
 
     The function runs after the reader has used the index and before it reads the end of the log.
@@ -412,7 +412,7 @@ def test_a_reader_never_returns_an_index_twice() -> None:
             writer.write(*[100] * 7, truncate_after=5, term=2)
 
     assert opened.log._active.sparse is not None
-    opened.log._active.sparse = LetsIn(opened.log._active.sparse, meanwhile)
+    opened.log._active.sparse = HookedIndex(opened.log._active.sparse, meanwhile)
     assert opened.log.read(1, 12, 1 << 20) == before
     assert written
     assert opened.log.read(1, 12, 1 << 20) == writer.model.batches

@@ -17,8 +17,8 @@ from tests.storage.directory import (
     header_of,
     open_node,
     segments_of,
-    tell,
     unchanged,
+    write_sample_log,
 )
 from tests.storage.model import Model, batch
 from totora.core.batch import Batch, Kind, join_payloads
@@ -139,7 +139,7 @@ def test_missing_newest_segment_is_detected_after_rotation_crash() -> None:
 
     disk.fault = crash
     with pytest.raises(RuntimeError):
-        tell(opened)
+        write_sample_log(opened)
     disk.fault = None
     disk.crash(random.Random(1), "lost")
     opened = open_node(disk)
@@ -185,7 +185,7 @@ def test_a_segment_of_another_directory_is_refused(name: str) -> None:
     """
     disk = WatchedDisk()
     opened = open_node(disk, seed=2)
-    tell(opened)
+    write_sample_log(opened)
     opened.close()
     source = name if name in disk.names else SEALED
     why = refused(disk_of(FILES | {name: files_of(disk)[source]}), ConfigurationError)
@@ -217,14 +217,14 @@ def test_segment_of_diverged_copy_is_refused(counts: tuple[int, int]) -> None:
     """
     start = WatchedDisk()
     open_node(start).close()
-    ways: list[dict[str, bytes]] = []
-    for way, count in enumerate(counts):
+    branches: list[dict[str, bytes]] = []
+    for branch, count in enumerate(counts):
         disk = disk_of(files_of(start))
         opened = open_node(disk)
         model = Model()
         for n in range(15):
             # The batches have the same size with one or two entries, or different sizes.
-            size = 600 - 12 * (count - 1) if counts[0] > 1 else 600 + 40 * way
+            size = 600 - 12 * (count - 1) if counts[0] > 1 else 600 + 40 * branch
             data = join_payloads([b"x" * size] if count == 1 else [b"x" * (size - 300 + 4), b"x" * 304])
             one = Batch.build(Kind.ENTRIES, 1, model.last_index + 1, count, data)
             write = Persist(n, None, None, (one,), model.last_index)
@@ -232,10 +232,10 @@ def test_segment_of_diverged_copy_is_refused(counts: tuple[int, int]) -> None:
             model = model.stages(write)[-1]
         opened.close()
         assert open_node(disk_of(files_of(disk))).contents() == model
-        ways.append(files_of(disk))
-    one_way, other_way = ways
-    for name, successor in list(pairwise(segments_of(one_way)))[:2]:
-        why = refused(disk_of(one_way | {name: other_way[name]}))
+        branches.append(files_of(disk))
+    one_branch, other_branch = branches
+    for name, successor in list(pairwise(segments_of(one_branch)))[:2]:
+        why = refused(disk_of(one_branch | {name: other_branch[name]}))
         assert "does not go on where it ends: one of them is of another copy, put the right one back" in why
         assert f"/disk/{name}: {successor}" in why or f": {name}" in why
 

@@ -69,8 +69,8 @@ def running(*words: str | Path) -> Generator[Node]:
 
 def ended(node: Node) -> tuple[int, str]:
     """Its exit code, and what it told, once its input is over."""
-    _, told = node.process.communicate(timeout=HANG_S)
-    return node.process.wait(), told.decode()
+    _, output = node.process.communicate(timeout=HANG_S)
+    return node.process.wait(), output.decode()
 
 
 def test_lin_kv_workload() -> None:
@@ -85,10 +85,10 @@ def test_lin_kv_workload() -> None:
         assert node("cas", key=1, from_=1, to=2) == "cas_ok"
         assert node("read", key=1) == 2
         assert node("read", key="1") == 20
-        code, told = ended(node)
+        code, output = ended(node)
     assert code == 0
-    assert "became_leader" in told
-    assert "Traceback" not in told
+    assert "became_leader" in output
+    assert "Traceback" not in output
 
 
 def test_a_value_is_any_json() -> None:
@@ -131,11 +131,11 @@ def test_invalid_message_is_reported() -> None:
         ):
             node.line(line)
         assert node("write", key=1, value=1) in ("write_ok", 12)
-        code, told = ended(node)
+        code, output = ended(node)
     assert code == 0
     for words in ("is not a message", "is not understood", "too long", "peer_trouble"):
-        assert words in told
-    assert "Traceback" not in told
+        assert words in output
+    assert "Traceback" not in output
 
 
 def test_request_fails_definitely_without_quorum() -> None:
@@ -160,9 +160,9 @@ def test_node_exits_if_log_cannot_be_opened(tmp_path: Path) -> None:
     (tmp_path / "n1").write_text("a file where a directory should be")
     with running("--data", tmp_path) as node:
         assert node("init", node_id="n1", node_ids=["n1"]) == 13
-        code, told = ended(node)
+        code, output = ended(node)
     assert code == 1
-    assert f"{tmp_path / 'n1'}, or a directory above it, is a file" in told
+    assert f"{tmp_path / 'n1'}, or a directory above it, is a file" in output
 
 
 def test_sigterm_exits_cleanly() -> None:
@@ -174,9 +174,9 @@ def test_sigterm_exits_cleanly() -> None:
 
 def test_bad_usage_is_refused() -> None:
     with running("--timeout", "never") as node:
-        code, told = ended(node)
+        code, output = ended(node)
     assert code == 2
-    assert "--timeout" in told
+    assert "--timeout" in output
 
 
 # -- lines

@@ -38,12 +38,12 @@ def test_node_is_linearizable_under_all_faults(seed: int, tmp_path: Path) -> Non
     """Cuts, kill -9 of any number of nodes, loss, doubles, delays that reorder."""
     out = tmp_path / "out"
     faults = ("--partition-every", "1", "--kill-every", "1", "--loss", "0.05", "--duplicate", "0.1")
-    code, told, complaints = harness(
+    code, output, stderr = harness(
         *("--nodes", 3, "--seconds", by_level(quick=2, ci=10), "--rate", 100, "--latency-ms", 5),
         *("--latency-dist", "exponential", "--seed", seed, "--out", out, "--json", *faults),
     )
-    assert (code, complaints) == (0, ""), told
-    report = json.loads(told)
+    assert (code, stderr) == (0, ""), output
+    report = json.loads(output)
     assert report["linearizable"] is True
     assert report["succeeded"] > 0
     assert report["kills"] > 0
@@ -60,17 +60,17 @@ def test_node_is_linearizable_under_all_faults(seed: int, tmp_path: Path) -> Non
 def test_seeded_bug_is_detected(program: str, tmp_path: Path) -> None:
     """Reads that ask no leader, of our own node and of one that has none. No fault of the network is needed."""
     out = tmp_path / "out"
-    code, told, _ = harness(
+    code, output, _ = harness(
         *("--nodes", 3, "--seconds", 3, "--rate", 200, "--latency-ms", 20, "--out", out),
         *("--", sys.executable, HERE / program),
     )
-    assert code == 1, told
-    assert "NOT linearizable: keys " in told
-    assert f"totora check-history {out / 'history.jsonl'}" in told
+    assert code == 1, output
+    assert "NOT linearizable: keys " in output
+    assert f"totora check-history {out / 'history.jsonl'}" in output
 
 
 @pytest.mark.parametrize(
-    ("program", "says"),
+    ("program", "expected"),
     [
         ("import sys; sys.exit(7)", "ended by itself, with exit code 7"),
         ("print('hello', flush=True); input()", "sent an invalid message"),
@@ -78,23 +78,23 @@ def test_seeded_bug_is_detected(program: str, tmp_path: Path) -> None:
         ("print('x' * 3_000_000, flush=True); input()", "sent a line that is too long"),
     ],
 )
-def test_protocol_violation_is_reported(program: str, says: str, tmp_path: Path) -> None:
-    code, told, complaints = harness(
+def test_protocol_violation_is_reported(program: str, expected: str, tmp_path: Path) -> None:
+    code, output, stderr = harness(
         "--nodes", 1, "--seconds", 1, "--out", tmp_path / "out", "--", sys.executable, "-c", program
     )
-    assert (code, told) == (2, "")
-    (line,) = complaints.splitlines()
+    assert (code, output) == (2, "")
+    (line,) = stderr.splitlines()
     assert line.startswith("the program violated the protocol: n1 ")
-    assert says in line
+    assert expected in line
     assert line.endswith(f"its logs are in {tmp_path / 'out'}")
 
 
 def test_bad_usage_is_refused(tmp_path: Path) -> None:
     assert harness("--nodes", "0")[0] == 2
     assert harness("--out", tmp_path)[0] == 2, "what is there is not overwritten"
-    code, _, complaints = harness("--out", tmp_path / "out", "--", tmp_path / "none")
+    code, _, stderr = harness("--out", tmp_path / "out", "--", tmp_path / "none")
     assert code == 2
-    assert "cannot run" in complaints
+    assert "cannot run" in stderr
 
 
 # -- its parts
@@ -118,8 +118,8 @@ def test_partition_into_halves() -> None:
 
 @pytest.mark.parametrize("distribution", ["constant", "uniform", "exponential"])
 def test_mean_latency(distribution: Any) -> None:
-    chance = random.Random(1)
-    delays = [NetworkFaults(0.01, distribution).delay_s(chance) for _ in range(20_000)]
+    rng = random.Random(1)
+    delays = [NetworkFaults(0.01, distribution).delay_s(rng) for _ in range(20_000)]
     assert sum(delays) / len(delays) == pytest.approx(0.01, rel=0.05)
     assert min(delays) >= 0
 
@@ -153,8 +153,8 @@ def error(code: object) -> dict[str, Any]:
 )
 def test_response_classification(body: dict[str, Any], reply: dict[str, Any], what: str, status: str) -> None:
     """A definite error is a failure, a comparison that failed an observation, all else unknown."""
-    said, fields = _interpret("n1", body, reply)
-    assert (said, fields["status"]) == (what, status)
+    actual, fields = _interpret("n1", body, reply)
+    assert (actual, fields["status"]) == (what, status)
     operation = Operation(client=0, key="1", call_ns=1, return_ns=2, **fields)
     assert operation.mismatch == (body is CAS and what == "refused")
     if body is READ:

@@ -17,14 +17,14 @@ from totora import Entry, Err, Ok, RaftNode, Requests, Response, Responses, Sett
 from totora.threads import node as threads
 
 __all__ = [
-    "PATIENT",
+    "LONG_TIMEOUTS",
     "Pair",
     "alone",
+    "blocked",
     "channel_of",
     "cut_off",
     "drained",
     "error_in",
-    "held_up",
     "node_threads",
     "pair_of",
     "received",
@@ -37,7 +37,7 @@ T = TypeVar("T")
 
 Pair: TypeAlias = tuple[Requests[T], Responses[T]]
 
-PATIENT: Final = Settings(
+LONG_TIMEOUTS: Final = Settings(
     heartbeat_s=0.05, election_min_s=0.3, election_max_s=0.6, segment_bytes=1 << 20, request_timeout_s=HANG_S
 )
 """Requests wait for as long as a test may take."""
@@ -88,7 +88,7 @@ def alone(
 
 
 @contextmanager
-def cut_off(settings: Settings = PATIENT) -> Generator[Pair[str]]:
+def cut_off(settings: Settings = LONG_TIMEOUTS) -> Generator[Pair[str]]:
     """One node of three, the others do not run: it answers nothing before its time is over."""
     requests, responses = RaftNode.start(1, free_addresses(3), entry_type=str, settings=settings)
     try:
@@ -100,7 +100,7 @@ def cut_off(settings: Settings = PATIENT) -> Generator[Pair[str]]:
 
 
 @contextmanager
-def held_up(requests: Requests[T]) -> Generator[None]:
+def blocked(requests: Requests[T]) -> Generator[None]:
     """The node's thread does nothing meanwhile, as if its process had been stopped."""
     held, release = threading.Event(), threading.Event()
 

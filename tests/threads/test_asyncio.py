@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from support.waiting import HANG_S, eventually, run
-from tests.threads.pairs import alone, channel_of, cut_off, held_up, pair_of, received, values
+from tests.threads.pairs import alone, blocked, channel_of, cut_off, pair_of, received, values
 from totora import Overloaded, Requests, Response, Responses, append_request
 from totora.aio.system.loops import new_event_loop
 
@@ -87,7 +87,7 @@ def test_cancelled_recv_loses_no_response() -> None:
 
 def test_a_send_that_is_cancelled_is_not_sent() -> None:
     async def scenario(requests: Requests[str]) -> None:
-        with held_up(requests):
+        with blocked(requests):
             while not channel_of(requests).full:
                 await requests.send_async(append_request(["sent"]))
             sending = asyncio.ensure_future(requests.send_async(append_request(["cancelled"])))

@@ -10,7 +10,7 @@ from typing import Final
 import pytest
 
 from support.waiting import HANG_S, eventually, eventually_in_thread, run
-from tests.threads.pairs import alone, channel_of, cut_off, held_up, pair_of, received, values
+from tests.threads.pairs import alone, blocked, channel_of, cut_off, pair_of, received, values
 from totora import Overloaded, Requests, append_request, index_range
 from totora.session.channel import REQUESTS_MAX, RESPONSES_MAX
 
@@ -26,7 +26,7 @@ def fill(requests: Requests[str]) -> None:
 def test_full_queue_blocks_senders_then_overloads() -> None:
     """Nothing of what was refused is appended; what waited long enough is, in its turn."""
     with alone() as (requests, responses), ThreadPoolExecutor(1) as others:
-        with held_up(requests):
+        with blocked(requests):
             fill(requests)
             with pytest.raises(Overloaded, match="1,024 requests") as raised:
                 requests.send(append_request(["refused"]), timeout=SOON_S)
@@ -46,7 +46,7 @@ def test_full_queue_blocks_senders_then_overloads() -> None:
 
 def test_full_queue_blocks_coroutines_then_overloads() -> None:
     async def scenario(requests: Requests[str]) -> None:
-        with held_up(requests):
+        with blocked(requests):
             fill(requests)
             with pytest.raises(Overloaded, match="1,024 requests"):
                 await requests.send_async(append_request(["refused"]), timeout=SOON_S)

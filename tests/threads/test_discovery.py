@@ -30,14 +30,14 @@ def all_start(nodes: dict[NodeId, Address], folder: Path) -> list[Pair[str]]:
 
 
 @pytest.fixture
-def heard() -> Iterator[None]:
+def default_sigint() -> Iterator[None]:
     """SIGINT interrupts, also where whoever started the tests ignores it: a shell does so for what runs in the background."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield
     signal.signal(signal.SIGINT, before)
 
 
-def looks(caplog: pytest.LogCaptureFixture) -> Callable[[], bool]:
+def is_discovering(caplog: pytest.LogCaptureFixture) -> Callable[[], bool]:
     caplog.set_level("INFO", "totora")
     return lambda: any("1 of 2" in getattr(record, "fields", {}).get("why", "") for record in caplog.records)
 
@@ -68,10 +68,10 @@ def test_discovery_error_raises_from_start(tmp_path: Path) -> None:
     eventually_in_thread("no thread is left", lambda: not node_threads())
 
 
-@pytest.mark.usefixtures("heard")
+@pytest.mark.usefixtures("default_sigint")
 def test_interrupt_stops_discovery(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Ctrl-C while `start` waits for others: its thread would look for them for ever, and keep the address and the directory."""
-    nodes, looking = free_addresses(2), looks(caplog)
+    nodes, looking = free_addresses(2), is_discovering(caplog)
     this_thread = threading.get_ident()
 
     def interrupt() -> None:
@@ -90,7 +90,7 @@ def test_interrupt_stops_discovery(tmp_path: Path, caplog: pytest.LogCaptureFixt
 
 def test_exit_stops_discovery(tmp_path: Path) -> None:
     """Whoever waits for it in a thread that does not keep the process gets NodeStopped."""
-    said = script(
+    output = script(
         """
 import atexit, logging, sys, threading
 from pathlib import Path
@@ -129,4 +129,4 @@ assert looks.wait(HANG_S)
         str(tmp_path),
         is_new=True,
     )
-    assert said == "the node has stopped\n"
+    assert output == "the node has stopped\n"

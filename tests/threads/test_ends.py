@@ -18,10 +18,10 @@ from tests.logs import read_log
 from tests.nodes import QUICK
 from tests.threads.pairs import (
     alone,
+    blocked,
     channel_of,
     cut_off,
     error_in,
-    held_up,
     pair_of,
     received,
     thread_of,
@@ -76,7 +76,7 @@ def test_close_is_idempotent() -> None:
 def test_send_after_close_raises() -> None:
     """While the node still answers what was sent before, and after it has stopped."""
     requests, responses = start()
-    with held_up(requests):
+    with blocked(requests):
         requests.send(append_request(["a"]))
         requests.close()
         with pytest.raises(NodeStopped, match="the sender was closed"):
@@ -93,7 +93,7 @@ def test_send_after_close_raises() -> None:
 def test_close_wakes_blocked_senders() -> None:
     """They are told at once, not when there is room."""
     requests, responses = start()
-    with ThreadPoolExecutor(1) as others, held_up(requests):
+    with ThreadPoolExecutor(1) as others, blocked(requests):
         sent = 0
         while not channel_of(requests).full:
             requests.send(append_request(["a"]))
@@ -276,7 +276,7 @@ def test_status_is_read_on_node_thread() -> None:
     with alone() as (requests, responses), ThreadPoolExecutor(1) as others:
         requests.send(append_request(["a"]))
         (entry,) = responses.recv(timeout=HANG_S).unwrap()
-        with held_up(requests):
+        with blocked(requests):
             asking = others.submit(requests.status)
             with pytest.raises(TimeoutError):
                 asking.result(timeout=0.1)

@@ -66,7 +66,7 @@ for n in range(200):
 def test_exit_without_quorum_is_bounded(tmp_path: Path) -> None:
     """Requests would wait for a minute; they get another outcome, the log is closed, and there is no word on stderr."""
     nodes = free_addresses(3)
-    said = script(
+    output = script(
         PRELUDE
         + """
 import dataclasses, json
@@ -91,7 +91,7 @@ atexit.register(threads._stop_all)
         str(tmp_path),
         json.dumps(nodes),
     )
-    assert said == "stopped\n"
+    assert output == "stopped\n"
     assert closed_cleanly(tmp_path)
 
 
@@ -99,7 +99,7 @@ atexit.register(threads._stop_all)
 def test_exit_with_host_names_is_silent(use_uvloop: bool, tmp_path: Path) -> None:
     """Peers are dialled until the node stops, but the threads that look up their names are gone before."""
     nodes = {id: ("localhost", port) for id, (_, port) in free_addresses(3).items()}
-    said = script(
+    output = script(
         PRELUDE
         + """
 import dataclasses, json
@@ -117,13 +117,13 @@ print(requests.status().id)
         json.dumps(nodes),
         str(use_uvloop),
     )
-    assert said == "1\n"
+    assert output == "1\n"
 
 
 def test_node_is_unusable_in_forked_child(tmp_path: Path) -> None:
     """Sending, receiving, iterating, asking for the status: NodeStopped with a remedy. Closing and dropping do nothing there,
     and its end, with all that runs at exit, does not stop the node of the parent."""
-    said = script(
+    output = script(
         PRELUDE
         + """
 requests, responses = start(sys.argv[1])
@@ -164,7 +164,7 @@ assert list(responses) == []
         str(tmp_path),
     )
     remedy = "the node has stopped: this process was forked from the node's: start a node after the fork"
-    assert said.splitlines() == [
+    assert output.splitlines() == [
         *4 * [f"in a thread: {remedy}"],
         *2 * [f"in a loop: {remedy}"],
         "after the fork",
@@ -173,7 +173,7 @@ assert list(responses) == []
 
 def test_a_child_that_was_forked_while_the_lock_was_held_ends(tmp_path: Path) -> None:
     """The thread that would give it back does not exist in the child."""
-    said = script(
+    output = script(
         PRELUDE
         + """
 requests, responses = start(sys.argv[1])
@@ -197,12 +197,12 @@ print("so does the parent")
 """,
         str(tmp_path),
     )
-    assert said.splitlines() == ["the child ends", "so does the parent"]
+    assert output.splitlines() == ["the child ends", "so does the parent"]
 
 
 def test_a_child_may_have_a_node_of_its_own(tmp_path: Path) -> None:
     """Started after the fork, as the remedy says."""
-    said = script(
+    output = script(
         PRELUDE
         + """
 requests, responses = start(sys.argv[1] + "/parent")
@@ -218,6 +218,6 @@ print(responses.recv(timeout=HANG_S).unwrap()[0].value)
 """,
         str(tmp_path),
     )
-    assert said.splitlines() == ["of the child", "of the parent"]
+    assert output.splitlines() == ["of the child", "of the parent"]
     assert [entry.value for entry in read_log(tmp_path / "child")] == ["of the child"]
     assert [entry.value for entry in read_log(tmp_path / "parent")] == ["of the parent"]

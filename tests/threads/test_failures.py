@@ -14,7 +14,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually, run
 from tests.logs import read_log
-from tests.threads.pairs import PATIENT, alone, channel_of, held_up, received, thread_of, values
+from tests.threads.pairs import LONG_TIMEOUTS, alone, blocked, channel_of, received, thread_of, values
 from totora import (
     Err,
     NodeStopped,
@@ -63,7 +63,7 @@ def syncs(monkeypatch: pytest.MonkeyPatch) -> Syncs:
 def pair(tmp_path: Path, syncs: Syncs) -> Iterator[tuple[Requests[str], Responses[str]]]:
     """A cluster of one that has appended an entry, and syncs nothing else of its own accord."""
     # So small that the next one is ready after one step.
-    settings = replace(PATIENT, segment_bytes=64 << 10)
+    settings = replace(LONG_TIMEOUTS, segment_bytes=64 << 10)
     with alone(tmp_path, settings=settings) as (requests, responses):
         requests.send(append_request(["before"]))
         assert values(responses.recv(timeout=HANG_S)) == ["before"]
@@ -117,7 +117,7 @@ def test_requests_after_failure_resolve_in_order(
 ) -> None:
     """Under way, taken and not taken alike: one response each, then the end."""
     requests, responses = pair
-    with held_up(requests):
+    with blocked(requests):
         syncs.failing = True
         for n in range(20):
             requests.send(append_request([str(n)]))
@@ -138,7 +138,7 @@ def test_failure_wakes_all_waiters(pair: tuple[Requests[str], Responses[str]], s
     """Senders that wait for room and receivers that wait for responses, in threads and coroutines, without any timeout."""
     requests, responses = pair
     with ThreadPoolExecutor(8) as others:
-        with held_up(requests):
+        with blocked(requests):
             syncs.failing = True
             while not channel_of(requests).full:
                 requests.send(append_request(["a"]))
@@ -165,7 +165,7 @@ def test_failure_wakes_earlier_receivers(pair: tuple[Requests[str], Responses[st
     requests, responses = pair
     with ThreadPoolExecutor(3) as others:
         receivers = [others.submit(responses.recv) for _ in range(3)]
-        with held_up(requests):
+        with blocked(requests):
             syncs.failing = True
             requests.send(append_request(["a"]))
             requests.send(append_request(["b"]))

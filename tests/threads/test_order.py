@@ -11,7 +11,7 @@ import pytest
 
 from support.waiting import HANG_S
 from tests.levels import by_level
-from tests.threads.pairs import alone, error_in, held_up, received, values
+from tests.threads.pairs import alone, blocked, error_in, received, values
 from totora import (
     ClientRequest,
     Err,
@@ -49,24 +49,24 @@ class Model:
     def next_index(self) -> int:
         return self.first_index + len(self.log)
 
-    def append(self, chance: random.Random, number: int) -> tuple[ClientRequest[str], Expected]:
-        entries = [f"{number}.{n}" for n in range(chance.randint(1, 3))]
+    def append(self, rng: random.Random, number: int) -> tuple[ClientRequest[str], Expected]:
+        entries = [f"{number}.{n}" for n in range(rng.randint(1, 3))]
         self.log += entries
         return append_request(entries), Expected(entries)
 
-    def conditional(self, chance: random.Random, number: int) -> tuple[ClientRequest[str], Expected]:
+    def conditional(self, rng: random.Random, number: int) -> tuple[ClientRequest[str], Expected]:
         last = (self.next_index - 1, self.term) if self.log else (0, 0)
-        holds = chance.random() < 0.5
-        index, term = last if holds else (last[0] + chance.choice([-1, 1]) if self.log else 1, last[1])
+        holds = rng.random() < 0.5
+        index, term = last if holds else (last[0] + rng.choice([-1, 1]) if self.log else 1, last[1])
         request = append_request([f"{number} if"], prev_log_index=index, prev_log_term=term)
         if not holds:
             return request, Expected(error=LogMismatch, last=last)
         self.log.append(f"{number} if")
         return request, Expected([f"{number} if"])
 
-    def range(self, chance: random.Random, number: int) -> tuple[ClientRequest[str], Expected]:
-        start = chance.randint(1, self.next_index)
-        end = chance.randint(start, self.next_index + 1)
+    def range(self, rng: random.Random, number: int) -> tuple[ClientRequest[str], Expected]:
+        start = rng.randint(1, self.next_index)
+        end = rng.randint(start, self.next_index + 1)
         if end >= self.next_index:
             return index_range(start, end), Expected(error=OutOfRange)
         offset = self.first_index
@@ -87,14 +87,14 @@ def check(response: Response[str], expected: Expected) -> None:
 def test_a_mix_of_requests_takes_effect_in_sending_order() -> None:
     """Appends, conditional appends and ranges, without a pause; which fail and what each sees follows from the order."""
     for seed in range(by_level(quick=2, ci=8)):
-        chance = random.Random(seed)
+        rng = random.Random(seed)
         with alone() as (requests, responses):
             requests.send(append_request(["first"], prev_log_index=0, prev_log_term=0))
             (first,) = responses.recv(timeout=HANG_S).unwrap()
             model = Model(first.index, first.term)
             model.log.append("first")
             kinds = [model.append, model.conditional, model.range]
-            asked = [chance.choice(kinds)(chance, n) for n in range(by_level(quick=100, ci=300))]
+            asked = [rng.choice(kinds)(rng, n) for n in range(by_level(quick=100, ci=300))]
             for request, _ in asked:
                 requests.send(request)
             for (_, expected), answer in zip(asked, received(responses, len(asked)), strict=True):
@@ -106,8 +106,8 @@ def test_indexes_and_terms_rise_with_the_order_of_sending() -> None:
         for n in range(500):
             requests.send(append_request([str(n), "again"]))
         entries = [entry for answer in received(responses, 500) for entry in answer.unwrap()]
-        places = [(entry.term, entry.index) for entry in entries]
-        assert places == sorted(set(places))
+        positions = [(entry.term, entry.index) for entry in entries]
+        assert positions == sorted(set(positions))
 
 
 def test_many_threads_send_and_many_receive() -> None:
@@ -144,7 +144,7 @@ def test_entries_are_copied_on_send() -> None:
     """The node reads a request later, on its own thread; whoever collects lines empties the list at once."""
     with alone() as (requests, responses):
         lines: list[str] = []
-        with held_up(requests):
+        with blocked(requests):
             for n in range(10):
                 lines.append(str(n))
                 requests.send(append_request(lines))

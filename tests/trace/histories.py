@@ -28,7 +28,7 @@ def in_real_time(order: tuple[Operation, ...]) -> bool:
     )
 
 
-def makes_sense(order: tuple[Operation, ...]) -> bool:
+def is_valid_order(order: tuple[Operation, ...]) -> bool:
     state: Any = None
     for o in order:
         match o.op:
@@ -52,27 +52,27 @@ def makes_sense(order: tuple[Operation, ...]) -> bool:
     return True
 
 
-def random_history(chance: random.Random) -> list[Operation]:
+def random_history(rng: random.Random) -> list[Operation]:
     history = []
-    for _ in range(chance.randint(2, 6)):
-        call = chance.randrange(20)
-        end = None if chance.random() < 0.2 else call + chance.randint(1, 8)
+    for _ in range(rng.randint(2, 6)):
+        call = rng.randrange(20)
+        end = None if rng.random() < 0.2 else call + rng.randint(1, 8)
         values = [None, "a", "b"]
-        match chance.choice(["get", "get", "put", "append", "cas", "cas", "delete"]):
+        match rng.choice(["get", "get", "put", "append", "cas", "cas", "delete"]):
             case "get":
-                history.append(op("get", chance.choice([*values, "ab", "aa"]), call, end))
+                history.append(op("get", rng.choice([*values, "ab", "aa"]), call, end))
             case "put":
-                history.append(op("put", chance.choice("ab"), call, end))
+                history.append(op("put", rng.choice("ab"), call, end))
             case "append":
-                history.append(op("append", chance.choice("ab"), call, end))
+                history.append(op("append", rng.choice("ab"), call, end))
             case "delete":
                 history.append(op("delete", None, call, end))
             case _:
-                swap = [chance.choice(values), chance.choice("ab")]
+                swap = [rng.choice(values), rng.choice("ab")]
                 more: dict[str, Any] = {}
-                if end is not None and chance.random() < 0.5:
+                if end is not None and rng.random() < 0.5:
                     more = {"status": "fail", "mismatch": True}
-                    if chance.random() < 0.5:
-                        more["actual"] = chance.choice(values)
+                    if rng.random() < 0.5:
+                        more["actual"] = rng.choice(values)
                 history.append(op("cas", swap, call, end, **more))
     return history

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.levels import by_level
-from tests.trace.histories import in_real_time, makes_sense, op, random_history
+from tests.trace.histories import in_real_time, is_valid_order, op, random_history
 from totora.trace.history.explanation import Part, smallest_part
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation
@@ -71,7 +71,7 @@ def is_explained(history: list[Operation], part: Part) -> bool:
     for size in range(len(writes) + 1):
         for chosen in itertools.combinations(writes, size):
             for order in itertools.permutations([*part.operations, *chosen]):
-                if in_real_time(order) and makes_sense(order):
+                if in_real_time(order) and is_valid_order(order):
                     return True
     return False
 
@@ -107,9 +107,9 @@ def test_counterexample_fails_in_any_context(seed: int) -> None:
     The part is not linearizable by itself, nor with any choice of the other writes. If the part allows earlier operations,
     this applies to every initial value.
     """
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     found = 0
-    for history in (random_history(chance) for _ in range(250)):
+    for history in (random_history(rng) for _ in range(250)):
         part = smallest_part(history)
         assert (part is None) == check_history(history).ok
         if part is None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.levels import by_level
-from tests.trace.histories import in_real_time, makes_sense, op, random_history
+from tests.trace.histories import in_real_time, is_valid_order, op, random_history
 from totora.trace.history.linearizability import check_history
 from totora.trace.history.operations import Operation, dump_history, load_history
 
@@ -132,14 +132,14 @@ def test_an_unlinearizable_order_over_many_clients() -> None:
 # -- comparison with the definition
 
 
-def plainly(history: list[Operation]) -> bool:
+def brute_force(history: list[Operation]) -> bool:
     """Try every order of every subset of the operations with unknown outcomes."""
     definite = [o for o in history if o.status == "ok" or o.mismatch]
     unknown = [o for o in history if o.status == "unknown" and o.op != "get"]
     for size in range(len(unknown) + 1):
         for chosen in itertools.combinations(unknown, size):
             for order in itertools.permutations([*definite, *chosen]):
-                if in_real_time(order) and makes_sense(order):
+                if in_real_time(order) and is_valid_order(order):
                     return True
     return False
 
@@ -147,12 +147,12 @@ def plainly(history: list[Operation]) -> bool:
 @pytest.mark.parametrize("seed", range(by_level(quick=4, ci=15)))
 def test_matches_brute_force_checker(seed: int) -> None:
     """The test uses thousands of small random histories. About half of them are linearizable."""
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     verdicts = []
     for _ in range(250):
-        history = random_history(chance)
+        history = random_history(rng)
         verdicts.append(is_linearizable(*history))
-        assert verdicts[-1] == plainly(history), [str(o) for o in history]
+        assert verdicts[-1] == brute_force(history), [str(o) for o in history]
     assert 25 < sum(verdicts) < 225
 
 
@@ -161,21 +161,21 @@ def test_long_histories_with_many_unknown_outcomes_are_decided() -> None:
 
     The check takes only seconds.
     """
-    chance = random.Random(1)
+    rng = random.Random(1)
     history: list[Operation] = []
     value: Any = None
     now = 0
     for n in range(3_000):
         now += 10
-        if chance.random() < 0.1:
-            history.append(op("put", n, now - chance.randrange(50), None))
-            if chance.random() < 0.5:
+        if rng.random() < 0.1:
+            history.append(op("put", n, now - rng.randrange(50), None))
+            if rng.random() < 0.5:
                 value = n
-        elif chance.random() < 0.5:
+        elif rng.random() < 0.5:
             value = n
-            history.append(op("put", n, now - chance.randrange(50), now + chance.randrange(50)))
+            history.append(op("put", n, now - rng.randrange(50), now + rng.randrange(50)))
         else:
-            history.append(op("get", value, now - chance.randrange(50), now + chance.randrange(50)))
+            history.append(op("get", value, now - rng.randrange(50), now + rng.randrange(50)))
     assert is_linearizable(*history)
     stale = op(
         "get", next(o.value for o in history if o.op == "put" and o.status == "ok"), now + 60, now + 70
@@ -209,6 +209,6 @@ def test_history_round_trip() -> None:
     ],
 )
 def test_invalid_line_is_reported(line: str) -> None:
-    sound = '{"client":0,"op":"get","key":"x","value":null,"status":"ok","call_ns":1,"return_ns":2}'
+    valid = '{"client":0,"op":"get","key":"x","value":null,"status":"ok","call_ns":1,"return_ns":2}'
     with pytest.raises(ValueError, match="line 3"):
-        list(load_history([sound, "", line]))
+        list(load_history([valid, "", line]))

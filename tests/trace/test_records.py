@@ -50,14 +50,14 @@ def test_a_trace_is_checked_like_its_run(lines: list[bytes]) -> None:
 
 def test_field_order_is_irrelevant(lines: list[bytes]) -> None:
     """Sender and recipient of a message may write its fields in different orders."""
-    chance = random.Random(1)
+    rng = random.Random(1)
 
     def shuffled(value: Any) -> Any:
         if isinstance(value, list):
             return [shuffled(item) for item in value]
         if isinstance(value, dict):
             names = list(value)
-            chance.shuffle(names)
+            rng.shuffle(names)
             return {name: shuffled(value[name]) for name in names}
         return value
 
@@ -73,11 +73,11 @@ def test_unknown_fields_are_ignored(lines: list[bytes]) -> None:
     ]
     assert check_trace(more).refused is None
     heard = b'"message":{"type":"AppendEntries","lease":{"ms":7}'
-    place = next(n for n, line in enumerate(more) if heard in line)
-    more[place] = more[place].replace(heard, heard.replace(b"7", b"8"))
+    position = next(n for n, line in enumerate(more) if heard in line)
+    more[position] = more[position].replace(heard, heard.replace(b"7", b"8"))
     refused = check_trace(more).refused
     assert refused is not None
-    assert (refused.line, refused.violation.rule) == (place + 1, "Network")
+    assert (refused.line, refused.violation.rule) == (position + 1, "Network")
 
 
 def test_every_rule_has_description() -> None:
@@ -95,12 +95,12 @@ HEADER = '{"type":"header","voters":[1,2,3]}'
 
 
 def started(log: str = "[]", **more: object) -> str:
-    told = {"type": "started", "t_ns": 0, "node": 1, "term": 1, "voted_for": None, "commit_index": 0}
-    return json.dumps(told | more)[:-1] + f',"log":{log}}}'
+    record = {"type": "started", "t_ns": 0, "node": 1, "term": 1, "voted_for": None, "commit_index": 0}
+    return json.dumps(record | more)[:-1] + f',"log":{log}}}'
 
 
 def step(**more: object) -> str:
-    told = {
+    record = {
         "type": "step",
         "t_ns": 0,
         "node": 1,
@@ -109,7 +109,7 @@ def step(**more: object) -> str:
         "term": 1,
         "voted_for": None,
     }
-    return json.dumps(told | {"commit_index": 0, "last_index": 0, "last_term": 0} | more)
+    return json.dumps(record | {"commit_index": 0, "last_index": 0, "last_term": 0} | more)
 
 
 def received(**message: object) -> str:
@@ -161,25 +161,25 @@ def test_a_header_names_each_voter_once(header: str) -> None:
 @pytest.mark.parametrize("seed", range(by_level(quick=150, ci=300)))
 def test_fuzz_trace(seed: int, lines: list[bytes]) -> None:
     """A value is changed, removed or duplicated. No other error occurs, and the check always ends."""
-    chance = random.Random(seed)
-    changed = lines[: chance.randrange(20, 400)]
-    for _ in range(chance.randrange(1, 6)):
-        place = chance.randrange(len(changed))
-        match chance.randrange(4):
+    rng = random.Random(seed)
+    changed = lines[: rng.randrange(20, 400)]
+    for _ in range(rng.randrange(1, 6)):
+        position = rng.randrange(len(changed))
+        match rng.randrange(4):
             case 0:
-                del changed[place]
+                del changed[position]
             case 1:
-                changed.insert(chance.randrange(len(changed)), changed[place])
+                changed.insert(rng.randrange(len(changed)), changed[position])
             case 2:
                 # an earlier change may already have made the trace invalid
                 with contextlib.suppress(ValueError):
-                    told = json.loads(changed[place])
-                    tamper(told, chance)
-                    changed[place] = json.dumps(told).encode()
+                    record = json.loads(changed[position])
+                    tamper(record, rng)
+                    changed[position] = json.dumps(record).encode()
             case _:
-                line = bytearray(changed[place])
-                line[chance.randrange(len(line))] = chance.randrange(256)
-                changed[place] = bytes(line)
+                line = bytearray(changed[position])
+                line[rng.randrange(len(line))] = rng.randrange(256)
+                changed[position] = bytes(line)
     error = ""
     try:
         check_trace(changed)
@@ -188,21 +188,21 @@ def test_fuzz_trace(seed: int, lines: list[bytes]) -> None:
     assert re.match(r"line \d+: |$", error)
 
 
-def tamper(told: Any, chance: random.Random) -> None:
+def tamper(record: Any, rng: random.Random) -> None:
     """Change, add or remove one value at a random position."""
-    places: list[tuple[Any, Any]] = []
+    slots: list[tuple[Any, Any]] = []
 
     def walk(value: Any) -> None:
         items = value.items() if isinstance(value, dict) else enumerate(value)
         for name, inner in items:
-            places.append((value, name))
+            slots.append((value, name))
             if isinstance(inner, dict | list):
                 walk(inner)
 
-    walk(told)
-    if places:
-        where, name = chance.choice(places)
-        where[name] = chance.choice([None, -1, 0, 1, 7, 2**63, 1.5, "x", [], {}, [1, 1, 1, 1, 1], True])
+    walk(record)
+    if slots:
+        where, name = rng.choice(slots)
+        where[name] = rng.choice([None, -1, 0, 1, 7, 2**63, 1.5, "x", [], {}, [1, 1, 1, 1, 1], True])
 
 
 def test_format_has_every_event_of_the_core():

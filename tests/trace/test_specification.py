@@ -12,7 +12,7 @@ import pytest
 
 from tests.core import cluster as cores
 from tests.levels import by_level
-from tests.sim.power_failures import restless
+from tests.sim.power_failures import append_under_faults
 from totora.core import effects as fx
 from totora.core import events as ev
 from totora.core.configuration import Change
@@ -43,7 +43,7 @@ def record_run(seed: int, rounds: int = 60) -> list[Record]:
         specification.check(record)
 
     world.record = record
-    restless(world, rounds=rounds)
+    append_under_faults(world, rounds=rounds)
     return records
 
 
@@ -131,13 +131,13 @@ def hands_over_without_leading(records: list[Record]) -> None:
 
 
 @tampering
-def hands_over_to_whoever_lacks_entries(records: list[Record]) -> None:
+def transfers_to_lagging_node(records: list[Record]) -> None:
     step = next(step for step in steps(records, "proposed") if step.role == "leader" and step.wrote)
     step.sent.append((1 + step.node % 3, {"type": "TimeoutNow", "term": step.term, "leader_id": step.node}))
 
 
 @tampering
-def claims_the_leaders_consent(records: list[Record]) -> None:
+def fakes_transfer(records: list[Record]) -> None:
     step = next(step for step in steps(records) if step.role == "candidate" and step.sent)
     for _, message in step.sent:
         message["transfer"] = True
@@ -149,7 +149,7 @@ def falls_back_a_term(records: list[Record]) -> None:
 
 
 @tampering
-def leaps_a_term(records: list[Record]) -> None:
+def skips_a_term(records: list[Record]) -> None:
     next(step for step in steps(records, "received", "PreVoteAccepted") if step.role == "candidate").term += 1
 
 
@@ -175,7 +175,7 @@ def commits_too_early(records: list[Record]) -> None:
 
 
 @tampering
-def commits_what_nobody_told(records: list[Record]) -> None:
+def commits_without_leader_notice(records: list[Record]) -> None:
     step = next(
         step for step in steps(records, "persisted") if step.role == "follower" and step.last_index > 2
     )
@@ -193,7 +193,7 @@ def commits_backwards(records: list[Record]) -> None:
 
 
 @tampering
-def appends_what_nobody_sent(records: list[Record]) -> None:
+def appends_unsent_entries(records: list[Record]) -> None:
     step = next(
         step for step in steps(records, "received", "AppendEntries") if step.wrote and step.wrote.batches
     )
@@ -203,7 +203,7 @@ def appends_what_nobody_sent(records: list[Record]) -> None:
 
 
 @tampering
-def puts_a_version_in_force_that_nobody_knows(records: list[Record]) -> None:
+def activates_unsupported_version(records: list[Record]) -> None:
     append = [
         step.wrote.batches
         for step in steps(records)
@@ -263,7 +263,7 @@ def leader_removes(records: list[Record]) -> None:
 
 
 @tampering
-def hears_what_was_never_said(records: list[Record]) -> None:
+def receives_unsent_message(records: list[Record]) -> None:
     step = next(steps(records, "received", "AppendAccepted"))
     assert step.message is not None
     step.message["match_index"] += 1
@@ -276,7 +276,7 @@ def acknowledges_too_much(records: list[Record]) -> None:
 
 
 @tampering
-def sends_what_it_has_not(records: list[Record]) -> None:
+def sends_missing_entries(records: list[Record]) -> None:
     for step in steps(records):
         for _, message in step.sent:
             if message["type"] == "AppendEntries" and message["batches"]:
@@ -292,7 +292,7 @@ def claims_to_hold_more(records: list[Record]) -> None:
 
 
 @tampering
-def tells_two_that_it_voted(records: list[Record]) -> None:
+def grants_vote_to_two(records: list[Record]) -> None:
     for step in steps(records, "received", "RequestVote"):
         if step.sent and step.sent[0][1]["type"] == "VoteAccepted":
             step.sent.append((6 - step.node - step.sent[0][0], dict(step.sent[0][1])))
@@ -337,14 +337,14 @@ def forgets_its_term(records: list[Record]) -> None:
 
 
 @tampering
-def remembers_what_was_never_written(records: list[Record]) -> None:
+def recovers_unwritten_state(records: list[Record]) -> None:
     restart = next(r for r in records if isinstance(r, Started) and len(r.log) > 3)
     last = restart.log[-1]
     restart.log.append(BatchRef(last.last_index + 1, last.last_index + 1, last.term, 2, 99))
 
 
 @tampering
-def is_heard_before_it_is_durable(records: list[Record]) -> None:
+def sends_before_sync(records: list[Record]) -> None:
     """Remove the completion of the write of a vote, so that the vote counts before it is durable."""
     vote = next(s for s in steps(records, "received", "RequestVote") if s.voted_for == s.sender and s.wrote)
     assert vote.wrote is not None
@@ -362,7 +362,7 @@ def acts_after_its_crash(records: list[Record]) -> None:
 
 
 @cache
-def right(seed: int) -> list[Record]:
+def valid_trace(seed: int) -> list[Record]:
     """Return a valid trace. The tests share it and change copies of it."""
     return record_run(seed, 100)
 
@@ -370,7 +370,7 @@ def right(seed: int) -> list[Record]:
 @pytest.mark.parametrize("tamper", TAMPERINGS, ids=lambda tamper: tamper.__name__)
 def test_invalid_steps_are_rejected(tamper: Callable[[list[Record]], None]) -> None:
     """The test uses the first trace in which the change is possible."""
-    for records in map(right, range(3, 13)):
+    for records in map(valid_trace, range(3, 13)):
         tampered = copy.deepcopy(records)
         with contextlib.suppress(StopIteration):
             tamper(tampered)

@@ -59,15 +59,15 @@ class Faults:
     def send(self, datagrams: Datagrams, to: Address, data: bytes) -> None:
         if self.recording:
             self.passed.append(data)
-        chance = self._random.random
+        rng = self._random.random
         if (datagrams.address, to) in self.cut:
             return
-        for _ in range(2 if chance() < self.doubled else 1):
-            if chance() < self.loss:
+        for _ in range(2 if rng() < self.doubled else 1):
+            if rng() < self.loss:
                 continue
-            if chance() < self.late:
+            if rng() < self.late:
                 # Others overtake it.
-                asyncio.get_running_loop().call_later(0.01 * chance(), datagrams.send, to, data)
+                asyncio.get_running_loop().call_later(0.01 * rng(), datagrams.send, to, data)
             else:
                 datagrams.send(to, data)
 

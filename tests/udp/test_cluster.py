@@ -16,7 +16,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests.aio.certificates import complaints
+from tests.aio.certificates import connection_warnings
 from tests.logs import read_log
 from tests.udp.cluster import UDP, Faults, counters, leader_of, peer, running
 from totora import Client, ConfigurationError, Entry, Node, NodeStatus, RaftNode, append_request
@@ -198,7 +198,7 @@ def test_host_names_as_addresses(tmp_path: Path, caplog: pytest.LogCaptureFixtur
             assert not any(other.refused for node in started.values() for other in node.status().peers)
 
     run(scenario())
-    assert complaints(caplog.records) == []
+    assert connection_warnings(caplog.records) == []
 
 
 def test_a_member_whose_name_is_being_looked_up_is_not_suspected(
@@ -207,13 +207,13 @@ def test_a_member_whose_name_is_being_looked_up_is_not_suspected(
     """Node 1 does not know yet where node 2 is when it hears from there: it neither listens nor complains."""
     nodes = {id: ("localhost", port) for id, (_, port) in free_addresses(2).items()}
     heard = threading.Event()
-    look_up = socket.getaddrinfo
+    lookup = socket.getaddrinfo
 
     def slow(host: Any, port: Any, family: int = 0, kind: int = 0, proto: int = 0, flags: int = 0) -> Any:
         # Node 2 looks up its own name with AI_PASSIVE, to listen there.
         if port == nodes[2][1] and kind == socket.SOCK_DGRAM and not flags & socket.AI_PASSIVE:
             assert heard.wait(HANG_S)
-        return look_up(host, port, family, kind, proto, flags)
+        return lookup(host, port, family, kind, proto, flags)
 
     monkeypatch.setattr(socket, "getaddrinfo", slow)
 
@@ -226,7 +226,7 @@ def test_a_member_whose_name_is_being_looked_up_is_not_suspected(
             await started[1].propose("entry")
 
     run(scenario())
-    assert complaints(caplog.records) == []
+    assert connection_warnings(caplog.records) == []
 
 
 def has(node: Node[str], entry: Entry[str]) -> bool:
@@ -248,13 +248,13 @@ def test_datagrams_are_human_readable() -> None:
             await started[3].read_index()
 
     run(scenario())
-    said = [json.loads(data) for data in faults.passed]
-    for words in said:
+    datagrams = [json.loads(data) for data in faults.passed]
+    for words in datagrams:
         assert next(iter(words)) == "checksum"
         assert words["totora"] == [1, 1]
         assert {words["from"], words["to"]} < {1, 2, 3}
     by_type: dict[str, dict[str, Any]] = {}
-    for words in said:
+    for words in datagrams:
         message = words["message"]
         if message is not None and (message.get("batches") or message["type"] not in by_type):
             by_type[message["type"]] = message
@@ -283,7 +283,7 @@ def test_datagrams_are_human_readable() -> None:
     }
     assert all(isinstance(batch, str) for batch in by_type["AppendEntries"]["batches"])
     assert {"term", "current_leader", "match_index"} <= set(by_type["AppendAccepted"])
-    assert any(words["message"] is None for words in said), "who has nothing to say greets"
+    assert any(words["message"] is None for words in datagrams), "who has nothing to say greets"
 
 
 # -- who may not take part -------------------------------------------------------------------------

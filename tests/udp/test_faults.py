@@ -21,28 +21,30 @@ SENDERS: Final = 4
 """One at each of three nodes, and a client process."""
 
 
-class Said:
+class Appends:
     """What senders were told, and whether it is so."""
 
     def __init__(self) -> None:
         self.sent = 0
         self.entries: dict[str, list[Entry[str]]] = {}
 
-    async def send(self, name: str, face: Node[str] | Client[str], count: int) -> None:
+    async def send(self, name: str, api: Node[str] | Client[str], count: int) -> None:
         """Some at a time, each twice as large as the one before it, so that they travel together or alone."""
-        told = self.entries.setdefault(name, [])
+        appended = self.entries.setdefault(name, [])
         while count:
-            burst = [f"{name}.{len(told) + n} {'x' * (1 << n)}" for n in range(min(count, 10))]
+            burst = [f"{name}.{len(appended) + n} {'x' * (1 << n)}" for n in range(min(count, 10))]
             self.sent += len(burst)
-            told += await asyncio.gather(*(face.propose(entry, timeout_s=HANG_S) for entry in burst))
+            appended += await asyncio.gather(*(api.propose(entry, timeout_s=HANG_S) for entry in burst))
             count -= len(burst)
 
     def check(self, log: list[Entry[str]]) -> None:
-        acknowledged = [entry for told in self.entries.values() for entry in told]
+        acknowledged = [entry for appended in self.entries.values() for entry in appended]
         assert sorted(acknowledged, key=lambda entry: entry.index) == log, "none is lost, none is doubled"
-        for name, told in self.entries.items():
+        for name, appended in self.entries.items():
             own = [entry.value.split()[0] for entry in log if entry.value.startswith(f"{name}.")]
-            assert own == [f"{name}.{n}" for n in range(len(told))], "a sender's entries stand in its order"
+            assert own == [f"{name}.{n}" for n in range(len(appended))], (
+                "a sender's entries stand in its order"
+            )
 
 
 def has(node: Node[str], index: int) -> bool:
@@ -59,36 +61,36 @@ def test_no_entry_is_lost_duplicated_or_reordered(loss: float, count: int, seed:
     """As many come twice and as many late as are lost. All nodes and a client send; in the middle the leader stops."""
     nodes = free_addresses(3)
     faults = Faults(seed=seed, loss=loss, doubled=loss, late=loss)
-    said = Said()
+    appends = Appends()
 
     async def scenario() -> int:
         async with (
             running(nodes, tmp_path, faults=faults) as started,
             Client(nodes, entry_type=str) as client,
         ):
-            faces: dict[str, Node[str] | Client[str]] = {f"node-{id}": node for id, node in started.items()}
-            faces["client"] = client
-            assert len(faces) == SENDERS
-            await asyncio.gather(*(said.send(name, face, count) for name, face in faces.items()))
+            apis: dict[str, Node[str] | Client[str]] = {f"node-{id}": node for id, node in started.items()}
+            apis["client"] = client
+            assert len(apis) == SENDERS
+            await asyncio.gather(*(appends.send(name, api, count) for name, api in apis.items()))
             leader = await leader_of(started.values())
             id = leader.status().id
-            del faces[f"node-{id}"]
+            del apis[f"node-{id}"]
             sending = [
-                asyncio.ensure_future(said.send(name, face, count // 2)) for name, face in faces.items()
+                asyncio.ensure_future(appends.send(name, api, count // 2)) for name, api in apis.items()
             ]
             await asyncio.sleep(0)
             await leader.stop()
             await asyncio.gather(*sending)
             async with running(nodes, tmp_path, ids=[id], faults=faults) as again:
-                await said.send("returned", again[id], 10)
-                last = max(entry.index for told in said.entries.values() for entry in told)
+                await appends.send("returned", again[id], 10)
+                last = max(entry.index for appended in appends.entries.values() for entry in appended)
                 for node in (*again.values(), *(node for other, node in started.items() if other != id)):
                     await eventually("it has all", partial(has, node, last))
             return last
 
     run(scenario(), hang_s=4 * HANG_S)
     for id in nodes:
-        said.check(read_log(tmp_path / f"node-{id}"))
+        appends.check(read_log(tmp_path / f"node-{id}"))
 
 
 @pytest.mark.parametrize("loss", [0.01, 0.2])
@@ -101,19 +103,22 @@ def test_conditional_appends_succeed_once(loss: float) -> None:
     async def scenario() -> None:
         async with running(nodes, entry_type=int, faults=faults) as started:
 
-            async def add(node: Node[int], chance: random.Random) -> None:
+            async def add(node: Node[int], rng: random.Random) -> None:
                 done = 0
-                place, value = (0, 0), 0
+                condition, value = (0, 0), 0
                 while done < each:
                     try:
                         (entry,) = await node.append(
-                            [value + 1], prev_log_index=place[0], prev_log_term=place[1], timeout_s=HANG_S
+                            [value + 1],
+                            prev_log_index=condition[0],
+                            prev_log_term=condition[1],
+                            timeout_s=HANG_S,
                         )
                         done += 1
                     except LogMismatch as error:
-                        place = error.last_index, error.last_term
-                        (entry,) = await node.index_range(place[0], place[0], timeout_s=HANG_S)
-                    place, value = (entry.index, entry.term), entry.value
+                        condition = error.last_index, error.last_term
+                        (entry,) = await node.index_range(condition[0], condition[0], timeout_s=HANG_S)
+                    condition, value = (entry.index, entry.term), entry.value
 
             await asyncio.gather(*(add(node, random.Random(id)) for id, node in started.items()))
             log: list[Entry[Any]] = [entry async for entry in started[1].entries(timeout_s=HANG_S)]
@@ -142,12 +147,12 @@ def test_duplicate_datagrams_are_harmless() -> None:
     """Every one of them, so that nobody can do without the session or a request's number."""
     nodes = free_addresses(3)
     faults = Faults(doubled=1.0)
-    said = Said()
+    appends = Appends()
 
     async def scenario() -> None:
         async with running(nodes, faults=faults) as started:
-            await asyncio.gather(*(said.send(f"node-{id}", node, 100) for id, node in started.items()))
-            said.check([entry async for entry in started[2].entries()])
+            await asyncio.gather(*(appends.send(f"node-{id}", node, 100) for id, node in started.items()))
+            appends.check([entry async for entry in started[2].entries()])
             assert all(counters(node).garbage == 0 for node in started.values())
 
     run(scenario())

@@ -44,10 +44,10 @@ def test_optional_members_may_be_missing(kind: type[Any]) -> None:
 
 
 def test_datagram_is_json_with_field_names_of_paper() -> None:
-    said = json.loads(sent(RequestVote(5, 2, 7, 4)))
-    assert said["from"] == 2
-    assert said["to"] == 1
-    assert said["message"] == {
+    fields = json.loads(sent(RequestVote(5, 2, 7, 4)))
+    assert fields["from"] == 2
+    assert fields["to"] == 1
+    assert fields["message"] == {
         "type": "RequestVote",
         "term": 5,
         "candidate_id": 2,
@@ -110,33 +110,33 @@ def test_largest_message_fits_datagram(entry_bytes: int) -> None:
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.__name__)
 @pytest.mark.parametrize("number", [-1, NUMBER_MAX + 1, 10**40])
 def test_out_of_range_numbers_are_rejected(kind: type[Any], number: int) -> None:
-    said = json.loads(sent(example(kind, 1)))
-    del said["checksum"]
-    for name, value in said["message"].items():
+    fields = json.loads(sent(example(kind, 1)))
+    del fields["checksum"]
+    for name, value in fields["message"].items():
         if type(value) is int:
-            message = {**said["message"], name: number}
-            datagram = decode_datagram(with_checksum(json.dumps({**said, "message": message})))
+            message = {**fields["message"], name: number}
+            datagram = decode_datagram(with_checksum(json.dumps({**fields, "message": message})))
             with pytest.raises(ProtocolError):
                 datagram.message()
 
 
 def test_a_damaged_batch_is_refused_even_under_a_right_checksum() -> None:
-    said = json.loads(sent(AppendEntries(7, 2, 0, 0, 0, 1, (batch(),))))
-    del said["checksum"]
-    text = said["message"]["batches"][0]
-    said["message"]["batches"][0] = "AAAA" + text[4:]
+    fields = json.loads(sent(AppendEntries(7, 2, 0, 0, 0, 1, (batch(),))))
+    del fields["checksum"]
+    text = fields["message"]["batches"][0]
+    fields["message"]["batches"][0] = "AAAA" + text[4:]
     with pytest.raises(ProtocolError, match="checksum"):
-        decode_datagram(with_checksum(json.dumps(said))).message()
+        decode_datagram(with_checksum(json.dumps(fields))).message()
 
 
 def test_later_additions_are_ignored() -> None:
     """Its envelope is understood, so that its version can be judged; its message is decoded only then."""
-    said = json.loads(sent(RequestVote(5, 2, 7, 4)))
-    del said["checksum"]
-    said["message"]["priority"] = said["zone"] = 3
-    assert decode_datagram(with_checksum(json.dumps(said))).message() == RequestVote(5, 2, 7, 4)
-    said["message"] = {"type": "Unheard", "of": 1}
-    datagram = decode_datagram(with_checksum(json.dumps(said)))
+    fields = json.loads(sent(RequestVote(5, 2, 7, 4)))
+    del fields["checksum"]
+    fields["message"]["priority"] = fields["zone"] = 3
+    assert decode_datagram(with_checksum(json.dumps(fields))).message() == RequestVote(5, 2, 7, 4)
+    fields["message"] = {"type": "Unheard", "of": 1}
+    datagram = decode_datagram(with_checksum(json.dumps(fields)))
     assert datagram.sender == 2
     with pytest.raises(ProtocolError):
         datagram.message()
@@ -144,9 +144,9 @@ def test_later_additions_are_ignored() -> None:
 
 def test_bit_flips_are_detected() -> None:
     data = sent(ProposeRejected(5, 2, 7, "mismatch", False, 3, 4))
-    for place in range(8 * len(data)):
+    for bit in range(8 * len(data)):
         flipped = bytearray(data)
-        flipped[place // 8] ^= 1 << place % 8
+        flipped[bit // 8] ^= 1 << bit % 8
         with pytest.raises(ProtocolError):
             decode_datagram(bytes(flipped))
 
@@ -158,7 +158,7 @@ def all_of(datagram: Datagram) -> None:
 
 
 def test_fuzz_with_valid_checksum() -> None:
-    chance = random.Random(1)
+    rng = random.Random(1)
     junk: list[Any] = [
         None,
         -1,
@@ -174,12 +174,12 @@ def test_fuzz_with_valid_checksum() -> None:
         "/w==",
     ]
     for _ in range(by_level(quick=2_000, ci=10_000)):
-        said = json.loads(sent(example(chance.choice(KINDS), 1)))
-        del said["checksum"]
-        target = chance.choice([said, said["message"]])
-        target[chance.choice(list(target))] = chance.choice(junk)
+        fields = json.loads(sent(example(rng.choice(KINDS), 1)))
+        del fields["checksum"]
+        target = rng.choice([fields, fields["message"]])
+        target[rng.choice(list(target))] = rng.choice(junk)
         with contextlib.suppress(ProtocolError):
-            all_of(decode_datagram(with_checksum(json.dumps(said))))
+            all_of(decode_datagram(with_checksum(json.dumps(fields))))
     for text in (
         "{}",
         '{"totora":1}',

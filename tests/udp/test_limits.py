@@ -62,8 +62,8 @@ def test_client_gets_size_limit_error(leading: bool) -> None:
         async with running(nodes) as started:
             await started[1].propose("first")
             leader = started[1].status().leader
-            place = next(node for id, node in started.items() if (id == leader) == leading)
-            async with Client({1: place.address}, entry_type=str) as client:
+            target = next(node for id, node in started.items() if (id == leader) == leading)
+            async with Client({1: target.address}, entry_type=str) as client:
                 entry = await client.propose("x" * LARGEST)
                 with pytest.raises(EntryTooLarge):
                     await client.propose("x" * (LARGEST + 1))
@@ -81,8 +81,8 @@ def test_a_range_may_be_larger_than_a_datagram() -> None:
     async def scenario() -> None:
         async with running(nodes) as started, Client(nodes, entry_type=str) as client:
             entries = [await started[1].propose(f"{n} " + "x" * 40_000) for n in range(20)]
-            for face in (*started.values(), client):
-                assert await face.index_range(entries[0].index, entries[-1].index) == entries
+            for api in (*started.values(), client):
+                assert await api.index_range(entries[0].index, entries[-1].index) == entries
 
     run(scenario())
 

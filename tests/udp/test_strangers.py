@@ -15,7 +15,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
-from tests.aio.certificates import complaints
+from tests.aio.certificates import connection_warnings
 from tests.levels import by_level
 from tests.udp.cluster import Faults, Raw, counters, peer, raw_socket, running
 from tests.udp.datagrams import KINDS, example, with_checksum
@@ -69,12 +69,12 @@ class Host:
         found = counters(self.node)
         return found.garbage + found.refused
 
-    async def dealt_with(self, count: int) -> None:
+    async def processed(self, count: int) -> None:
         await eventually(f"{count} are counted", lambda: self.handled() >= count)
 
     def refusals(self) -> list[Refusal]:
-        said = [decode_datagram(data).refusal() for data in self.raw.arrived]
-        return [refusal for refusal in said if refusal is not None]
+        decoded = [decode_datagram(data).refusal() for data in self.raw.arrived]
+        return [refusal for refusal in decoded if refusal is not None]
 
 
 @asynccontextmanager
@@ -109,7 +109,7 @@ async def in_bursts(one: Host, datagrams: list[bytes], node: NodeId = 1) -> None
         for data in burst:
             one.send(data)
         total += len(burst)
-        await one.dealt_with(total)
+        await one.processed(total)
     assert one.handled() == total
 
 
@@ -119,20 +119,20 @@ async def in_bursts(one: Host, datagrams: list[bytes], node: NodeId = 1) -> None
 @pytest.mark.parametrize("as_member", [False, True], ids=["from anywhere", "from a member's address"])
 def test_random_datagrams_are_counted_and_dropped(as_member: bool, caplog: pytest.LogCaptureFixture) -> None:
     """Bytes, JSON of other things, nothing at all, and as much as a datagram holds."""
-    chance = random.Random(1)
+    rng = random.Random(1)
 
     def datagram() -> bytes:
-        match chance.randrange(5):
+        match rng.randrange(5):
             case 0:
-                return chance.randbytes(chance.randrange(1_500))
+                return rng.randbytes(rng.randrange(1_500))
             case 1:
-                return json.dumps({"from": chance.random(), "to": [1, {}], "message": None}).encode()
+                return json.dumps({"from": rng.random(), "to": [1, {}], "message": None}).encode()
             case 2:
-                return with_checksum(json.dumps({"totora": [1, 1], "from": chance.randrange(5)}))
+                return with_checksum(json.dumps({"totora": [1, 1], "from": rng.randrange(5)}))
             case 3:
-                return b'{"checksum":"%08x",' % chance.getrandbits(32) + chance.randbytes(50)
+                return b'{"checksum":"%08x",' % rng.getrandbits(32) + rng.randbytes(50)
             case _:
-                return b"" if chance.random() < 0.5 else b"x" * DATAGRAM_BYTES_MAX
+                return b"" if rng.random() < 0.5 else b"x" * DATAGRAM_BYTES_MAX
 
     async def scenario() -> None:
         async with host(as_member=as_member) as one:
@@ -141,20 +141,20 @@ def test_random_datagrams_are_counted_and_dropped(as_member: bool, caplog: pytes
             assert one.refusals() == [], "nobody is answered who did not say who it is"
 
     run(scenario())
-    assert len(complaints(caplog.records)) <= 2
+    assert len(connection_warnings(caplog.records)) <= 2
 
 
 def test_mutated_datagrams_are_counted_and_dropped() -> None:
     """Real datagrams of the nodes, sent on with a flipped bit, a part cut off or put in twice."""
     faults = Faults(recording=True)
     nodes = free_addresses(3)
-    chance = random.Random(2)
+    rng = random.Random(2)
 
     def changed(data: bytes) -> bytes:
-        at = chance.randrange(len(data))
-        match chance.randrange(4):
+        at = rng.randrange(len(data))
+        match rng.randrange(4):
             case 0:
-                return data[:at] + bytes([data[at] ^ 1 << chance.randrange(8)]) + data[at + 1 :]
+                return data[:at] + bytes([data[at] ^ 1 << rng.randrange(8)]) + data[at + 1 :]
             case 1:
                 return data[:at]
             case 2:
@@ -166,9 +166,9 @@ def test_mutated_datagrams_are_counted_and_dropped() -> None:
         async with running(nodes, faults=faults) as started:
             for n in range(20):
                 await started[1 + n % 3].propose(f"entry {n}")
-        said = [data for data in faults.passed if json.loads(data)["to"] == 1]
+        datagrams = [data for data in faults.passed if json.loads(data)["to"] == 1]
         async with host() as one:
-            await in_bursts(one, [changed(chance.choice(said)) for _ in range(COUNT)])
+            await in_bursts(one, [changed(rng.choice(datagrams)) for _ in range(COUNT)])
 
     run(scenario())
 
@@ -176,7 +176,7 @@ def test_mutated_datagrams_are_counted_and_dropped() -> None:
 def test_fuzz_with_valid_checksum_and_member_id() -> None:
     """From the member's own address, in its cluster's name: kinds and numbers at random. It may be heard, as that member
     would be; it must not stop a node or make it append."""
-    chance = random.Random(3)
+    rng = random.Random(3)
     junk: list[Any] = [
         None,
         -1,
@@ -198,13 +198,13 @@ def test_fuzz_with_valid_checksum_and_member_id() -> None:
             await started[1].propose("before")
             cluster_id = bytes.fromhex(started[1].status().cluster_id or "")
             for number in range(by_level(quick=300, ci=2_000)):
-                said = json.loads(
-                    encode_datagram(hello(cluster_id=cluster_id), True, example(chance.choice(KINDS), 1))
+                fields = json.loads(
+                    encode_datagram(hello(cluster_id=cluster_id), True, example(rng.choice(KINDS), 1))
                 )
-                del said["checksum"]
-                target = chance.choice([said, said["message"]])
-                target[chance.choice(list(target))] = chance.choice(junk)
-                raw.send(nodes[1], with_checksum(json.dumps(said)))
+                del fields["checksum"]
+                target = rng.choice([fields, fields["message"]])
+                target[rng.choice(list(target))] = rng.choice(junk)
+                raw.send(nodes[1], with_checksum(json.dumps(fields)))
                 if number % AT_A_TIME == 0:
                     await asyncio.sleep(0)
             await started[2].propose("after", timeout_s=30.0)
@@ -255,7 +255,7 @@ def test_foreign_peer_gets_refusal(
             assert one.node.status().term < 99
 
     run(scenario())
-    assert len(complaints(caplog.records)) == 1
+    assert len(connection_warnings(caplog.records)) == 1
 
 
 async def stores_of_both(node: Node[str]) -> None:
@@ -285,18 +285,18 @@ def test_member_at_wrong_address_is_refused() -> None:
 
 def test_a_flood_under_many_names_is_bounded_in_memory_and_log(caplog: pytest.LogCaptureFixture) -> None:
     """Ids, stores and versions at random: what is remembered of them has a limit."""
-    chance = random.Random(4)
+    rng = random.Random(4)
 
     async def scenario() -> None:
         async with host() as one:
             datagrams = [
                 encode_datagram(
                     hello(
-                        node_id=chance.getrandbits(62),
-                        store_id=chance.randbytes(16),
-                        version_min=1 + chance.getrandbits(40),
+                        node_id=rng.getrandbits(62),
+                        store_id=rng.randbytes(16),
+                        version_min=1 + rng.getrandbits(40),
                         version_max=1 << 41,
-                        cluster_id=chance.randbytes(16),
+                        cluster_id=rng.randbytes(16),
                     ),
                     True,
                     None,
@@ -306,7 +306,7 @@ def test_a_flood_under_many_names_is_bounded_in_memory_and_log(caplog: pytest.Lo
             await in_bursts(one, datagrams)
 
     run(scenario())
-    assert len(complaints(caplog.records)) == 1
+    assert len(connection_warnings(caplog.records)) == 1
 
 
 def counted(node: Node[str], refused: int) -> bool:

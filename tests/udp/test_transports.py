@@ -9,7 +9,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
-from tests.aio.certificates import complaints
+from tests.aio.certificates import connection_warnings
 from tests.udp.cluster import UDP, peer
 from totora import Client, Node, NodeStatus, OutcomeUnknown, Unavailable
 
@@ -41,7 +41,7 @@ def test_transport_mismatch_excludes_only_that_node(
             assert all(isinstance(status, NodeStatus) for status in statuses.values())
 
     run(scenario())
-    assert any("give all nodes the same transport" in why for _, why in complaints(caplog.records))
+    assert any("give all nodes the same transport" in why for _, why in connection_warnings(caplog.records))
 
 
 def test_without_a_majority_of_one_transport_there_is_no_quorum() -> None:

@@ -249,31 +249,29 @@ def bits_flipped(data: bytes, bits: Iterable[int]) -> bytes:
     return bytes(flipped)
 
 
-def any_value(chance: random.Random, depth: int = 3) -> object:
+def any_value(rng: random.Random, depth: int = 3) -> object:
     """Anything that MessagePack can say, to put where something else belongs."""
-    shape = chance.randrange(12 if depth else 9)
+    shape = rng.randrange(12 if depth else 9)
     match shape:
         case 0:
             return None
         case 1:
-            return chance.random() < 0.5
+            return rng.random() < 0.5
         case 2:
-            return chance.getrandbits(chance.randrange(1, 65))
+            return rng.getrandbits(rng.randrange(1, 65))
         case 3:
-            return -chance.getrandbits(chance.randrange(1, 64))
+            return -rng.getrandbits(rng.randrange(1, 64))
         case 4:
-            return chance.choice([0.0, -1.5, float("nan"), float("inf")])
+            return rng.choice([0.0, -1.5, float("nan"), float("inf")])
         case 5:
-            return "x" * chance.randrange(40)
+            return "x" * rng.randrange(40)
         case 6:
-            return chance.randbytes(chance.randrange(40))
+            return rng.randbytes(rng.randrange(40))
         case 7:
-            return msgspec.msgpack.Ext(
-                chance.randrange(-128, 128), chance.randbytes(chance.choice([4, 8, 12]))
-            )
+            return msgspec.msgpack.Ext(rng.randrange(-128, 128), rng.randbytes(rng.choice([4, 8, 12])))
         case 8:
-            return chance.randrange(64)
+            return rng.randrange(64)
         case 9 | 10:
-            return [any_value(chance, depth - 1) for _ in range(chance.randrange(6))]
+            return [any_value(rng, depth - 1) for _ in range(rng.randrange(6))]
         case _:
-            return {chance.randrange(9): any_value(chance, depth - 1) for _ in range(chance.randrange(4))}
+            return {rng.randrange(9): any_value(rng, depth - 1) for _ in range(rng.randrange(4))}

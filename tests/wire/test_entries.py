@@ -225,7 +225,7 @@ def test_wrong_payload_type_raises_value_error(entry_type: Any, payload: bytes) 
 
 def test_fuzz_payloads() -> None:
     """Random bytes, and sound MessagePack of anything, for types of all kinds."""
-    chance = random.Random(1)
+    rng = random.Random(1)
     codecs = [
         codec_of(kind)
         for kind in (str, bytes, int, set[Any], dict[Any, Any], list[Point], Command, Positive, ANYTHING)
@@ -233,8 +233,8 @@ def test_fuzz_payloads() -> None:
     decoded = 0
     for _ in range(by_level(quick=1_000, ci=5_000)):
         for payload in (
-            chance.randbytes(chance.randrange(40)),
-            msgspec.msgpack.encode(any_value(chance)),
+            rng.randbytes(rng.randrange(40)),
+            msgspec.msgpack.encode(any_value(rng)),
         ):
             for codec in codecs:
                 try:

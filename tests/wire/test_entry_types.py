@@ -47,7 +47,7 @@ def of_first_release(hello: Hello, fingerprint: bytes) -> Hello:
     return msgspec.structs.replace(hello, commands=None, fingerprint=fingerprint)
 
 
-def said(hello: Hello, acceptor: Local) -> str | None:
+def refusal_text(hello: Hello, acceptor: Local) -> str | None:
     """The refusal; None: it is let in."""
     answer = judge(hello, acceptor, None)
     return answer.text if isinstance(answer, Refusal) else None
@@ -58,37 +58,37 @@ def test_only_wire_format_is_compared() -> None:
     acceptor = node(1, types(TAKE, ADD))
     assert documented.fingerprint != acceptor.types.fingerprint
     for role in ("control", "client"):
-        assert said(node(2, documented).hello(role, 1), acceptor) is None
+        assert refusal_text(node(2, documented).hello(role, 1), acceptor) is None
 
 
 def test_a_refusal_names_the_command() -> None:
     acceptor = node(1, types(TAKE, ADD))
     hello = node(2, types(TAKE_MORE, ADD)).hello("client", 1)
-    assert said(hello, acceptor) == (
+    assert refusal_text(hello, acceptor) == (
         "the client has another entry type than node 1, which has the command Shop.take(sku: str, count: int): "
         "give it the cluster's objects or entry_type"
     )
     hello = node(2, types(TAKE, ADD, LATER)).hello("control", 1)
-    assert said(hello, acceptor) == (
+    assert refusal_text(hello, acceptor) == (
         "node 2 has another entry type than node 1, which lacks some of its commands: give all the same"
     )
     lines = node(1, EntryCodec(str).types)
     assert (
-        said(hello, lines)
+        refusal_text(hello, lines)
         == "node 2 has another entry type than node 1, where an entry is plain str: give all the same"
     )
 
 
 def test_a_program_with_later_commands_works_with_the_one_before() -> None:
     newer, older = node(2, types(TAKE, ADD, later=LATER), version=2), node(1, types(TAKE, ADD))
-    assert said(newer.hello("control", 1), older) is None
-    assert said(older.hello("control", 2), newer) is None
+    assert refusal_text(newer.hello("control", 1), older) is None
+    assert refusal_text(older.hello("control", 2), newer) is None
 
 
 def test_two_programs_of_one_version_have_the_same_commands() -> None:
     one = node(1, types(TAKE, later=LATER), version=2)
     other = node(2, types(TAKE, later=LATER_CHANGED), version=2)
-    assert said(other.hello("control", 1), one) == (
+    assert refusal_text(other.hello("control", 1), one) == (
         "node 2 has another entry type than node 1, though both say that they are of the same version: give all the same"
     )
 
@@ -97,8 +97,8 @@ def test_a_release_of_totora_may_add_commands_to_its_own_objects() -> None:
     """The program and its version stay the same."""
     union: Any = TAKE | LATER
     newer = EntryCodec[Any](union, {LATER: library_version(1)}, library_version(1) | 1).types
-    assert said(node(2, newer).hello("control", 1), node(1, types(TAKE))) is None
-    assert said(node(2, types(TAKE)).hello("control", 1), node(1, newer)) is None
+    assert refusal_text(node(2, newer).hello("control", 1), node(1, types(TAKE))) is None
+    assert refusal_text(node(2, types(TAKE)).hello("control", 1), node(1, newer)) is None
 
 
 def test_first_release_is_accepted_by_stored_fingerprint() -> None:
@@ -107,18 +107,18 @@ def test_first_release_is_accepted_by_stored_fingerprint() -> None:
     hello = node(2, types(TAKE)).hello("control", 1)
     assert acceptor.hello("control", 2).fingerprint == b"of the cluster", "it is told to that release too"
     for fingerprint in (b"of the cluster", types(TAKE).fingerprint):
-        assert said(of_first_release(hello, fingerprint), acceptor) is None
-    assert said(of_first_release(hello, b"another"), acceptor) is not None
+        assert refusal_text(of_first_release(hello, fingerprint), acceptor) is None
+    assert refusal_text(of_first_release(hello, b"another"), acceptor) is not None
 
 
 def test_a_new_directory_takes_the_fingerprint_of_a_peer() -> None:
     """Not that of a client, and none that is the same everywhere."""
     acceptor = node(1, types(TAKE), takes_fingerprint=True)
     peer, client = (node(2, types(TAKE)).hello(role, 1) for role in ("control", "client"))
-    assert said(of_first_release(peer, b"another"), acceptor) is None
-    assert said(of_first_release(client, b"another"), acceptor) is not None
-    assert said(of_first_release(peer, EntryCodec(str).fingerprint), acceptor) is not None
-    assert said(of_first_release(peer, b""), acceptor) is not None
+    assert refusal_text(of_first_release(peer, b"another"), acceptor) is None
+    assert refusal_text(of_first_release(client, b"another"), acceptor) is not None
+    assert refusal_text(of_first_release(peer, EntryCodec(str).fingerprint), acceptor) is not None
+    assert refusal_text(of_first_release(peer, b""), acceptor) is not None
 
 
 def test_untyped_client_is_accepted() -> None:

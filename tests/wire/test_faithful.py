@@ -79,7 +79,7 @@ COMMAND: Final[Any] = Put | Delete
 
 
 @pytest.mark.parametrize(
-    ("entry_type", "entry", "said"),
+    ("entry_type", "entry", "message"),
     [
         (Animal, Dog("rex"), "it is of class Dog, and would arrive as Animal, without 'breed'"),
         (Checked, CheckedMore("rex"), "it is of class CheckedMore"),
@@ -95,10 +95,10 @@ COMMAND: Final[Any] = Put | Delete
         (Meeting, Meeting(every_day_at=dt.time(9, tzinfo=PARIS)), "would arrive without it"),
     ],
 )  # fmt: skip
-def test_lossy_values_are_rejected(entry_type: Any, entry: Any, said: str) -> None:
+def test_lossy_values_are_rejected(entry_type: Any, entry: Any, message: str) -> None:
     with pytest.raises(InvalidRequest) as raised:
         EntryCodec(entry_type).encode(entry)
-    assert said in str(raised.value)
+    assert message in str(raised.value)
 
 
 @pytest.mark.parametrize(

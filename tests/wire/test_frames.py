@@ -172,28 +172,28 @@ def greets_or_is_refused(header: bytes) -> None:
 
 
 def test_fuzz_bytes() -> None:
-    chance = random.Random(1)
+    rng = random.Random(1)
     for _ in range(FRAMES):
-        assert decodes_or_is_refused(chance.randbytes(chance.randrange(200))) == []
+        assert decodes_or_is_refused(rng.randbytes(rng.randrange(200))) == []
 
 
 def test_fuzz_frames() -> None:
     """Sound lengths and checksums around random bytes: they get as far as the decoder."""
-    chance = random.Random(2)
+    rng = random.Random(2)
     for _ in range(FRAMES):
-        header = chance.randbytes(chance.randrange(1, 40))
-        decodes_or_is_refused(b"".join(frame(header, [chance.randbytes(chance.randrange(80))])))
+        header = rng.randbytes(rng.randrange(1, 40))
+        decodes_or_is_refused(b"".join(frame(header, [rng.randbytes(rng.randrange(80))])))
         greets_or_is_refused(header)
 
 
 def test_fuzz_values() -> None:
     """Sound MessagePack with a tag that is known, in which anything may stand anywhere."""
-    chance = random.Random(3)
+    rng = random.Random(3)
     tags = [*range(1, 6), *range(16, 26), *range(32, 38), 64, 65, 66]
     arrived = 0
     for _ in range(FRAMES):
-        fields = [any_value(chance) for _ in range(chance.randrange(14))]
-        header = msgspec.msgpack.encode([chance.choice(tags), *fields])
+        fields = [any_value(rng) for _ in range(rng.randrange(14))]
+        header = msgspec.msgpack.encode([rng.choice(tags), *fields])
         arrived += len(decodes_or_is_refused(b"".join(frame(header))))
         greets_or_is_refused(header)
     assert arrived > FRAMES // 1_000, "some of it is sound: else this test tries nothing"
@@ -201,17 +201,15 @@ def test_fuzz_values() -> None:
 
 def test_fuzz_bit_flips_with_valid_checksum() -> None:
     """Valid messages with some bits flipped, but for the checksum of the header, which fits."""
-    chance = random.Random(4)
+    rng = random.Random(4)
     arrived = 0
     for _ in range(FRAMES):
-        header, *batches = codec.encode(chance.choice(SAMPLES))
+        header, *batches = codec.encode(rng.choice(SAMPLES))
         header = header[PREFIX.size :]
-        flipped = bits_flipped(
-            header, (chance.randrange(8 * len(header)) for _ in range(chance.randrange(1, 4)))
-        )
+        flipped = bits_flipped(header, (rng.randrange(8 * len(header)) for _ in range(rng.randrange(1, 4))))
         arrived += len(decodes_or_is_refused(b"".join(frame(flipped, batches))))
-        greeting = b"".join(encode_handshake(chance.choice(HANDSHAKES)))[PREFIX.size :]
-        greets_or_is_refused(bits_flipped(greeting, [chance.randrange(8 * len(greeting))]))
+        greeting = b"".join(encode_handshake(rng.choice(HANDSHAKES)))[PREFIX.size :]
+        greets_or_is_refused(bits_flipped(greeting, [rng.randrange(8 * len(greeting))]))
     assert arrived > FRAMES // 10, "a flipped bit in a number is another number"
 
 
@@ -225,19 +223,19 @@ def test_a_frame_with_a_flipped_bit_is_never_delivered(sample: WireMessage) -> N
 
 def test_frames_with_flipped_bits_are_never_delivered() -> None:
     """Some bits anywhere, several frames: at most those before the first flipped bit arrive."""
-    chance = random.Random(5)
+    rng = random.Random(5)
     for _ in range(FRAMES // 2):
-        messages = [chance.choice(SAMPLES) for _ in range(3)]
+        messages = [rng.choice(SAMPLES) for _ in range(3)]
         data = b"".join(map(framed, messages))
-        bits = sorted({chance.randrange(8 * len(data)) for _ in range(chance.randrange(1, 8))})
+        bits = sorted({rng.randrange(8 * len(data)) for _ in range(rng.randrange(1, 8))})
         damaged = bits_flipped(data, bits)
-        sound, end = 0, 0
+        intact, end = 0, 0
         for message in messages:
             end += len(framed(message))
-            sound += end <= bits[0] // 8
+            intact += end <= bits[0] // 8
         reader = FrameReader(FRAME_BYTES_MAX)
         arrived: list[WireMessage] = []
         with contextlib.suppress(ProtocolError):
             for header, blob in reader.feed(damaged):
                 arrived.append(codec.Decoder().decode(header, blob))
-        assert arrived == messages[:sound]
+        assert arrived == messages[:intact]

@@ -393,10 +393,10 @@ def test_a_field_of_a_wrong_type_is_refused(greeting: Hello | Welcome | Refusal)
 
 def test_fuzz_bit_flips() -> None:
     """Greetings whose checksum fits although bits were flipped: whatever comes out of it gets an answer."""
-    chance = random.Random(1)
+    rng = random.Random(1)
     (header,) = headers(local(2).hello("control", 1))
     for _ in range(by_level(quick=2_000, ci=10_000)):
-        bits = [chance.randrange(8 * len(header)) for _ in range(chance.randrange(1, 4))]
+        bits = [rng.randrange(8 * len(header)) for _ in range(rng.randrange(1, 4))]
         try:
             hello = decode_hello(memoryview(bits_flipped(bytes(header), bits)))
         except ProtocolError:

@@ -268,15 +268,15 @@ def test_a_batch_of_an_unknown_kind_arrives() -> None:
 
 
 @pytest.mark.parametrize("opening", [b"\x91", b"\x81\x01", b"\xdd\x00\x00\x00\x01", b"\xdc\xff\xff"])
-@pytest.mark.parametrize("place", ["message", "batch", "beyond the last field"])
-def test_deep_nesting_is_rejected(opening: bytes, place: str) -> None:
+@pytest.mark.parametrize("position", ["message", "batch", "beyond the last field"])
+def test_deep_nesting_is_rejected(opening: bytes, position: str) -> None:
     """It ends the stream, not the stack."""
     deep = opening * 100_000
     header = {
         "message": deep,
         "batch": appending()[:-1] + b"\x91" + deep,
         "beyond the last field": b"\x93" + header_of(5, 98)[1:] + deep,
-    }[place]
+    }[position]
     refused(header)
 
 

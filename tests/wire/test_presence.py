@@ -144,9 +144,9 @@ def test_fuzz_bytes(data: bytes) -> None:
 
 
 def test_fuzz_bit_flips() -> None:
-    chance = random.Random(1)
+    rng = random.Random(1)
     header = bytes.fromhex(GOLDEN)[12:]
     for _ in range(EXAMPLES):
-        bits = [chance.randrange(8 * len(header)) for _ in range(chance.randint(1, 3))]
+        bits = [rng.randrange(8 * len(header)) for _ in range(rng.randint(1, 3))]
         with contextlib.suppress(ProtocolError):
             decode_presence(memoryview(bits_flipped(header, bits)))

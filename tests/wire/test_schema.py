@@ -178,9 +178,9 @@ def test_same_wire_format_gives_equal_schema() -> None:
 
 
 def test_a_difference_is_found_and_named() -> None:
-    for former, now, said in DIFFERENT:
+    for former, now, message in DIFFERENT:
         one, other = schema_of(former), schema_of(now)
-        assert str(difference(one, other)) == said
+        assert str(difference(one, other)) == message
         assert difference(other, one) is not None
         assert one.digest != other.digest
 

@@ -45,7 +45,7 @@ def play(what: Callable[[], object]) -> None:
 
 
 def with_default(
-    clock: Callable[[], float] = time.monotonic, *, chance: Callable[[], float] = random.random
+    clock: Callable[[], float] = time.monotonic, *, rng: Callable[[], float] = random.random
 ) -> float:
     return clock()
 
@@ -59,8 +59,8 @@ class Lease:
         self.now = clock
 
     @staticmethod
-    def drawn(*, chance: Callable[[], float] = random.random) -> float:
-        return chance()
+    def drawn(*, rng: Callable[[], float] = random.random) -> float:
+        return rng()
 
 
 UTCNOW: Final = "utcnow"
@@ -260,7 +260,7 @@ def test_guard_is_active_in_every_simulation(what: str, monkeypatch: pytest.Monk
     ask = asks[what]
     tick = Runtime._tick
 
-    def planted(self: Runtime) -> None:
+    def patched(self: Runtime) -> None:
         ask()
         tick(self)
 
@@ -268,7 +268,7 @@ def test_guard_is_active_in_every_simulation(what: str, monkeypatch: pytest.Monk
         await world.start_all()
         await world.elected()
 
-    monkeypatch.setattr(Runtime, "_tick", planted)
+    monkeypatch.setattr(Runtime, "_tick", patched)
     with pytest.raises(NondeterminismError) as raised:
         World(1).run(scenario)
     assert raised.value.what == what
@@ -298,7 +298,7 @@ def test_unused_guard_has_no_overhead(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guard, "_check_caller", judge)
     Simulation(Plan(seed=3, seconds=20)).run()
     assert asked == []
-    before = {name: places for name, (_, _, places) in guard._known.items()}
+    before = {name: references for name, (_, _, references) in guard._known.items()}
     with guarded():
         pass
-    assert all(guard._known[name][2] is places for name, places in before.items())
+    assert all(guard._known[name][2] is references for name, references in before.items())

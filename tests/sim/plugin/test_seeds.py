@@ -48,8 +48,8 @@ def test_a_test_runs_once_for_each_seed_and_is_one_report(
     result.assert_outcomes(passed=2)
     assert f"seen {seeds}" in printed(result)
     assert printed(result).count("PASSED test_it.py::test_seeds") == 1
-    told = re.findall(r"^seed \d$", printed(result), re.MULTILINE)
-    assert told == [f"seed {seeds[-1]}"], "what the last run printed, and no other"
+    output = re.findall(r"^seed \d$", printed(result), re.MULTILINE)
+    assert output == [f"seed {seeds[-1]}"], "what the last run printed, and no other"
 
 
 FAILS = """
@@ -224,15 +224,15 @@ def test_unsaved(cluster):
 
 
 def test_traceback_hides_internal_frames(run: Run) -> None:
-    places = re.compile(r"^(\S+\.py):\d+: ", re.MULTILINE)
+    locations = re.compile(r"^(\S+\.py):\d+: ", re.MULTILINE)
     result = run(TRACEBACKS, "--tb=short")
     result.assert_outcomes(failed=2)
     clock, unsaved = printed(result).split("_ test_unsaved _")
-    assert places.findall(clock) == ["test_it.py", "test_it.py"], clock
+    assert locations.findall(clock) == ["test_it.py", "test_it.py"], clock
     assert "hidden is changed by a command" in unsaved
-    assert len(places.findall(unsaved)) == 1, unsaved
+    assert len(locations.findall(unsaved)) == 1, unsaved
     result = run(TRACEBACKS, "--tb=short", "--full-trace")
-    assert len(places.findall(printed(result))) > 10, "--full-trace shows all functions"
+    assert len(locations.findall(printed(result))) > 10, "--full-trace shows all functions"
 
 
 def test_hash_seed_dependency_is_reported(run: Run) -> None:
@@ -330,9 +330,9 @@ def test_invalid_options_are_reported(run: Run, options: tuple[str, ...], messag
 
 def test_help_lists_marker_and_options(pytester: pytest.Pytester) -> None:
     assert "simulate(seeds=100, size=3" in run_pytest(pytester, "--markers").stdout.str()
-    told = run_pytest(pytester, "--help").stdout.str()
-    assert "--simulate-seed=N" in told
-    assert "--simulate-seeds=N" in told
+    output = run_pytest(pytester, "--help").stdout.str()
+    assert "--simulate-seed=N" in output
+    assert "--simulate-seeds=N" in output
 
 
 def test_simulator_is_imported_lazily(pytester: pytest.Pytester) -> None:
@@ -359,11 +359,11 @@ def test_guide_lock_example_reports_line(pytester: pytest.Pytester) -> None:
     result = run_pytest(pytester, "-W", "error")
     result.assert_outcomes(failed=1)
     assert " ".join(shown.split()) in printed(result)
-    place, _, _ = shown.partition(": ")
-    assert f"\n{place}: NondeterminismError\n" in printed(result), "the last line of the traceback"
+    location, _, _ = shown.partition(": ")
+    assert f"\n{location}: NondeterminismError\n" in printed(result), "the last line of the traceback"
     assert "seed 0 fails, the first, of 100" in printed(result)
-    mended = "self.owner = min(self.waiting); self.waiting.remove(self.owner)"
-    pytester.makepyfile(test_mended=source.replace("self.owner = self.waiting.pop()", mended))
+    fixed = "self.owner = min(self.waiting); self.waiting.remove(self.owner)"
+    pytester.makepyfile(test_mended=source.replace("self.owner = self.waiting.pop()", fixed))
     result = run_pytest(pytester, "-W", "error", "--simulate-seeds", "2", "test_mended.py")
     result.assert_outcomes(passed=1)
 

@@ -32,7 +32,7 @@ from totora.trace.history.operations import Operation, dump_history, load_histor
 from totora.types import Entry, NodeId
 
 
-def told(report: Report) -> str:
+def describe(report: Report) -> str:
     lines = [f"seed {report.plan.seed}, at {report.at_s} s: {report.violation}"]
     return "\n".join([*lines, *map(str, report.last)])
 
@@ -42,7 +42,7 @@ def played(seed: int, **plan: Any) -> tuple[Report, list[Operation]]:
     """Return a run without a violation. The tests share it, because they only read it."""
     simulation = Simulation(Plan(seed=seed, workload="kv", **plan))
     report = simulation.run()
-    assert report.violation is None, told(report)
+    assert report.violation is None, describe(report)
     return report, list(simulation.history)
 
 
@@ -140,7 +140,7 @@ def calls_get_the_result_of_the_entry_before(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Calls, "applied", late)
 
 
-def a_replay_passes_a_batch_over(patch: pytest.MonkeyPatch) -> None:
+def replay_skips_a_batch(patch: pytest.MonkeyPatch) -> None:
     loaded = Applier._loaded
 
     def hasty(self: Applier[Any, Any, Any, Any], batches: list[Batch] | RaftError) -> None:
@@ -161,7 +161,7 @@ HISTORY = "the history is not linearizable"
         (queries_answered_from_the_local_state, SHORT, 3, HISTORY),
         (a_retry_counts_as_another_command, LOSSY, 2, HISTORY),
         (calls_get_the_result_of_the_entry_before, SHORT, 1, HISTORY),
-        (a_replay_passes_a_batch_over, LONG, 3, "Equal Replicas"),
+        (replay_skips_a_batch, LONG, 3, "Equal Replicas"),
     ],
     ids=lambda value: value.__name__ if callable(value) else "",
 )
@@ -221,9 +221,9 @@ class Adding:
         up = next((host for host in self.world.hosts.values() if host.up), None)
         if up is not None:
             node = up.running
-            up.gate.enter(lambda: node.submit_command(1, self._told, timeout_s=2.0))
+            up.gate.enter(lambda: node.submit_command(1, self._on_result, timeout_s=2.0))
 
-    def _told(self, result: Result[int]) -> None:
+    def _on_result(self, result: Result[int]) -> None:
         self.counts["ok" if isinstance(result, Ok) else type(result.error).__name__] += 1
 
     def farewell(self, id: NodeId) -> int:
@@ -248,7 +248,7 @@ def test_custom_workload() -> None:
 
     simulation = Simulation(Plan(seed=2, seconds=30), workload=workload)
     report = simulation.run()
-    assert report.violation is None, told(report)
+    assert report.violation is None, describe(report)
     assert report.operations["ok"] > 0
     assert len(made[0].ended) >= 1
     assert list(simulation.history) == []

@@ -64,11 +64,11 @@ async def asynchronous() -> None:
         await log_alone(node)
 
 
-def with_callbacks(node: Node[Command, int, Balance, int | None], told: Callable[[int], None]) -> None:
+def with_callbacks(node: Node[Command, int, Balance, int | None], callback: Callable[[int], None]) -> None:
     def respond(result: Result[int]) -> None:
         match result:
             case Ok(balance):
-                told(balance)
+                callback(balance)
             case Err(error):
                 raise error
 

@@ -48,7 +48,7 @@ def threads() -> int:
         return inventory.take.wait("pear", 2)
 
 
-async def batteries() -> None:
+async def builtin_objects() -> None:
     prices, colours, visits = Dict(float), Set(str), Counter()
     async with Client(NODES, objects=[prices, colours, visits]):
         assert_type(await prices.get("pear"), float | None)
@@ -60,7 +60,7 @@ async def batteries() -> None:
         assert_type(await visits.add(), int)
 
 
-def batteries_in_threads() -> None:
+def builtin_objects_in_threads() -> None:
     prices, colours, locks, mails, barriers = Dict(float), Set(str), Locks(), Queue(bytes), Barriers()
     with Client(NODES, objects=[prices, colours, locks, mails, barriers]) as client:
         assert_type(prices.get.wait("pear"), float | None)
@@ -86,7 +86,7 @@ def batteries_in_threads() -> None:
         barriers.wait.wait("all", 3, timeout_s=1)
 
 
-async def batteries_in_tasks() -> None:
+async def builtin_objects_in_tasks() -> None:
     prices, locks = Dict(float), Locks()
     async with Client(NODES, objects=[prices, locks]), asyncio.TaskGroup() as tasks:
         assert_type(await tasks.create_task(prices.get("pear")), float | None)

@@ -7,7 +7,7 @@ from typing import assert_never, assert_type
 from totora.core.roles import Candidate, Follower, Leader, PreCandidate, Role
 
 
-def the_way_to_office(follower: Follower) -> Leader:
+def follower_to_leader(follower: Follower) -> Leader:
     pre_candidate = follower.stand(1)
     assert_type(pre_candidate, PreCandidate)
     candidate = pre_candidate.stand(2)
@@ -15,7 +15,7 @@ def the_way_to_office(follower: Follower) -> Leader:
     return candidate.lead(1, [2, 3], 1, 0, 1, 1)
 
 
-def anyone_gives_way(role: Role) -> Follower:
+def any_role_to_follower(role: Role) -> Follower:
     return role.follow(2, 1, 0)
 
 

@@ -25,9 +25,9 @@ def stands_twice(candidate: Candidate) -> PreCandidate:
     return candidate.stand(1)  # E: a candidate gives way before it stands again
 
 
-def gives_way_to_a_candidacy(leader: Leader) -> Candidate:
+def leader_to_candidate(leader: Leader) -> Candidate:
     return leader.follow(2, 1, 0)  # E: whoever gives way follows
 
 
-def whoever_it_is(role: Role) -> Leader:
+def any_role_to_leader(role: Role) -> Leader:
     return role.lead([2, 3], 1, 0, 1, 1)  # E: most roles cannot

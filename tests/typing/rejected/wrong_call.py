@@ -33,7 +33,7 @@ def threads(inventory: Inventory) -> str:
     return inventory.left.wait("pear")  # E: it returns a number
 
 
-async def batteries(prices: Dict[float]) -> str:
+async def builtin_objects(prices: Dict[float]) -> str:
     await prices.put("pear", "cheap")  # E: that is no price
     prices.put.wait("pear", "cheap")  # E: that is no price
     return await prices.get("pear")  # E: it may not be there
