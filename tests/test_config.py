@@ -177,7 +177,7 @@ def test_invalid_node_list(nodes: Any, why: str) -> None:
 
 
 @pytest.mark.parametrize("id", [0, -1, True, "1", 1.0, None, NUMBER_MAX + 1])
-def test_an_id_is_a_positive_integer(id: Any) -> None:
+def test_id_is_a_positive_integer(id: Any) -> None:
     """This applies to the list of nodes and to the node's own ID. True is not accepted as 1."""
     with pytest.raises(ConfigurationError, match="a node id is a positive integer, not "):
         checked_nodes({id: HERE})
@@ -186,13 +186,13 @@ def test_an_id_is_a_positive_integer(id: Any) -> None:
 
 
 @pytest.mark.parametrize("port", [0, -1, 65_536, "7001", None, True, 7001.0])
-def test_a_port_is_a_number_up_to_65535(port: Any) -> None:
+def test_port_is_a_number_up_to_65535(port: Any) -> None:
     with pytest.raises(ConfigurationError, match="node 3 needs a host and a port from 1 to 65535, not "):
         checked_nodes({3: ("127.0.0.1", port)})
 
 
 @pytest.mark.parametrize("host", ["", None, 7, b"h", "a b", "a\0b", "a\n", "a..b", "h" * 64, ".", "\ud800"])
-def test_a_host_is_a_name_or_an_address(host: Any) -> None:
+def test_host_is_a_name_or_an_address(host: Any) -> None:
     """Without this check, a node would try to resolve an invalid name forever."""
     with pytest.raises(ConfigurationError, match="node 3 needs a host and a port from 1 to 65535, not "):
         checked_nodes({3: (host, 7001)})
@@ -209,7 +209,7 @@ def test_largest_id_is_accepted() -> None:
     assert checked_member(NUMBER_MAX, {NUMBER_MAX: HERE}) == {NUMBER_MAX: HERE}
 
 
-def test_a_node_must_be_in_its_list() -> None:
+def test_node_must_be_in_its_list() -> None:
     with pytest.raises(ConfigurationError) as raised:
         checked_member(3, {2: THERE, 1: HERE})
     assert str(raised.value) == "node 3 is not in nodes (listed: 1, 2): add its own address there"
@@ -230,7 +230,7 @@ def test_every_api_rejects_invalid_list(id: int, nodes: dict[int, Address]) -> N
         Client(nodes, entry_type=str)
 
 
-def test_an_entry_type_that_cannot_be_encoded_is_refused() -> None:
+def test_entry_type_that_cannot_be_encoded_is_refused() -> None:
     with pytest.raises(ConfigurationError) as raised:
         Node(1, {1: HERE}, entry_type=Node)
     assert str(raised.value) == f"entry_type {Node!r} is not supported by msgspec"
@@ -239,7 +239,7 @@ def test_an_entry_type_that_cannot_be_encoded_is_refused() -> None:
     assert str(raised.value).startswith(f"entry_type {list[Node[str]]!r} is not supported by msgspec: ")
 
 
-def test_a_value_type_that_cannot_be_encoded_is_refused() -> None:
+def test_value_type_that_cannot_be_encoded_is_refused() -> None:
     with pytest.raises(ConfigurationError) as raised:
         Dict(Node)
     assert str(raised.value) == f"value type {Node!r} is not supported by msgspec"

@@ -60,7 +60,7 @@ def test_manifest_is_consistent() -> None:
     assert budget["spec"]["maxUnavailable"] == 1
 
 
-def test_the_compose_file_starts_a_cluster() -> None:
+def test_compose_file_starts_a_cluster() -> None:
     [file] = documents("compose.yaml")
     for name, node in file["services"].items():
         given = options(node["entrypoint"][1:] + node["command"])

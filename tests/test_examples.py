@@ -113,7 +113,7 @@ def compiled(code: str) -> CodeType:
 
 
 @pytest.mark.parametrize("code", list(examples()))
-def test_an_example_of_an_object_runs(code: str) -> None:
+def test_example_of_an_object_runs(code: str) -> None:
     """Each example uses its own node, whose queue contains one job."""
 
     async def run() -> None:
@@ -132,7 +132,7 @@ def test_an_example_of_an_object_runs(code: str) -> None:
     asyncio.run(run())
 
 
-def test_a_wrong_value_in_an_example_is_found() -> None:
+def test_wrong_value_in_an_example_is_found() -> None:
     with pytest.raises(AssertionError):
         exec(compiled("1 + 1    # 3"), {"expect": expect})  # noqa: S102
 

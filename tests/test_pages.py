@@ -121,12 +121,12 @@ def shape(line: str) -> str:
     return line.strip()
 
 
-def test_the_pages_have_snippets() -> None:
+def test_pages_have_snippets() -> None:
     assert len(list(snippets("python"))) >= 9
     assert len(list(snippets("console"))) >= 1
 
 
-def test_the_guide_names_every_command() -> None:
+def test_guide_names_every_command() -> None:
     from click import Context
 
     from totora.cli.commands import totora as group
@@ -141,7 +141,7 @@ def test_the_guide_names_every_command() -> None:
     assert [name for name in names if name not in text] == []
 
 
-def test_the_guide_names_every_error() -> None:
+def test_guide_names_every_error() -> None:
     import totora
     from totora import RaftError
 
@@ -155,7 +155,7 @@ def test_the_guide_names_every_error() -> None:
     assert missing == []
 
 
-def test_the_reference_lists_every_public_name() -> None:
+def test_reference_lists_every_public_name() -> None:
     """The pages are ordered by subject, so new names must be added by hand."""
     exported = {
         (module, name): getattr(import_module(module), name)
@@ -183,14 +183,14 @@ def test_pages_agree_on_the_version() -> None:
         assert __version__ in (ROOT / page).read_text(), page
 
 
-def test_the_guide_explains_every_setting() -> None:
+def test_guide_explains_every_setting() -> None:
     import totora
 
     text = (ROOT / "docs" / "guide" / "settings.md").read_text()
     assert [field.name for field in fields(totora.Settings) if f"`{field.name}`" not in text] == []
 
 
-def test_the_reference_explains_every_log_event_and_its_fields() -> None:
+def test_reference_explains_every_log_event_and_its_fields() -> None:
     from totora.aio.system.log_messages import EVENTS
 
     rows = [

@@ -149,7 +149,7 @@ def test_dir_lists_public_names() -> None:
 # -- errors ----------------------------------------------------------------------------------------
 
 
-def test_there_is_an_example_of_every_error() -> None:
+def test_every_error_has_an_example() -> None:
     assert {type(example) for example in EXAMPLES} == set(KINDS.values())
 
 
@@ -210,7 +210,7 @@ def test_errors_can_be_pickled(error: RaftError) -> None:
         assert describe(theirs.recv()) == describe(error)
 
 
-def test_error_notes_survive_pickling() -> None:
+def test_error_notes_survive_copying() -> None:
     error = Overloaded(7)
     error.add_note("while the import ran")
     assert getattr(copy.copy(error), "__notes__", None) == ["while the import ran"]

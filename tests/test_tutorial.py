@@ -17,7 +17,7 @@ def numbers(processes: list[Process]) -> list[int]:
     return [int(line.rpartition(" ")[2]) for process in processes for line in process.lines]
 
 
-def test_the_counter_survives_kill_9(tmp_path: Path) -> None:
+def test_counter_survives_kill_9(tmp_path: Path) -> None:
     (code,) = re.findall(r"^```py\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
     assert len([line for line in code.splitlines() if line.strip()]) <= 20, "a reader types it"
     (tmp_path / "counter.py").write_text(with_free_ports(code).replace("time.sleep(1)", "time.sleep(0.1)"))

@@ -255,7 +255,7 @@ def test_query_error_reaches_caller() -> None:
     run(scenario())
 
 
-def test_a_command_of_another_type_is_never_sent() -> None:
+def test_command_of_another_type_is_never_sent() -> None:
     async def scenario() -> None:
         async with cluster({1: Book()}) as nodes:
             wrong: Any = "text"
@@ -336,7 +336,7 @@ def test_node_accepts_one_type_argument() -> None:
 # -- the whole log
 
 
-def test_a_restart_applies_the_log_from_its_start(tmp_path: Path) -> None:
+def test_restart_applies_the_log_from_its_start(tmp_path: Path) -> None:
     """A new state machine gets all commands from disk, including failed ones. New calls are then applied after them."""
     nodes = free_addresses(1)
 

@@ -213,7 +213,7 @@ def test_idle_client_reconnects(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_long_log_is_read_page_by_page() -> None:
+def test_long_log_is_read_page_by_page() -> None:
     """The log exceeds the limit of a response, has entries of different sizes, and grows while it is read."""
     nodes = free_addresses(1)
     sizes = [*[100] * 6_000, *[1 << 20] * 20, *[10] * 6_000]

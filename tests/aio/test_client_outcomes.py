@@ -250,7 +250,7 @@ def test_client_pins_first_cluster_id(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_client_waits_for_a_node_that_does_not_know_its_cluster(tmp_path: Path) -> None:
+def test_client_waits_for_bootstrap(tmp_path: Path) -> None:
     """This may be an empty node at the address of the right one, so it must not get requests of an old session."""
     nodes = free_addresses(1)
     welcome = Welcome(1, None, 1, b"", 1, 0)

@@ -260,7 +260,7 @@ def test_cluster_continues_without_a_deleted_leader(tmp_path, transport):
     run(scenario())
 
 
-def test_repairs_are_no_deletion(tmp_path):
+def test_repairs_do_not_count_as_deletion(tmp_path):
     async def scenario():
         async with Cluster(tmp_path, 1) as cluster:
             await fill(cluster)
@@ -276,7 +276,7 @@ def test_repairs_are_no_deletion(tmp_path):
     run(scenario())
 
 
-def test_a_system_without_file_locks_gets_a_clear_error(tmp_path, monkeypatch):
+def test_system_without_file_locks_gets_a_clear_error(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "fcntl", None)
     with pytest.raises(RaftError, match="file locks of Linux or macOS"):
         run(Node(1, free_addresses(1), entry_type=str, data_dir=tmp_path / "data").start())

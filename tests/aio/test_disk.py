@@ -63,7 +63,7 @@ def test_new_directory_is_private(tmp_path: Path) -> None:
         assert stat.S_IMODE(path.stat().st_mode) == 0o700
 
 
-def test_a_new_directory_is_durable(tmp_path: Path, synced: list[str]) -> None:
+def test_new_directory_is_durable(tmp_path: Path, synced: list[str]) -> None:
     """The name of a directory is durable only after its parent was synced."""
     (tmp_path / "old").mkdir()
     RealDisk(str(tmp_path / "old" / "a" / "data")).prepare()
@@ -99,7 +99,7 @@ def test_existing_directory_is_unchanged(tmp_path: Path) -> None:
     assert disk.list() == []
 
 
-def test_the_path_is_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_path_is_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """This makes messages clear, and the directory stays the same if the working directory changes."""
     monkeypatch.chdir(tmp_path)
     disk = RealDisk("data/1")
@@ -245,7 +245,7 @@ def test_large_parts_are_not_joined(disk: RealDisk, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.skipif(not hasattr(os, "RWF_DSYNC"), reason="Linux has it")
-def test_a_write_may_be_synced_in_the_same_call(
+def test_write_may_be_synced_in_the_same_call(
     disk: RealDisk, synced: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If the system does not support this, there are two calls."""
@@ -396,7 +396,7 @@ def test_sync_failure_raises(disk: RealDisk) -> None:
         RealDisk(f"{disk.path}/gone").sync_dir()
 
 
-def test_rename_is_immediately_visible(disk: RealDisk) -> None:
+def test_rename_and_remove_keep_open_files_readable(disk: RealDisk) -> None:
     """A rename replaces an existing file. Open files stay readable after they were renamed, replaced or removed."""
     for name, data in (("old", b"1"), ("new", b"2")):
         file = disk.open(name, create=True)

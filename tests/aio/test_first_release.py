@@ -80,7 +80,7 @@ def test_client_checks_types_against_latest_entries() -> None:
     run(scenario())
 
 
-def test_a_new_node_takes_the_fingerprint_of_its_peers(tmp_path: Path) -> None:
+def test_new_node_takes_the_fingerprint_of_its_peers(tmp_path: Path) -> None:
     """The node is refused until it uses the fingerprint of a peer. It keeps this fingerprint in its data directory."""
 
     async def scenario() -> None:
@@ -97,7 +97,7 @@ def test_a_new_node_takes_the_fingerprint_of_its_peers(tmp_path: Path) -> None:
     assert FINGERPRINT.hex() in (tmp_path / "2" / "IDENTITY").read_text()
 
 
-def test_a_new_node_with_other_types_stops() -> None:
+def test_new_node_with_other_types_stops() -> None:
     """The first entry reveals the difference. The node would otherwise have another state than its peers."""
 
     async def scenario() -> None:

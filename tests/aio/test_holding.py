@@ -64,7 +64,7 @@ def test_stop_releases_locks() -> None:
     run(scenario())
 
 
-def test_thread_exit_with_held_lock(caplog: pytest.LogCaptureFixture) -> None:
+def test_exit_with_held_lock_gives_no_warning(caplog: pytest.LogCaptureFixture) -> None:
     """The event loop ends while the lock is held, and there is no warning."""
     locks = Locks()
     with Node(1, free_addresses(1), objects=[locks], settings=QUICK) as node:
@@ -106,7 +106,7 @@ async def expect_timeout(step: Callable[[], Awaitable[Any]]) -> None:
             await step()
 
 
-def test_a_step_that_times_out_does_not_end_an_iteration() -> None:
+def test_step_that_times_out_does_not_end_an_iteration() -> None:
     async def scenario() -> None:
         flags, locks, jobs = Dict(str, "flags"), Locks(), Queue(str, "jobs")
         async with Node(1, free_addresses(1), objects=[flags, locks, jobs], settings=QUICK) as node:

@@ -251,7 +251,7 @@ def test_frame_size_is_limited_before_handshake(caplog: pytest.LogCaptureFixture
     run(scenario())
 
 
-def test_nesting_in_a_hello_ends_the_connection(caplog: pytest.LogCaptureFixture) -> None:
+def test_nested_hello_closes_connection(caplog: pytest.LogCaptureFixture) -> None:
     """The nesting is as deep as the limit for handshake frames allows.
 
     It follows the last field, where the decoder skips data.
@@ -503,7 +503,7 @@ async def refused_after_hello(host: Host, data: bytes) -> None:
     assert host.links.counters.garbage == garbage + 1
 
 
-def test_a_second_hello_ends_the_stream(caplog: pytest.LogCaptureFixture) -> None:
+def test_second_hello_closes_stream(caplog: pytest.LogCaptureFixture) -> None:
     """A connection cannot change its identity."""
 
     async def scenario() -> None:

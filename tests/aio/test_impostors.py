@@ -98,7 +98,7 @@ def dialled(node: Node[str]) -> int:
         "tls alert",
     ],
 )
-def test_a_wrong_answer_is_shown_and_logged_once(
+def test_wrong_answer_is_shown_and_logged_once(
     answer: bytes, why: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("totora.aio.links.tcp.BACKOFF_MAX_NS", 100_000_000)

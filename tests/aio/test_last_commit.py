@@ -12,7 +12,7 @@ from totora.aio.system.disk import RealDisk
 from totora.storage.frozen import frozen
 
 
-def test_the_last_commit_is_recorded(tmp_path: Path) -> None:
+def test_last_commit_is_recorded(tmp_path: Path) -> None:
     async def scenario() -> int:
         async with Node(1, free_addresses(1), entry_type=str, data_dir=tmp_path / "1") as node:
             await node.propose("a")

@@ -19,7 +19,7 @@ from totora.aio.api import portal
 from totora.objects import Counter
 
 
-def test_a_request_on_another_event_loop_is_an_error_at_once() -> None:
+def test_request_on_another_event_loop_is_an_error_immediately() -> None:
     """Otherwise, the future would never be resolved."""
     nodes = free_addresses(1)
     counter, remote = Counter(), Counter()
@@ -85,7 +85,7 @@ def test_opening_a_client_twice_leaves_it_open() -> None:
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("is_stopped", [False, True])
-def test_a_closed_loop_leaves_the_directory_and_the_port_free(is_stopped: bool, tmp_path: Path) -> None:
+def test_closed_loop_leaves_the_directory_and_the_port_free(is_stopped: bool, tmp_path: Path) -> None:
     """This happens if a test fails before it stops its node."""
     nodes = free_addresses(1)
 
@@ -123,7 +123,7 @@ def test_requests_work_in_task_group() -> None:
     run(scenario())
 
 
-def test_a_call_has_the_signature_of_its_method() -> None:
+def test_call_has_the_signature_of_its_method() -> None:
     assert str(inspect.signature(Till().put)) == "(cents: 'int') -> 'int'"
     assert Till().put.__name__ == "put"
     put: Any = Till().put

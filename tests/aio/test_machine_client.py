@@ -185,7 +185,7 @@ def test_query_waits_after_not_yet() -> None:
     run(scenario())
 
 
-def test_a_retry_gets_the_first_result(tmp_path: Path) -> None:
+def test_retry_gets_the_first_result(tmp_path: Path) -> None:
     """The client loses its node before the response.
 
     The next node has already applied the command, and returns the stored result.
@@ -227,7 +227,7 @@ def test_calls_require_a_machine() -> None:
     run(scenario())
 
 
-def test_the_entry_type_is_the_annotation_of_apply() -> None:
+def test_entry_type_is_the_annotation_of_apply() -> None:
     class Silent:
         def apply(self, command):  # type: ignore[no-untyped-def]
             return command

@@ -151,7 +151,7 @@ def test_nodes_and_clients_refuse_the_same_arguments() -> None:
     run(scenario())
 
 
-def test_nodes_and_clients_return_the_same_when_an_annotation_is_wrong() -> None:
+def test_node_and_client_agree_on_wrong_annotation() -> None:
     """A command that was carried out must not look as if it had failed."""
 
     async def scenario() -> None:
@@ -178,7 +178,7 @@ def test_nodes_and_clients_return_the_same_when_an_annotation_is_wrong() -> None
     run(scenario())
 
 
-def test_a_node_takes_arguments_that_cannot_be_sent() -> None:
+def test_node_takes_arguments_that_cannot_be_sent() -> None:
     """Only clients must encode the arguments of queries, so only they refuse this object."""
     with pytest.raises(ConfigurationError, match="not supported"):
         Client(free_addresses(1), objects=[Predicates()])
@@ -213,12 +213,12 @@ def test_blocking_calls_with_user_event_loop() -> None:
     run(scenario())
 
 
-def test_a_node_has_a_machine_or_objects() -> None:
+def test_node_has_a_machine_or_objects() -> None:
     with pytest.raises(ConfigurationError, match="pass machine= or objects="):
         Node(1, free_addresses(1), machine=Inventory(), objects=[Inventory()])  # type: ignore[arg-type]
 
 
-def test_a_dictionary_of_typed_values() -> None:
+def test_dictionary_of_typed_values() -> None:
     async def scenario() -> None:
         nodes = free_addresses(1)
         here, there = Dict(float), Dict(float)
@@ -293,7 +293,7 @@ async def _first(dictionary: Dict[int], count: int):  # type: ignore[no-untyped-
             return
 
 
-def test_a_set_and_a_counter() -> None:
+def test_set_and_a_counter() -> None:
     async def scenario() -> None:
         colours, visits = Set(str), Counter("visits")
         async with Node(1, free_addresses(1), objects=[colours, visits], settings=QUICK):

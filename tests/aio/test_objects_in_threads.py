@@ -77,7 +77,7 @@ def test_lock_excludes_other_threads() -> None:
         eventually_in_thread("nobody has it", lambda: not here.machine.rooms)
 
 
-def test_a_lock_that_a_fixture_enters_in_another_thread_is_released() -> None:
+def test_lock_that_a_fixture_enters_in_another_thread_is_released() -> None:
     locks = Locks()
     with Node(1, free_addresses(1), objects=[locks], settings=QUICK):
         with ThreadPoolExecutor(1) as pool:
@@ -89,7 +89,7 @@ def test_a_lock_that_a_fixture_enters_in_another_thread_is_released() -> None:
         assert locks.lock("x").holders.wait() == []
 
 
-def test_a_thread_learns_that_its_lock_is_lost() -> None:
+def test_thread_learns_that_its_lock_is_lost() -> None:
     """A thread cannot be cancelled. Instead, the next check and the end of the block raise an error."""
     locks = Locks()
     steps: list[str] = []

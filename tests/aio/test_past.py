@@ -56,7 +56,7 @@ def written(data_dir: Path) -> dict[int, list[int]]:
     return run(scenario())
 
 
-def test_the_state_after_each_entry(tmp_path: Path) -> None:
+def test_state_after_each_entry(tmp_path: Path) -> None:
     states = written(tmp_path / "1")
     for index, amounts in states.items():
         ledger, locks = Ledger(), Locks()
@@ -70,7 +70,7 @@ def test_the_state_after_each_entry(tmp_path: Path) -> None:
         state_at(tmp_path / "1", objects(), max(states) + 100)
 
 
-def test_an_entry_in_the_middle_of_a_batch(tmp_path: Path) -> None:
+def test_entry_in_the_middle_of_a_batch(tmp_path: Path) -> None:
     async def scenario() -> int:
         ledger = Ledger()
         async with Node(1, free_addresses(1), objects=[ledger], data_dir=tmp_path) as node:
@@ -87,7 +87,7 @@ def test_an_entry_in_the_middle_of_a_batch(tmp_path: Path) -> None:
         assert ledger.amounts == list(range(count + 1))
 
 
-def test_a_compacted_state_is_refused(tmp_path: Path) -> None:
+def test_compacted_state_is_refused(tmp_path: Path) -> None:
     async def scenario() -> None:
         ledger = Ledger()
         settings = Settings(snapshot_bytes=1, segment_bytes=1 << 16)
@@ -102,7 +102,7 @@ def test_a_compacted_state_is_refused(tmp_path: Path) -> None:
         state_at(tmp_path, [Ledger()], 5)
 
 
-def test_the_command_prints_the_state(tmp_path: Path) -> None:
+def test_command_prints_the_state(tmp_path: Path) -> None:
     states = written(tmp_path / "1")
     index = sorted(states)[30]
     options = ("--data", str(tmp_path / "1"), "--objects", OBJECTS, "--at", str(index))

@@ -101,7 +101,7 @@ def test_reads_in_one_iteration_share_a_request(monkeypatch: pytest.MonkeyPatch)
     run(scenario())
 
 
-def test_the_reads_of_a_node_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reads_of_a_node_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("totora.aio.server.reading.PENDING_READS_MAX", 10)
 
     async def scenario() -> None:

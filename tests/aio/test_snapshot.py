@@ -128,7 +128,7 @@ def test_snapshot_failure_is_reported() -> None:
     run(scenario())
 
 
-def test_the_directory_is_released_if_an_unfinished_snapshot_cannot_be_removed(tmp_path, monkeypatch):
+def test_directory_is_released_despite_cleanup_failure(tmp_path, monkeypatch):
     monkeypatch.setattr("totora.aio.server.checkpoints.STOP_NS", 50_000_000)  # Its checkpoints never end.
     nodes = free_addresses(1)
     unfinished = tmp_path / "snapshot.tmp"

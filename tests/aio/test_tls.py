@@ -58,7 +58,7 @@ def links(node: Node[str]) -> Links:
 
 
 @LOOPS
-def test_a_cluster_and_its_client_work_under_tls(uvloop: bool, authority: Authority) -> None:
+def test_cluster_and_its_client_work_under_tls(uvloop: bool, authority: Authority) -> None:
     """The entries are larger than a TLS record. The certificate of a client may have any name."""
     nodes = free_addresses(3)
     large = "x" * (200 << 10)
@@ -178,7 +178,7 @@ def test_wrong_certificate_excludes_only_that_node(
     assert len(logged) < 16, logged
 
 
-def test_a_dialler_without_a_certificate_is_refused(
+def test_dialler_without_a_certificate_is_refused(
     authority: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The client gets a TLS error. The node counts each attempt, and logs the reason and the address once."""

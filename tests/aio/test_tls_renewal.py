@@ -109,7 +109,7 @@ def test_default_contexts_of_the_standard_library_work(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("lifetime", "warned"), [((-DAY, DAY), False), ((-DAY, DAY / 10), True)], ids=["half", "nearly over"]
 )
-def test_a_certificate_that_is_about_to_expire_is_logged(
+def test_certificate_that_is_about_to_expire_is_logged(
     lifetime: tuple[dt.timedelta, dt.timedelta], warned: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     def at(delta: dt.timedelta) -> str:

@@ -132,7 +132,7 @@ def test_missing_file_exits_with_2(tmp_path: Path) -> None:
     assert ended.err == f"totora check-history: {tmp_path / 'none'}: No such file or directory\n"
 
 
-def test_an_empty_history_is_an_error() -> None:
+def test_empty_history_is_an_error() -> None:
     ended = check([])
     assert (ended.exit_code, ended.stdout) == (2, "")
     assert "standard input: there are no operations to check" in ended.stderr

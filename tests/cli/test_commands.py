@@ -254,7 +254,7 @@ def test_broken_pipe_is_silent(cluster: Cluster, words: list[str]) -> None:
 
 
 @pytest.mark.parametrize("command", ["log", "status", "append"])
-def test_a_full_disk_is_an_error_in_one_line(cluster: Cluster, command: str) -> None:
+def test_full_disk_is_an_error_in_one_line(cluster: Cluster, command: str) -> None:
     with Path("/dev/full").open("wb") as full:
         ended = subprocess.run(
             [*TOTORA, command, "--nodes", cluster.node_list],

@@ -250,7 +250,7 @@ ENDS = [(signal.SIGINT, 130, "interrupted"), (signal.SIGTERM, 143, "terminated")
 @pytest.mark.ci
 @pytest.mark.parametrize(("number", "code", "word"), by_level(quick=ENDS[:1], ci=ENDS))
 @pytest.mark.parametrize("act", by_level(quick=["killed"], ci=["progress", "killed", "stopped"]))
-def test_a_signal_leaves_no_process_and_no_directory(
+def test_signal_leaves_no_process_and_no_directory(
     folder: Path, act: str, number: int, code: int, word: str
 ) -> None:
     """Repeated signals do not interrupt the clean-up."""

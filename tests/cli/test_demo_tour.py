@@ -17,7 +17,7 @@ main()
 """
 
 
-def test_the_tour_loses_nothing() -> None:
+def test_tour_loses_nothing() -> None:
     """The members change from one node to SIZE nodes, to SIZE others, and to LEFT of them. The logs of these are checked."""
     ended = python("-c", TOUR)
     assert (ended.code, ended.err) == (0, "")
@@ -36,7 +36,7 @@ def test_the_tour_loses_nothing() -> None:
     assert ended.objects[-2]["longest_pause_s"] > 0
 
 
-def test_tour_uses_its_own_lines(tmp_path: Path) -> None:
+def test_tour_rejects_input_options(tmp_path: Path) -> None:
     for words in (["--entries", "100"], [str(tmp_path)]):
         ended = totora("demo", "--tour", *words)
         assert ended.code == 2

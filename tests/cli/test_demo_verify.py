@@ -134,7 +134,7 @@ def test_findings_are_limited_per_log() -> None:
     assert next(finding.index for finding in findings if finding.node == 3) == 502
 
 
-def test_a_finding_is_one_short_line() -> None:
+def test_finding_is_one_short_line() -> None:
     finding = Finding(node=1, index=2, what="wrong", expected="x" * 1_000_000, found="a\n\x1b")
     words = str(finding)
     assert words == (

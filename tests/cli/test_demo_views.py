@@ -94,7 +94,7 @@ def test_dead_nodes_and_leader_are_highlighted() -> None:
 @pytest.mark.parametrize(
     "mark", ["starting", "killed", "catching up", "stopped", "reading", "verified", "damaged"]
 )
-def test_a_mark_is_shown_instead_of_the_role(mark: Mark) -> None:
+def test_mark_is_shown_instead_of_the_role(mark: Mark) -> None:
     lines = picture(scene(n1=mark), color_system=None)
     (row,) = [line for line in lines if line.startswith("1 ")]
     assert f" {mark} " in row

@@ -130,7 +130,7 @@ def test_outdated_node_list() -> None:
     ]
 
 
-def test_a_sentence_about_a_node_is_printed_once() -> None:
+def test_sentence_about_a_node_is_printed_once() -> None:
     why = "node 3 shows a certificate for node-2, not for node-3: give every node its own"
     refused = msgspec.structs.replace(FOLLOWERS[1], linked=False, refused=why)
     leader = status(2, "leader", peers=(FOLLOWERS[0], refused))
@@ -162,7 +162,7 @@ def test_refused_peers_and_volatile_nodes() -> None:
 
 
 @pytest.mark.parametrize("nodes", [NODES, None], ids=["command", "page"])
-def test_stopped_and_slow_nodes_are_named(nodes):
+def test_stopped_and_slow_nodes_are_reported(nodes):
     slow = "node 2 has a slow disk", "node 2 took 1.00 s to execute Sort"
     peers = FOLLOWERS[0], msgspec.structs.replace(FOLLOWERS[1], linked=False)
     leader = status(2, "leader", peers=peers, why=slow[0], slow=slow)
@@ -200,7 +200,7 @@ def test_table_fits_terminal(found: dict[int, NodeStatus | RaftError], width: in
     assert ("address" in header) == (width >= 100)
 
 
-def test_a_remark_is_wrapped_between_words() -> None:
+def test_remark_is_wrapped_between_words() -> None:
     wrapped = lines(LEADERLESS, 40)
     assert " ".join(line.strip() for line in wrapped[wrapped.index("") + 1 :]) == " ".join(
         diagnose(LEADERLESS, NODES)

@@ -176,7 +176,7 @@ def test_append_stops_at_oversized_line(tmp_path: Path) -> None:
 # -- nodes that cannot start
 
 
-def test_an_address_or_a_directory_in_use(tmp_path: Path) -> None:
+def test_address_or_a_directory_in_use(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as cluster:
         host, port = cluster.addresses[1]
         again = cluster("node", "--id", "1", "--data", tmp_path / "other")

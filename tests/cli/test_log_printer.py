@@ -37,7 +37,7 @@ def test_each_line_is_printed_or_counted(monkeypatch):
     assert 0 < dropped == 100 - sum(each["event"] == "waiting" for each in events)
 
 
-def test_the_last_error_message_does_not_block(monkeypatch):
+def test_last_error_message_does_not_block(monkeypatch):
     read_end, write_end = os.pipe()
     with open(write_end, "w") as writer:
         printer = blocked_printer(monkeypatch, writer, 0.01)

@@ -169,7 +169,7 @@ def test_replace_dead_member(tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_a_node_of_another_cluster_cannot_join(tmp_path: Path) -> None:
+def test_node_of_another_cluster_cannot_join(tmp_path: Path) -> None:
     """This happens if each node was first started with itself as the only member."""
     ((host, port),) = free_addresses(1).values()
     alone = ("--nodes", f"2={host}:{port}", "--data", tmp_path / "alone")

@@ -18,7 +18,7 @@ def options_of(authority: Authority) -> tuple[str | Path, ...]:
     return "--tls-cert", certificate, "--tls-key", key, "--tls-ca", authority.file
 
 
-def test_a_node_becomes_ready_and_stops(tmp_path: Path) -> None:
+def test_node_becomes_ready_and_stops(tmp_path: Path) -> None:
     node, http = map(format_address, free_addresses(2).values())
     words = ("node", "--id", "1", "--nodes", f"1={node}", "--data", tmp_path / "data", "--http", http)
     with started(*words):
@@ -33,7 +33,7 @@ def test_a_node_becomes_ready_and_stops(tmp_path: Path) -> None:
     )
 
 
-def test_a_node_is_live_during_discovery(tmp_path):
+def test_node_is_live_during_discovery(tmp_path):
     node, http = map(format_address, free_addresses(2).values())
     discovery = "--discover", node, "--advertise", node, "--expect", "3"
     with started("node", "--id", "1", *discovery, "--data", tmp_path, "--http", http):
@@ -41,7 +41,7 @@ def test_a_node_is_live_during_discovery(tmp_path):
         assert "the node is starting: " in totora("health", http).failed()
 
 
-def test_a_loopback_address_needs_no_certificates(tmp_path: Path) -> None:
+def test_loopback_address_needs_no_certificates(tmp_path: Path) -> None:
     """A browser on the host can open the page, although the node has certificates. The check works with and without them."""
     authority = Authority(tmp_path / "authority")
     node, http = map(format_address, free_addresses(2).values())
@@ -63,7 +63,7 @@ class Ready(BaseHTTPRequestHandler):
         """Print nothing."""
 
 
-def test_an_encrypted_page_needs_certificates(tmp_path: Path) -> None:
+def test_encrypted_page_needs_certificates(tmp_path: Path) -> None:
     """A node that listens on all addresses encrypts on the loopback address, too."""
     authority = Authority(tmp_path / "authority")
     with HTTPServer(("127.0.0.1", 0), Ready) as server:

@@ -33,7 +33,7 @@ def written(file: Path) -> list[str]:
     return eventually_in_thread(f"{file.name} is written", lines)
 
 
-def test_a_directory_that_totora_node_wrote_is_refused(tmp_path: Path) -> None:
+def test_directory_that_totora_node_wrote_is_refused(tmp_path: Path) -> None:
     ((host, port),) = free_addresses(1).values()
     nodes, data = ("--nodes", f"1={host}:{port}"), tmp_path / "data"
     with started("node", "--id", "1", *nodes, "--data", data):
@@ -108,7 +108,7 @@ def test_wrong_cluster_kind_is_reported(tmp_path: Path) -> None:
 # -- lock and elect
 
 
-def test_a_command_runs_under_a_lock_and_gives_its_exit_code(cluster: Cluster, tmp_path: Path) -> None:
+def test_command_runs_under_a_lock_and_gives_its_exit_code(cluster: Cluster, tmp_path: Path) -> None:
     """Only one command at a time holds the lock, and fencing tokens increase."""
     out = tmp_path / "out"
     holds = ("lock", "nightly", "--", "sh", "-c", f"echo $TOTORA_TOKEN >{out}; read _; exit 7")

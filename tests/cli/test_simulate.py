@@ -74,7 +74,7 @@ def test_faults_can_be_disabled() -> None:
     assert summary(ended)["played"] == 1
 
 
-def test_a_ledger_is_resumed(tmp_path: Path) -> None:
+def test_ledger_is_resumed(tmp_path: Path) -> None:
     """Runs in the ledger are not repeated, but the summary includes them."""
     ledger = tmp_path / "ledger"
     once = simulate("--seeds", "0:2", *SHORT, "--ledger", ledger, "--json")
@@ -200,7 +200,7 @@ def test_invalid_case_is_rejected(tmp_path: Path) -> None:
 # -- usage
 
 
-def test_the_kinds_of_faults_are_listed() -> None:
+def test_kinds_of_faults_are_listed() -> None:
     listed = invoke("simulate", "--list-faults")
     assert listed.exit_code == 0
     names = [line.split()[0] for line in listed.stdout.splitlines() if not line.startswith(" ")]

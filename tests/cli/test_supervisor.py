@@ -123,7 +123,7 @@ def _default_signals() -> Iterator[None]:
 
 @pytest.mark.ci
 @pytest.mark.usefixtures("_default_signals")
-def test_a_killed_lock_leaves_nothing_running(tmp_path: Path) -> None:
+def test_killed_lock_leaves_nothing_running(tmp_path: Path) -> None:
     out = tmp_path / "out"
     with running_cluster(tmp_path, 1, command="serve") as cluster:
         for number in (signal.SIGKILL, signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
@@ -159,6 +159,6 @@ def test_returns_after_process_group_without_subreaper() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGTERM, signal.SIGHUP])
-def test_the_command_has_default_signal_actions(number):
+def test_command_has_default_signal_actions(number):
     with supervised("sh", "-c", f"ulimit -c 0; kill -{number.value} $$") as (process, _):
         assert process.wait(HANG_S) == 128 + number

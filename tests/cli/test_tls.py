@@ -54,7 +54,7 @@ def test_append_log_and_status_with_certificates(cluster: Cluster, authority: Au
     assert sorted(roles) == ["follower", "leader"]
 
 
-def test_the_environment_may_name_the_files(cluster: Cluster, authority: Authority) -> None:
+def test_environment_may_name_the_files(cluster: Cluster, authority: Authority) -> None:
     names = ("TOTORA_TLS_CERT", "TOTORA_TLS_KEY", "TOTORA_TLS_CA")
     ended = totora(
         "status", "--nodes", cluster.node_list, **dict(zip(names, tls_options(authority)[1::2], strict=True))

@@ -70,7 +70,7 @@ def test_stopping_leader_transfers_first(tmp_path: Path) -> None:
         cluster.wait_until(leader, "became_follower")
 
 
-def test_the_node_of_the_highest_priority_leads(tmp_path: Path) -> None:
+def test_node_of_the_highest_priority_leads(tmp_path: Path) -> None:
     """If another node was elected first, it transfers leadership to that node."""
     with running_cluster(tmp_path, 3, ["--priority", "{id}"]) as cluster:
         eventually_in_thread("node 3 leads", lambda: cluster.leader()[0] == 3 or None)

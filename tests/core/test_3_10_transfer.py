@@ -53,7 +53,7 @@ def refused(effects: list[fx.Effect]) -> list[str]:
 
 @pytest.mark.parametrize("size", [2, 3, 5])
 @pytest.mark.parametrize("named", [True, False])
-def test_the_target_leads_after_a_few_messages(size: int, named: bool) -> None:
+def test_target_leads_after_a_few_messages(size: int, named: bool) -> None:
     """The transfer needs no timeout. The term rises by one, and the no-op of the new leader commits."""
     c = elected_cluster(size)
     before = c.now

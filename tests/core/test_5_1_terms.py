@@ -75,7 +75,7 @@ def test_5_1_higher_term_in_response_converts_to_follower(
     assert c.disks[1].hard_state == HardState(9, None)
 
 
-def test_5_1_a_higher_term_alone_does_not_restart_the_election_timer() -> None:
+def test_5_1_higher_term_alone_does_not_restart_the_election_timer() -> None:
     """A candidate with an outdated log requests a vote.
 
     The server adopts its term, refuses the vote and keeps its election deadline.

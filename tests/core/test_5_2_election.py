@@ -132,7 +132,7 @@ def test_5_2_candidate_increments_term_and_requests_votes() -> None:
     assert SETTINGS.election_min_ns <= c.nodes[1].deadline() - c.now <= SETTINGS.election_max_ns
 
 
-def test_5_2_a_candidate_with_votes_of_a_majority_leads() -> None:
+def test_5_2_candidate_with_votes_of_a_majority_leads() -> None:
     """Figure 2, candidates, second rule: in a cluster of five the third vote is decisive, not the second."""
     c = candidate(5)
     c.receive(1, 2, VoteAccepted(1, None))
@@ -141,7 +141,7 @@ def test_5_2_a_candidate_with_votes_of_a_majority_leads() -> None:
     assert chosen(effects, fx.Became) == [fx.Became("leader", 1, 1)]
 
 
-def test_5_2_an_even_cluster_needs_more_than_half() -> None:
+def test_5_2_even_cluster_needs_more_than_half() -> None:
     """Two of four votes are no majority. Otherwise each half could elect a leader."""
     c = Cluster(4)
     c.tick(1)
@@ -214,7 +214,7 @@ def test_5_2_tie_between_candidates_is_broken(refused_first: bool) -> None:
         assert (waits_ns >= SETTINGS.election_min_ns) != goes_first
 
 
-def test_5_2_the_candidate_with_the_newer_log_goes_first() -> None:
+def test_5_2_candidate_with_the_newer_log_goes_first() -> None:
     """The order does not depend on the ids: a candidate with an older log could not win all votes."""
     c = candidate()
     c.receive(1, 2, RequestVote(1, 2, 5, 1))
@@ -252,7 +252,7 @@ def test_5_2_vote_request_is_resent_after_reconnect() -> None:
     assert [e.message for e in c.in_flight(RequestVote, to=2)] == [RequestVote(1, 1, 0, 0)]
 
 
-def test_5_2_a_cluster_of_one_elects_itself() -> None:
+def test_5_2_cluster_of_one_elects_itself() -> None:
     """Its own vote is a majority as soon as it is on disk."""
     c = Cluster(1)
     c.hold(1)
@@ -277,7 +277,7 @@ def test_5_2_votes_are_requested_after_own_vote_is_durable() -> None:
     assert len(c.in_flight(RequestVote)) == 2
 
 
-def test_5_2_a_candidates_own_vote_counts_once_durable() -> None:
+def test_5_2_candidates_own_vote_counts_once_durable() -> None:
     """The votes of one peer and of the candidate are a majority of three, but only when the candidate's own vote is on disk."""
     c = Cluster()
     c.hold(1)
@@ -292,7 +292,7 @@ def test_5_2_a_candidates_own_vote_counts_once_durable() -> None:
 # -- RequestVote RPC, receiver implementation
 
 
-def test_5_2_receiver_1_a_stale_term_gets_no_vote() -> None:
+def test_5_2_receiver_1_stale_term_gets_no_vote() -> None:
     """Reply false if term < currentTerm."""
     c = Cluster(hard_states={1: HardState(5)})
     assert sent(c.receive(1, 2, RequestVote(4, 2, 9, 4))) == [(2, VoteRejected(5, None))]
@@ -316,7 +316,7 @@ def test_5_2_receiver_2_one_vote_per_term() -> None:
     assert sent(c.receive(1, 3, RequestVote(2, 3, 0, 0))) == [(3, VoteAccepted(2, None))]
 
 
-def test_5_2_receiver_2_the_same_candidate_gets_the_same_vote_again() -> None:
+def test_5_2_receiver_2_same_candidate_gets_the_same_vote_again() -> None:
     """If votedFor is candidateId, the server repeats the lost response without another write."""
     c = Cluster()
     c.receive(1, 2, RequestVote(1, 2, 0, 0))
@@ -423,7 +423,7 @@ def test_5_2_new_leader_sends_initial_heartbeats() -> None:
     )
 
 
-def test_5_2_a_leader_repeats_heartbeats_during_idle_periods() -> None:
+def test_5_2_leader_repeats_heartbeats_during_idle_periods() -> None:
     """Figure 2, leaders, first rule: send a heartbeat to each follower at every interval, so that no election timer ends."""
     c = Cluster()
     c.elect(1)

@@ -30,7 +30,7 @@ def append(
 # -- AppendEntries RPC, receiver implementation
 
 
-def test_5_3_receiver_1_a_stale_term_is_refused() -> None:
+def test_5_3_receiver_1_stale_term_is_refused() -> None:
     """Reply false if term < currentTerm. The log does not change."""
     c = follower(1, 1)
     effects = c.receive(1, 2, append((2, 1), entry(3, 4), term=4))
@@ -54,7 +54,7 @@ def test_5_3_receiver_2_previous_term_mismatch_is_rejected() -> None:
     assert terms(c.log(1)) == [1, 2, 2, 2]
 
 
-def test_5_3_receiver_3_a_conflict_removes_the_entry_and_all_that_follow() -> None:
+def test_5_3_receiver_3_conflict_removes_the_entry_and_all_that_follow() -> None:
     """An existing entry has another term at the same index.
 
     It is removed with all entries that follow, and the new entry replaces it.
@@ -84,7 +84,7 @@ def test_5_3_receiver_4_new_entries_are_appended() -> None:
     assert terms(c.log(1)) == [1, 1, 4]
 
 
-def test_5_3_receiver_5_the_commit_index_follows_the_leaders() -> None:
+def test_5_3_receiver_5_commit_index_follows_the_leaders() -> None:
     """If leaderCommit > commitIndex, commitIndex = min(leaderCommit, index of the last new entry)."""
     c = follower(1)
     effects = c.receive(1, 2, append((1, 1), entry(2, 5), entry(3, 5), commit=2))
@@ -160,7 +160,7 @@ def test_5_3_ack_does_not_wait_for_unrelated_writes() -> None:
     assert [e.message for e in c.messages][1:] == [AppendAccepted(5, 2, 2, 1)]
 
 
-def test_5_3_a_heartbeat_of_a_new_term_is_answered_once_the_term_is_durable() -> None:
+def test_5_3_new_term_is_durable_before_heartbeat_response() -> None:
     """The entries are durable but the term is not, so the response waits."""
     c = follower(1, term=4)
     c.hold(1)
@@ -255,7 +255,7 @@ def test_5_3_conflict_with_committed_entry_is_an_error() -> None:
     assert terms(c.log(1)) == [1, 1, 1]
 
 
-def test_5_3_a_batch_of_an_unknown_kind_stops_the_node() -> None:
+def test_5_3_batch_of_an_unknown_kind_stops_the_node() -> None:
     """The batch comes from a newer version. A node that skipped it would diverge from the others."""
     c = follower(1)
     with pytest.raises(ConfigurationError, match="upgrade"):
@@ -271,7 +271,7 @@ def test_5_3_invalid_configuration_is_an_error() -> None:
     assert terms(c.log(1)) == [1]
 
 
-def test_5_3_an_acknowledgement_beyond_the_leaders_log_is_an_error() -> None:
+def test_5_3_acknowledgement_beyond_the_leaders_log_is_an_error() -> None:
     """A correct follower holds no more entries of this term than the leader has sent."""
     c = Cluster(is_founded=True)
     c.elect(1)
@@ -283,7 +283,7 @@ def test_5_3_an_acknowledgement_beyond_the_leaders_log_is_an_error() -> None:
 # -- leaders
 
 
-def test_5_3_a_leader_appends_sends_and_writes_at_once() -> None:
+def test_5_3_leader_appends_sends_and_writes_at_once() -> None:
     """Figure 2, leaders, second rule. The followers write at the same time as the leader (thesis 10.2.1)."""
     c = Cluster(is_founded=True)
     c.elect(1)
@@ -483,7 +483,7 @@ def test_5_3_figure_7_logs_converge(name: str) -> None:
     c.check_logs()
 
 
-def test_5_3_a_batch_is_never_split_merged_or_cut() -> None:
+def test_5_3_batch_is_never_split_merged_or_cut() -> None:
     """Requests have 1, 5 and 3 entries, with conflicts between them.
 
     The batches on all disks are identical to the leader's, byte for byte.

@@ -33,9 +33,7 @@ from .cluster import Cluster, Envelope, entry, sent, terms
         ((0, 0), False),  # an empty log
     ],
 )
-def test_5_4_1_a_vote_goes_only_to_a_log_at_least_as_up_to_date(
-    candidate_log: tuple[int, int], granted: bool
-) -> None:
+def test_5_4_1_vote_requires_up_to_date_log(candidate_log: tuple[int, int], granted: bool) -> None:
     """The voter's last entry is (3, 4).
 
     The log with the later term is newer. If the terms are equal, the longer log is newer (RequestVote, receiver 2).
@@ -153,7 +151,7 @@ def test_older_term_majority() -> None:
     assert c.found(1, fx.Apply) == [fx.Apply(3)]
 
 
-def test_5_4_2_a_leader_commits_once_its_term_is_on_a_majority() -> None:
+def test_5_4_2_leader_commits_once_its_term_is_on_a_majority() -> None:
     """Figure 2, leaders, fourth rule: N > commitIndex, a majority of matchIndex[i] >= N, log[N].term == currentTerm."""
     c = Cluster(5, is_founded=True)
     c.elect(1)
@@ -166,7 +164,7 @@ def test_5_4_2_a_leader_commits_once_its_term_is_on_a_majority() -> None:
     assert c.nodes[1].commit_index == 2
 
 
-def test_5_4_2_a_new_leader_appends_an_entry_of_its_term_at_once() -> None:
+def test_5_4_2_new_leader_appends_an_entry_of_its_term_immediately() -> None:
     """Section 8: the leader appends a no-op. Otherwise it could not commit earlier entries until a request arrives."""
     c = Cluster(logs={id: [1, 2] for id in (1, 2, 3)})
     c.elect(1)

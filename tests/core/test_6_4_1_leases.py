@@ -96,7 +96,7 @@ def votes(c: Cluster, id: int, candidate: int, *, consent_of: int | None = None)
 # -- reading
 
 
-def test_6_4_1_a_leader_with_a_lease_reads_at_once() -> None:
+def test_6_4_1_leader_with_a_lease_reads_immediately() -> None:
     """The leader sends no message, and the read index is its commit index."""
     c = elected_cluster()
     c.propose(1, b"x")
@@ -191,7 +191,7 @@ def test_6_4_1_no_lease_before_an_entry_of_the_term_is_committed() -> None:
     assert reads_locally(c, 2)
 
 
-def test_6_4_1_a_leader_that_was_replaced_has_no_lease() -> None:
+def test_6_4_1_leader_that_was_replaced_has_no_lease() -> None:
     """The leader is disconnected.
 
     The others wait for the end of the lease, then elect a new leader without the old one's knowledge.
@@ -390,7 +390,7 @@ def test_6_4_1_shorter_lease_applies_once_appended() -> None:
     assert beat_2.lease_ns == 100 * MS
 
 
-def test_6_4_1_a_voter_keeps_the_longer_lease_that_it_granted() -> None:
+def test_6_4_1_voter_keeps_the_longer_lease_that_it_granted() -> None:
     c = elected_cluster()
     until = c.now + LEASE_MS * MS
     set_lease(c, 100)
@@ -447,7 +447,7 @@ def test_6_4_1_invalid_lease_is_refused(change: Change, why: str) -> None:
     assert refusals(c) == [why]
 
 
-def test_6_4_1_disabling_disabled_leases() -> None:
+def test_6_4_1_disabling_leases_twice_is_refused() -> None:
     c = elected_cluster()
     set_lease(c, 0)
     c.deliver()

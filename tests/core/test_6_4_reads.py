@@ -129,7 +129,7 @@ def test_6_4_reads_that_arrive_during_a_round_share_the_next() -> None:
     assert c.leader(1).round == before + 2
 
 
-def test_6_4_a_lost_round_is_confirmed_by_a_later_heartbeat() -> None:
+def test_6_4_lost_round_is_confirmed_by_a_later_heartbeat() -> None:
     """The messages of the round are lost. The responses to the next regular heartbeat confirm the read."""
     c = elected_cluster()
     key = c.read(1)
@@ -138,7 +138,7 @@ def test_6_4_a_lost_round_is_confirmed_by_a_later_heartbeat() -> None:
     assert [ready.key for ready in c.found(1, fx.ReadReady)] == [key]
 
 
-def test_6_4_a_cluster_of_one_answers_at_once() -> None:
+def test_6_4_cluster_of_one_answers_immediately() -> None:
     """The leader alone is a majority."""
     c = elected_cluster(1)
     key = c.read(1)
@@ -169,7 +169,7 @@ def test_6_4_pending_reads_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [ready.key for ready in c.found(1, fx.ReadReady)] == keys[:3]
 
 
-def test_6_4_a_read_costs_no_write() -> None:
+def test_6_4_read_costs_no_write() -> None:
     """This applies to the leader and to the followers."""
     c = elected_cluster()
     c.propose(1, b"x")

@@ -99,7 +99,7 @@ def test_6_new_voter_catches_up_before_joint_consensus() -> None:
     assert all(step.version == 1 for step in steps(c))
 
 
-def test_6_a_learner_gets_the_log_and_has_no_vote() -> None:
+def test_6_learner_gets_the_log_and_has_no_vote() -> None:
     """It takes one entry and no joint consensus.
 
     The learner's acknowledgement does not count, so without a majority of voters nothing commits.
@@ -156,7 +156,7 @@ def test_6_joining_server_never_campaigns() -> None:
     assert c.nodes[4].current_term == 0
 
 
-def test_6_a_learner_is_promoted() -> None:
+def test_6_learner_is_promoted() -> None:
     """The learner has already caught up, so the leader waits for no round."""
     c = elected_cluster(joiners=1)
     ask(c, [wanted(4, voter=False)])
@@ -338,7 +338,7 @@ def test_new_voter_counts_only_after_handshake() -> None:
 # -- removing
 
 
-def test_6_a_voter_is_removed_and_knows_it() -> None:
+def test_6_removed_voter_learns_of_removal() -> None:
     """The removed voter learns of the commit and starts no more elections. The other servers close their links to it."""
     c = elected_cluster()
     ask(c, remove=[3])
@@ -436,7 +436,7 @@ def test_6_isolated_removed_leader_steps_down_immediately() -> None:
     assert isinstance(c.nodes[1].role, Follower)
 
 
-def test_6_a_removed_server_may_be_added_again() -> None:
+def test_6_removed_server_may_be_added_again() -> None:
     """Its log continues where it ended."""
     c = elected_cluster()
     ask(c, remove=[3])
@@ -450,7 +450,7 @@ def test_6_a_removed_server_may_be_added_again() -> None:
     assert c.nodes[1].configuration.removed == ()
 
 
-def test_6_a_learner_is_removed_in_one_step() -> None:
+def test_6_learner_is_removed_in_one_step() -> None:
     """The set of voters does not change, so no joint consensus is needed."""
     c = elected_cluster(joiners=1)
     ask(c, [wanted(4, voter=False)])
@@ -466,7 +466,7 @@ def test_6_a_learner_is_removed_in_one_step() -> None:
 # -- both at once
 
 
-def test_6_a_dead_member_is_replaced_in_one_step() -> None:
+def test_6_dead_member_is_replaced_in_one_step() -> None:
     """The new member catches up first. Then one joint consensus replaces the dead member."""
     c = elected_cluster(joiners=1)
     c.crash(3)
@@ -526,7 +526,7 @@ def test_6_in_joint_consensus_neither_majority_decides_alone(group: set[int]) ->
     settled(c, {1, 4, 5}, (1, 4, 5))
 
 
-def test_6_a_candidate_needs_both_majorities() -> None:
+def test_6_candidate_needs_both_majorities() -> None:
     """A follower that holds the uncommitted joint configuration uses it immediately."""
     c = elected_cluster(joiners=2)
     ask(c, [wanted(4), wanted(5)], [2, 3])
@@ -690,7 +690,7 @@ def test_removing_joining_node_cancels_change(replaced: list[int]) -> None:
     settled(c, {1, 2, 3, 5}, (1, 2, 3, 5))
 
 
-def test_a_change_is_cancelled_at_the_next_leader_too() -> None:
+def test_new_leader_can_cancel_change() -> None:
     c = elected_cluster(joiners=1)
     c.crash(4)
     ask(c, [wanted(4)])
@@ -704,7 +704,7 @@ def test_a_change_is_cancelled_at_the_next_leader_too() -> None:
     assert c.nodes[leader].configuration.member(4) is None
 
 
-def test_a_cancellation_waits_for_the_step_before_it() -> None:
+def test_cancellation_waits_for_the_step_before_it() -> None:
     """The log contains at most one uncommitted configuration. The client should retry soon."""
     c = elected_cluster(joiners=1)
     ask(c, [wanted(4)])
@@ -838,7 +838,7 @@ def test_timed_out_change_can_be_retried() -> None:
     settled(c, {1, 3}, (1, 3))
 
 
-def test_an_acknowledgement_of_an_earlier_term_ends_no_round() -> None:
+def test_stale_ack_does_not_finish_round() -> None:
     """A delayed acknowledgement proves nothing about the entries that this leader has sent."""
     c = elected_cluster(joiners=1)
     behind(c, 4)
@@ -893,7 +893,7 @@ def test_6_removed_leader_steps_down_after_aborted_transfer() -> None:
     assert c.found(1, fx.TransferRefused)
 
 
-def test_4_2_2_a_leader_that_removed_itself_is_needed_until_that_is_committed() -> None:
+def test_4_2_2_removed_leader_is_needed_until_commit() -> None:
     """Only the old leader holds the last configuration. The other servers lack it and cannot be elected without its vote."""
     c = elected_cluster(size=2)
     ask(c, remove=[1])

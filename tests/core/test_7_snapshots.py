@@ -286,7 +286,7 @@ def test_7_snapshot_is_offered_once_despite_appends(
     assert c.nodes[3].commit_index == c.nodes[1].commit_index
 
 
-def test_7_the_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
+def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
     """The follower needs the entries after the snapshot next (consul#9609, etcd#2698).
 
     They are kept as long as it requests pieces of the snapshot.
@@ -309,12 +309,12 @@ def test_7_the_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
     assert c.nodes[1].offered == set()
 
 
-def test_7_a_follower_that_verifies_a_file_asks_for_no_bytes() -> None:
+def test_7_follower_that_verifies_a_file_asks_for_no_bytes() -> None:
     c = left_behind()
     assert c.step(1, ev.ChunkAsked(3, RequestChunk(1, Snapshot(5, 1, 10, b"d"), 0, 0))) == []
 
 
-def test_7_a_probe_before_the_log_becomes_an_offer() -> None:
+def test_7_probe_before_the_log_becomes_an_offer() -> None:
     """The leader compacted the entry while it waited for the response to the probe."""
     c = cluster()
     for _ in range(2):
@@ -372,7 +372,7 @@ def test_7_already_committed_snapshot_is_acknowledged() -> None:
     assert c.nodes[2].commit_index == index
 
 
-def test_7_an_offer_of_an_earlier_term_is_refused() -> None:
+def test_7_offer_of_an_earlier_term_is_refused() -> None:
     """Every request of a leader with an old term is refused (Figure 13, receiver, 1)."""
     c = cluster()
     term = c.nodes[2].current_term
@@ -401,7 +401,7 @@ def test_7_offer_from_invalid_leader_is_an_error() -> None:
         c.receive(1, 3, InstallSnapshot(term, 3, Snapshot(9, term, 10, b"d")))
 
 
-def test_7_an_older_snapshot_removes_nothing() -> None:
+def test_7_older_snapshot_removes_nothing() -> None:
     """Entries arrived while the snapshot was transferred (redisraft#43, rqlite#2747)."""
     c = left_behind()
     c.deliver()
@@ -551,7 +551,7 @@ def test_7_rejection_hint_below_log_start() -> None:
     assert [type(message) for _, message in sent(effects)] == [InstallSnapshot]
 
 
-def test_7_entries_that_were_compacted_while_they_were_read_are_not_sent() -> None:
+def test_7_entries_compacted_during_read_are_not_sent() -> None:
     """The term of the previous entry is no longer known, so the follower gets a snapshot."""
     c = left_behind()
     c.drop()

@@ -18,7 +18,7 @@ def test_9_6_pre_vote_does_not_increment_term() -> None:
     assert c.nodes[1].hard_state == HardState(3)
 
 
-def test_9_6_a_majority_of_pre_votes_begins_the_election() -> None:
+def test_9_6_majority_of_pre_votes_begins_the_election() -> None:
     """Its own pre-vote and one of two peers are enough. In a cluster of five, two pre-votes of the same peer are not."""
     c = Cluster(5)
     c.tick(1)
@@ -69,7 +69,7 @@ def test_9_6_pre_vote_is_refused_for_stale_term() -> None:
     assert sent(c.receive(1, 2, RequestPreVote(7, 2, 0, 0))) == [(2, PreVoteRejected(7, None, 7))]
 
 
-def test_9_6_a_pre_vote_is_refused_while_a_leader_is_heard() -> None:
+def test_9_6_pre_vote_is_refused_while_leader_is_active() -> None:
     """The leader and its followers refuse.
 
     They grant the pre-vote when the leader has been silent for the minimum election timeout.
@@ -108,7 +108,7 @@ def test_9_6_rejoining_server_does_not_disrupt() -> None:
     assert (c.leaders(), {node.current_term for node in c.nodes.values()}) == ([1], {1})
 
 
-def test_9_6_a_pre_candidate_that_hears_a_leader_follows_it() -> None:
+def test_9_6_pre_candidate_follows_active_leader() -> None:
     """The leader of the same term sends messages again."""
     c = Cluster()
     c.elect(1)

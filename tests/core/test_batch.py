@@ -48,7 +48,7 @@ def golden() -> Batch:
     )
 
 
-def test_the_layout_is_fixed() -> None:
+def test_layout_is_fixed() -> None:
     """The expected bytes are those of version 1. Every release that writes version 1 can read the same logs."""
     assert HEADER_BYTES == 64
     assert golden().data.hex() == GOLDEN.hex()
@@ -177,7 +177,7 @@ def test_payload_subrange_is_extracted(payloads: list[bytes], start: int, end: i
     assert [bytes(payload) for payload in made.payloads_between(start, end)] == wanted
 
 
-def test_a_batch_too_short_for_its_lengths_has_no_payloads() -> None:
+def test_batch_too_short_for_its_lengths_has_no_payloads() -> None:
     made = Batch.build(Kind.ENTRIES, 1, 1, 3, b"\1\0\0\0")
     with pytest.raises(ProtocolError, match="cannot hold 3 entries"):
         made.payloads_between(2, 2)

@@ -54,7 +54,7 @@ def test_leader_response_commits_whole_batch() -> None:
     assert commit_index(c) == 4
 
 
-def test_an_answer_about_a_committed_entry_changes_nothing() -> None:
+def test_answer_about_a_committed_entry_changes_nothing() -> None:
     c = follower()
     c.step(1, ev.CommitLearned(2, 5, 1))
     assert c.step(1, ev.CommitLearned(2, 5, 1)) == []

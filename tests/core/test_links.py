@@ -32,7 +32,7 @@ def elected_cluster() -> Cluster:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_dead_leader_is_replaced_in_milliseconds(seed: int) -> None:
+def test_dead_leader_is_replaced_in_milliseconds(seed: int) -> None:
     """The kernel resets the connections of a killed process, so the followers do not wait for an election timeout."""
     c = Cluster(5, seed=seed)
     c.elect(1)
@@ -151,7 +151,7 @@ def test_higher_term_rejection_is_retried_early() -> None:
     assert [m for _, m in sent(c.tick(2))] == [RequestPreVote(6, 2, 1, 1)] * 2
 
 
-def test_a_split_vote_is_retried_soon() -> None:
+def test_split_vote_is_retried_soon() -> None:
     """Both remaining servers start at the same time and refuse each other. Another round of pre-votes follows within 60 ms."""
     c = Cluster(is_founded=True)
     c.tick(2)
@@ -229,7 +229,7 @@ def test_starting_server_campaigns_on_reaching_majority() -> None:
     assert c.nodes[1].deadline() - c.now <= DELAY_NS
 
 
-def test_a_cluster_that_starts_has_a_leader_in_milliseconds() -> None:
+def test_cluster_that_starts_has_a_leader_in_milliseconds() -> None:
     """All servers start at the same time, as after a power failure. A leader is elected within a tenth of an election timeout."""
     for size in (1, 2, 3, 5):
         for seed in range(20):

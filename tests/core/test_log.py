@@ -72,7 +72,7 @@ def test_terms_are_found_by_index(terms: list[int]) -> None:
 
 
 @given(ascending, st.integers(0, 14), st.integers(0, 7))
-def test_the_last_entry_at_or_before_an_index_and_a_term(terms: list[int], index: int, term: int) -> None:
+def test_last_entry_at_or_before_an_index_and_a_term(terms: list[int], index: int, term: int) -> None:
     """The result is compared with a search through all entries."""
     best = max([i for i in range(1, len(terms) + 1) if i <= index and terms[i - 1] <= term], default=0)
     expected = (best, terms[best - 1] if best else 0)
@@ -145,7 +145,7 @@ def test_unsynced_batches_stay_in_memory(monkeypatch: pytest.MonkeyPatch) -> Non
     assert log.batches_from(6, 1) == [entry(6, 1)]
 
 
-def test_the_tail_that_was_recovered_may_be_short() -> None:
+def test_tail_that_was_recovered_may_be_short() -> None:
     """The store decides how many batches it returns. The log knows all terms anyway."""
     log = log_of(entries(1, 1, 2, 2, 3), tail=2)
     assert log.batches_from(3, 1_000) is None

@@ -99,7 +99,7 @@ def test_appends_are_pipelined() -> None:
     assert [m.prev_log_index for m in data(c, 2)] == list(range(1, 11))
 
 
-def test_the_window_closes_and_opens(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_window_closes_and_opens(monkeypatch: pytest.MonkeyPatch) -> None:
     """The window is three messages. Each response lets the leader send all waiting entries in one message."""
     monkeypatch.setattr(progress_module, "IN_FLIGHT_MESSAGES_MAX", 3)
     c = elected_cluster()

@@ -32,7 +32,7 @@ def agree(voters: frozenset[int], agreeing: set[int]) -> bool:
 
 
 @given(sets, st.sets(st.sampled_from(IDS)))
-def test_a_quorum_is_more_than_half(voters: frozenset[int], agreeing: set[int]) -> None:
+def test_quorum_is_more_than_half(voters: frozenset[int], agreeing: set[int]) -> None:
     """There is one set of voters. Other servers that agree do not count."""
     assert has_quorum(configuration(voters), agreeing.__contains__) == agree(voters, agreeing)
 
@@ -47,7 +47,7 @@ def test_joint_quorum_needs_both_majorities(
 
 
 @given(sets, st.one_of(st.just(frozenset[int]()), sets), indexes)
-def test_the_committed_index_is_the_highest_that_a_quorum_holds(
+def test_committed_index_is_the_highest_that_a_quorum_holds(
     voters: frozenset[int], voters_old: frozenset[int], match_index: dict[int, int]
 ) -> None:
     """It is the highest N for which a quorum has match_index >= N. A missing server counts as 0."""
@@ -85,7 +85,7 @@ def test_quorums_intersect(voters: frozenset[int], voters_old: frozenset[int]) -
         ((1, 2), frozenset({1}), frozenset({3})),
     ],
 )
-def test_a_configuration_holds_its_voters(
+def test_configuration_holds_its_voters(
     members: tuple[int, ...], voters: frozenset[int], voters_old: frozenset[int]
 ) -> None:
     """The members are distinct, there is at least one voter, and every voter is a member."""

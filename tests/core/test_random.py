@@ -48,7 +48,7 @@ def test_all_properties_hold_in_random_runs_within_narrow_limits(
 # -- determinism
 
 
-def test_the_same_seed_gives_the_same_effects() -> None:
+def test_same_seed_gives_the_same_effects() -> None:
     """The test compares every effect and the bytes of every batch of two runs in this process."""
     for seed in range(by_level(quick=2, ci=5)):
         assert digest(seed) == digest(seed)
@@ -56,7 +56,7 @@ def test_the_same_seed_gives_the_same_effects() -> None:
 
 
 @pytest.mark.ci
-def test_the_same_seed_gives_the_same_effects_under_another_hash_seed() -> None:
+def test_same_seed_gives_the_same_effects_under_another_hash_seed() -> None:
     """The runs are in other processes, in which sets and dictionaries of strings have other orders."""
     for seed, hash_seed in (3, "1"), (3, "4711"), (8, "0"):
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": f"{ROOT}:{ROOT / 'src'}"}

@@ -30,7 +30,7 @@ def test_leader_sends_lost_entries_again(lost, later):
     assert c.found(1, fx.RolledBack) == [fx.RolledBack(2, acknowledged)]
 
 
-def test_late_rejections_are_no_rollback():
+def test_late_rejections_do_not_count_as_rollback():
     c = Cluster(3)
     c.elect(1)
     c.propose(1, b"entry")

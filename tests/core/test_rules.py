@@ -33,7 +33,7 @@ def elected_cluster(rules: dict[int, int]) -> Cluster:
     return c
 
 
-def test_a_new_cluster_begins_with_the_rules_that_its_members_know() -> None:
+def test_new_cluster_starts_with_supported_rules() -> None:
     assert {batch.rules for batch in elected_cluster({1: 1, 2: 1, 3: 1}).log(1)} == {1}
     assert {batch.rules for batch in elected_cluster({1: 1, 2: 1, 3: 0}).log(1)} == {0}
 
@@ -58,7 +58,7 @@ def test_rules_stay_while_a_member_is_down() -> None:
     assert rules_of_the_next_entry(c) == 1
 
 
-def test_a_member_that_is_down_is_not_expected_to_know_later_rules() -> None:
+def test_down_member_is_not_assumed_to_support_later_rules() -> None:
     c = elected_cluster({1: 0, 2: 0, 3: 0})
     c.crash(3)
     restarted(c, 1, rules=1)
@@ -74,7 +74,7 @@ def test_member_downgrade_lowers_rules() -> None:
     assert rules_of_the_next_entry(c) == 1
 
 
-def test_a_learner_must_know_the_rules() -> None:
+def test_learner_must_support_the_rules() -> None:
     c = Cluster(3, joiners=1, rules={1: 1, 2: 1, 3: 1})
     c.elect(1)
     ask(c, [wanted(4, voter=False)])

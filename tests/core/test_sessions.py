@@ -103,7 +103,7 @@ def test_session_table_survives_leader_change() -> None:
     assert c.propose(leader, b"x", session=7, sequence=1, key=("k", 1)) == [fx.Append(("k", 1), 2, 2, 1)]
 
 
-def test_the_table_is_rolled_back_with_the_log() -> None:
+def test_table_is_rolled_back_with_the_log() -> None:
     """The entry was truncated before it was committed. The leader appends the retry once."""
     c = elected_cluster()
     c.propose(1, b"x", session=7, sequence=1)
@@ -181,7 +181,7 @@ def test_newer_session_replaces_older() -> None:
     assert c.payloads(1)[-3:] == [b"o", b"y", b"p"]
 
 
-def test_a_forgotten_session_cannot_be_opened_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_forgotten_session_cannot_be_opened_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """The table remembers three sessions. The fourth replaces the one with the oldest last append.
 
     A duplicate of its first request is refused, because its entry is in the log. A new session that was opened later is
@@ -249,7 +249,7 @@ def test_mismatch_is_reported_only_when_confirmed() -> None:
     assert c.payloads(1) == [b"x"]
 
 
-def test_a_mismatch_with_a_committed_entry_still_waits_for_leadership() -> None:
+def test_mismatch_with_a_committed_entry_still_waits_for_leadership() -> None:
     """Another leader may have appended entries since then. A disconnected leader must not report the last entry."""
     c = elected_cluster()
     c.propose(1, b"x")
@@ -290,7 +290,7 @@ def test_uncommitted_mismatch_returns_not_leader() -> None:
     assert c.found(1, Refused) == [Refused(("k", 1), "not_leader")]
 
 
-def test_a_failed_condition_leaves_the_sequence_number_free() -> None:
+def test_failed_condition_leaves_the_sequence_number_free() -> None:
     """Nothing was appended, so the next request uses the same number."""
     c = elected_cluster()
     c.propose(1, b"x", session=7, sequence=1)

@@ -11,7 +11,7 @@ from totora.errors import Compacted
 DECEMBER_2027_NS = 1_827_619_200_000_000_000
 
 
-def test_a_log_continues_far_beyond_its_end() -> None:
+def test_log_can_skip_indexes() -> None:
     """The distance depends on the time, which is later in each restored cluster. If the clock is wrong, the distance is fixed."""
     assert (
         resume_index(100, DECEMBER_2027_NS) > resume_index(100, DECEMBER_2027_NS - 1_000_000_000) > 100 + FAR

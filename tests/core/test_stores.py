@@ -91,7 +91,7 @@ def test_late_store_id_is_recorded_after_first_commit() -> None:
     assert len(configurations(c.log(1))) == len(configurations(c.log(3))) == 2
 
 
-def test_a_configuration_waits_until_the_one_before_is_committed() -> None:
+def test_configuration_waits_until_the_one_before_is_committed() -> None:
     """The leader connects to two directories while no entry commits. It appends one configuration at a time."""
     c = Cluster(5, absent={4, 5})
     c.elect(1)
@@ -110,7 +110,7 @@ def test_a_configuration_waits_until_the_one_before_is_committed() -> None:
     assert [m.store_id for m in c.nodes[1].configuration.members] == [store_id(id) for id in range(1, 6)]
 
 
-def test_a_new_leader_records_nothing_before_its_first_entry_is_committed() -> None:
+def test_store_ids_wait_for_first_commit_of_term() -> None:
     """The leader records a new directory after its no-op is committed, not before (raft-dev, 2015)."""
     c = Cluster(5, absent={5})
     c.elect(1)

@@ -37,7 +37,7 @@ def test_deadline_is_heartbeat_or_election_timeout() -> None:
     assert c.nodes[1].deadline() == c.now + SETTINGS.heartbeat_ns
 
 
-def test_a_tick_always_moves_the_deadline() -> None:
+def test_tick_always_moves_the_deadline() -> None:
     """The test uses a cluster without responses and one that works.
 
     A Tick at the deadline never causes the same deadline again.

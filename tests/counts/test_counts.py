@@ -45,7 +45,7 @@ def test_system_calls(counted: tuple[int, Count]) -> None:
     assert found.sends <= 4 * found.batches + 4
 
 
-def test_an_entry_is_encoded_once_and_joined_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_entry_is_encoded_once_and_joined_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader's disk and both its followers get the very bytes that were joined once, not copies of them."""
     encoded: list[object] = []
     seen: dict[str, list[bytes]] = {"disk": [], "network": []}

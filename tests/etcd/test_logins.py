@@ -104,7 +104,7 @@ def test_passwords_are_not_stored(tmp_path: Path) -> None:
     assert b"secret" not in stored
 
 
-def test_a_certificate_names_the_user(tmp_path: Path) -> None:
+def test_certificate_names_the_user(tmp_path: Path) -> None:
     async def scenario() -> None:
         authority = Authority(tmp_path / "ca")
         server, _ = authority.contexts("127.0.0.1")

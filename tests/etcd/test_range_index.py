@@ -14,7 +14,7 @@ KEYS = [b"", *(bytes((first, second)) for first in b"abc" for second in b"\0xy\x
 
 @pytest.mark.parametrize("entries_max", [20, range_index.ENTRIES_MAX])
 @pytest.mark.parametrize("seed", range(20))
-def test_a_key_has_the_items_whose_ranges_contain_it(
+def test_key_has_the_items_whose_ranges_contain_it(
     seed: int, entries_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(range_index, "ENTRIES_MAX", entries_max)

@@ -174,7 +174,7 @@ def test_larger_requests_are_refused() -> None:
         ("/v2/keys", {}, 404),
     ],
 )
-def test_the_gateway_refuses_bad_requests(path: str, body: object, status: int) -> None:
+def test_gateway_refuses_bad_requests(path: str, body: object, status: int) -> None:
     async def scenario() -> None:
         async with serving() as [member]:
             found, answer = await ask(member.address, path, body)
@@ -200,7 +200,7 @@ def test_full_store_rejects_writes() -> None:
     run(scenario())
 
 
-def test_a_warning_comes_before_the_store_is_full(caplog: pytest.LogCaptureFixture) -> None:
+def test_warning_comes_before_the_store_is_full(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         async with serving(quota_bytes=1_000) as [member]:
             for number in range(9):
@@ -334,7 +334,7 @@ def test_health_needs_a_majority() -> None:
     run(scenario())
 
 
-def test_a_client_cannot_serve() -> None:
+def test_client_cannot_serve() -> None:
     async def scenario() -> None:
         async with serving() as [member]:
             nodes = {1: member.node.address}

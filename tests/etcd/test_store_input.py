@@ -128,7 +128,7 @@ def test_unknown_comparisons(store: Store) -> None:
         assert (answer.body == b"\x10\x01") is succeeds
 
 
-def test_a_query_cannot_change_keys(store: Store) -> None:
+def test_query_cannot_change_keys(store: Store) -> None:
     before = state(store)
     assert ask(store, "txn_reads", txn(nested([], [sets(b"a")]))).code == Code.INTERNAL
     assert ask(store, "txn_reads", txn(nested([READ], []))).code == 0

@@ -190,7 +190,7 @@ def test_sorted_page_is_a_part_of_the_range(monkeypatch):
             assert (page.kvs, page.more, page.count) == (expected[:limit], len(whole) > limit, len(whole))
 
 
-def test_compacted_space_is_free_at_once():
+def test_compacted_space_is_free_immediately():
     store, quota_bytes = Store(), 100_000
     small, large = (
         with_limits(encode(kv.PutRequest(key=b"a", value=bytes(size))), 0, quota_bytes)

@@ -13,7 +13,7 @@ KEYS, VALUE_BYTES = 20_000, 1_024
 
 
 @pytest.mark.ci
-def test_a_store_needs_at_most_twice_the_size_of_its_keys_and_values() -> None:
+def test_store_needs_at_most_twice_the_size_of_its_keys_and_values() -> None:
     tracemalloc.start()
     try:
         store = Store()

@@ -160,7 +160,7 @@ def test_refused_changes(store: Store, method: str, request_: Message, code: int
     assert state(store) == before
 
 
-def test_a_password_never_reaches_the_state(store: Store) -> None:
+def test_password_never_reaches_the_state(store: Store) -> None:
     before = state(store)
     for method, request in [
         ("user_add", auth.UserAddRequest("bob", "secret")),
@@ -241,7 +241,7 @@ def test_password_change_invalidates_login(store: Store) -> None:
     assert store.login.direct("ann").password is None
 
 
-def test_a_lease_protects_the_keys_of_others(store: Store) -> None:
+def test_lease_protects_the_keys_of_others(store: Store) -> None:
     """A user who may not change all keys of a lease can neither end it, renew it, nor add keys to it."""
     as_ann: list[tuple[str, Any]] = [
         ("revoke", kv.LeaseRevokeRequest(1)),
@@ -310,7 +310,7 @@ def test_entries_with_rules_3_keep_their_effect(store):
     assert store.rights.users == users
 
 
-def test_a_large_request_of_a_user(store: Store) -> None:
+def test_large_request_of_a_user(store: Store) -> None:
     data = encode(kv.PutRequest(b"b", bytes(100)))
     store.stage.direct(5, data[:60])
     assert store.as_user.direct("ann", 0, "put", data[60:], 5).code == 0

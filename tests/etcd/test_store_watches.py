@@ -46,7 +46,7 @@ def test_events_are_ordered_and_have_previous_values() -> None:
     assert not store.events(99)
 
 
-def test_a_watch_can_begin_at_the_compacted_revision() -> None:
+def test_watch_can_begin_at_the_compacted_revision() -> None:
     """The version before it is compacted, so the event does not contain it, whether or not it is still in memory."""
     store = Store()
     for number in range(20):
@@ -76,7 +76,7 @@ def test_listeners_are_called_after_changes() -> None:
     assert len(seen) == 4
 
 
-def test_watches_never_see_the_empty_state_before_a_snapshot_is_restored() -> None:
+def test_watches_never_see_empty_state_during_restore() -> None:
     """A running node resets the state first, in another thread than the watches."""
     store, other, seen = Store(), Store(), list[int]()
     for number in range(9):
@@ -90,7 +90,7 @@ def test_watches_never_see_the_empty_state_before_a_snapshot_is_restored() -> No
     assert events(other, 2) == events(store, 2)
 
 
-def test_a_python_watch_needs_little_more_memory_than_its_answer() -> None:
+def test_python_watch_needs_little_more_memory_than_its_answer() -> None:
     store = Store()
     for number in range(2_000):
         put(store, b"%d" % number, b"")

@@ -71,7 +71,7 @@ def test_changes_arrive_when_they_happen() -> None:
     run(scenario())
 
 
-def test_a_watch_can_begin_in_the_past_and_in_the_future() -> None:
+def test_watch_can_begin_in_the_past_and_in_the_future() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
             for count in range(1_500):
@@ -93,7 +93,7 @@ def test_a_watch_can_begin_in_the_past_and_in_the_future() -> None:
     run(scenario())
 
 
-def test_a_watch_of_compacted_changes_is_cancelled() -> None:
+def test_watch_of_compacted_changes_is_cancelled() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
             for _ in range(5):
@@ -109,7 +109,7 @@ def test_a_watch_of_compacted_changes_is_cancelled() -> None:
     run(scenario())
 
 
-def test_a_second_watch_with_the_same_id_is_refused() -> None:
+def test_second_watch_with_the_same_id_is_refused() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
             assert (await create(stream, watch_id=7)).watch_id == 7
@@ -167,7 +167,7 @@ def test_watches_without_changes_report_their_progress(monkeypatch: pytest.Monke
     run(scenario())
 
 
-def test_a_large_revision_arrives_in_fragments() -> None:
+def test_large_revision_arrives_in_fragments() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:
             for key in b"abc":
@@ -182,7 +182,7 @@ def test_a_large_revision_arrives_in_fragments() -> None:
 
 
 @pytest.mark.parametrize("fragment", [False, True])
-def test_a_revision_larger_than_the_buffer_cancels_the_watch(fragment, monkeypatch) -> None:
+def test_revision_larger_than_the_buffer_cancels_the_watch(fragment, monkeypatch) -> None:
     monkeypatch.setattr(services, "BUFFER_BYTES", 2 << 20)
 
     async def scenario() -> None:
@@ -275,7 +275,7 @@ def test_python_watches_changes() -> None:
     run(scenario())
 
 
-def test_a_stream_that_needs_a_leader_ends_without_one() -> None:
+def test_stream_that_needs_a_leader_ends_without_one() -> None:
     async def scenario() -> None:
         async with serving(3) as members:
             first, *others = members

@@ -55,7 +55,7 @@ def asked(port: int, path: str, method: str = "GET") -> Any:
         return None
 
 
-def test_a_service_keeps_its_stock_when_one_of_three_is_killed(tmp_path: Path) -> None:
+def test_service_keeps_its_stock_when_one_of_three_is_killed(tmp_path: Path) -> None:
     nodes, services = free_addresses(3), free_addresses(3)
     node_list = ",".join(f"{id}={host}:{port}" for id, (host, port) in nodes.items())
     with ExitStack() as stack:
@@ -138,5 +138,5 @@ def test_jobs_are_done_though_a_worker_is_killed(tmp_path: Path) -> None:
         eventually_in_thread("all jobs are done", done)
 
 
-def test_the_notebook_runs() -> None:
+def test_notebook_runs() -> None:
     assert "{1: 4, 2: 4, 3: 4} now" in printed("examples.notebook")

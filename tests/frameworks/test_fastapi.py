@@ -9,9 +9,7 @@ import pytest
 from support.ports import free_addresses
 
 
-def test_an_application_starts_again_in_the_next_test(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_application_starts_again_in_the_next_test(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its objects are those of the module; each test begins with an empty state if it has a directory of its own."""
     from fastapi.testclient import TestClient  # Here, because it takes each run of any test almost a second.
 
@@ -28,9 +26,7 @@ def test_an_application_starts_again_in_the_next_test(
 
 
 @pytest.mark.ci
-def test_without_a_majority_clients_learn_that_a_request_had_no_effect(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_no_quorum_reports_request_had_no_effect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The request waits for its whole timeout."""
     from fastapi.testclient import TestClient
 

@@ -25,7 +25,7 @@ FIELDS: Final = st.lists(
 
 @AT_ANY_SPEED
 @given(requests=st.lists(st.tuples(FIELDS, st.sampled_from([None, 0, 100, 4_096])), max_size=12))
-def test_a_reader_follows_the_table_of_the_client(
+def test_reader_follows_the_table_of_the_client(
     requests: list[tuple[list[tuple[str, str, bool]], int | None]],
 ) -> None:
     encoder, reader = Encoder(), HeaderReader()
@@ -54,7 +54,7 @@ def test_requests_that_differ_only_in_their_timeout_are_the_same() -> None:
     assert first.headers == {"host": "test", "x": "1"}
 
 
-def test_a_repeated_block_gives_the_same_request_until_the_table_changes() -> None:
+def test_cached_block_is_valid_until_table_changes() -> None:
     encoder, reader = Encoder(), HeaderReader("client 1")
     blocks = [encoder.encode([*REQUEST, ("x", "1")]) for _ in range(3)]
     first, second, third = (reader.read(block) for block in blocks)
@@ -104,7 +104,7 @@ def test_fuzz_header_blocks(blocks: list[bytes]) -> None:
 @given(
     fields=st.lists(st.tuples(st.sampled_from(["X-A", "content-type", "grpc-message"]), VALUES), max_size=5)
 )
-def test_a_client_can_read_the_fields_of_responses(fields: list[tuple[str, str]]) -> None:
+def test_client_can_read_the_fields_of_responses(fields: list[tuple[str, str]]) -> None:
     found = Decoder().decode(encode_fields(tuple(fields)), raw=True)
     assert [tuple(field) for field in found] == [
         (name.lower().encode(), value.encode("latin-1")) for name, value in fields

@@ -46,7 +46,7 @@ def test_pipelined_requests_are_answered_in_order() -> None:
     assert [part[0] for part in connection.output().split(b"\r\n\r\n")[1:]] == list(b"012")
 
 
-def test_a_response_of_unknown_length_is_sent_in_chunks() -> None:
+def test_response_of_unknown_length_is_sent_in_chunks() -> None:
     connection, log = opened(GET)
     (exchange,) = log.exchanges
     exchange.begin(200)
@@ -90,7 +90,7 @@ def test_expect_100_continue() -> None:
 
 
 @pytest.mark.parametrize("expect", [b"", b"Expect: 100-continue\r\n"])
-def test_a_response_before_the_end_of_the_request_closes_the_connection(expect: bytes) -> None:
+def test_early_response_closes_connection(expect: bytes) -> None:
     connection, log = opened(POST.replace(HOST, HOST + expect))
     log.exchanges[0].reply(413, (), b"")
     assert b"connection: close" in connection.output()
@@ -99,12 +99,12 @@ def test_a_response_before_the_end_of_the_request_closes_the_connection(expect: 
     assert log.read().names == ["started"]
 
 
-def test_an_absolute_target_has_a_path() -> None:
+def test_absolute_target_has_a_path() -> None:
     _, log = opened(b"GET http://test/a/b?c HTTP/1.1\r\n" + HOST + b"\r\n")
     assert (log.exchanges[0].request.path, log.exchanges[0].request.query) == ("/a/b", "c")
 
 
-def test_a_shut_down_connection_completes_its_request() -> None:
+def test_shut_down_connection_completes_its_request() -> None:
     connection, log = opened(GET)
     connection.shut_down()
     assert not connection.is_closed
@@ -126,14 +126,14 @@ def test_a_shut_down_connection_completes_its_request() -> None:
         (b"501", b"POST / HTTP/1.1\r\n" + HOST + b"Transfer-Encoding: gzip\r\n\r\n"),
     ],
 )
-def test_an_invalid_request_is_answered_and_ends_the_connection(status: bytes, data: bytes) -> None:
+def test_invalid_request_is_answered_and_ends_the_connection(status: bytes, data: bytes) -> None:
     connection, log = opened(data)
     assert connection.output().split()[1] == status
     assert connection.is_closed
     assert log.names == []
 
 
-def test_an_invalid_body_cancels_the_request() -> None:
+def test_invalid_body_cancels_the_request() -> None:
     connection, log = opened(
         b"POST / HTTP/1.1\r\n" + HOST + b"Transfer-Encoding: chunked\r\n\r\nnonsense\r\n"
     )
@@ -176,7 +176,7 @@ def test_handler_is_notified_on_drain() -> None:
     assert not exchange.is_full
 
 
-def test_an_error_of_the_handler_ends_the_response() -> None:
+def test_error_of_the_handler_ends_the_response() -> None:
     connection, log = opened(GET)
     connection.fail(log.exchanges[0])
     assert connection.output().startswith(b"HTTP/1.1 500 Internal Server Error")
@@ -189,7 +189,7 @@ def test_an_error_of_the_handler_ends_the_response() -> None:
         opened(GET)[1].exchanges[0].reply(200, (("x", "a\nb"),), b"")
 
 
-def test_a_client_has_limited_time_for_its_headers_but_may_be_idle() -> None:
+def test_client_has_limited_time_for_its_headers_but_may_be_idle() -> None:
     connection, log = opened()
     assert connection.waiting_since_s is None
     connection.receive(POST[:5], 1.0)

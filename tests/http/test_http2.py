@@ -29,7 +29,7 @@ def window(id: int, size: int) -> bytes:
 # -- requests
 
 
-def test_a_request_arrives_in_parts_and_gets_its_response() -> None:
+def test_request_arrives_in_parts_and_gets_its_response() -> None:
     connection = opened()
     log = Log(connection)
     connection.receive(headers(1), 0.0)
@@ -39,7 +39,7 @@ def test_a_request_arrives_in_parts_and_gets_its_response() -> None:
     assert [frame[:3] for frame in frames_in(connection.output())] == [(1, 4, 1), (0, 0, 1), (1, 5, 1)]
 
 
-def test_a_path_has_a_query_and_repeated_headers_are_joined() -> None:
+def test_path_has_a_query_and_repeated_headers_are_joined() -> None:
     connection = opened()
     fields = (*REQUEST[:2], (":path", "/a?b=c?d"), ("x", "1"), ("x", "2"), ("cookie", "a"), ("cookie", "b"))
     connection.receive(headers(1, *fields, ends=True), 0.0)
@@ -74,7 +74,7 @@ def test_8_1_1_invalid_headers_end_the_request_only(fields: tuple[tuple[str, str
 
 
 @pytest.mark.parametrize("body", [b"", b"ab", b"abcd"])
-def test_8_1_1_a_body_has_the_promised_length(body: bytes) -> None:
+def test_8_1_1_body_has_the_promised_length(body: bytes) -> None:
     connection = opened()
     connection.receive(headers(1, *REQUEST, ("content-length", "3")) + raw(0, 1, 1, body), 0.0)
     assert errors(connection.output()) == [(1, ErrorCode.PROTOCOL_ERROR)]
@@ -150,7 +150,7 @@ def test_early_response_resets_stream() -> None:
     assert log.read().names[2:] == ["started", "ended"]
 
 
-def test_clients_may_send_data_until_they_know_that_the_request_was_refused() -> None:
+def test_data_on_refused_stream_is_tolerated() -> None:
     connection = opened()
     log = Log(connection)
     for id in range(1, 61, 2):
@@ -161,14 +161,14 @@ def test_clients_may_send_data_until_they_know_that_the_request_was_refused() ->
     assert not connection.is_closed
 
 
-def test_the_last_value_of_a_setting_counts() -> None:
+def test_last_value_of_a_setting_counts() -> None:
     connection = opened()
     connection.receive(raw(4, 0, 0, b"\0\4\0\0\0\1" + b"\0\4\0\0\0\2") + headers(1, ends=True), 0.0)
     Log(connection).read().exchanges[0].reply(200, (), b"data")
     assert frames_in(connection.output())[-1] == (0, 0, 1, b"da")
 
 
-def test_a_response_to_head_has_no_body() -> None:
+def test_response_to_head_has_no_body() -> None:
     connection = opened()
     connection.receive(headers(1, (":method", "HEAD"), *REQUEST[1:], ends=True), 0.0)
     connection.receive(headers(3, (":method", "HEAD"), *REQUEST[1:], ends=True), 0.0)
@@ -180,7 +180,7 @@ def test_a_response_to_head_has_no_body() -> None:
     assert [frame[:3] for frame in frames_in(connection.output())] == [(1, 5, 1), (1, 4, 3), (0, 1, 3)]
 
 
-def test_a_cancelled_request_is_reported_once_and_needs_no_response() -> None:
+def test_cancelled_request_is_reported_once_and_needs_no_response() -> None:
     connection = opened()
     connection.receive(headers(1) + raw(3, 0, 1, bytes(4)) + raw(3, 0, 1, bytes(4)), 0.0)
     log = Log(connection).read()
@@ -193,7 +193,7 @@ def test_a_cancelled_request_is_reported_once_and_needs_no_response() -> None:
     assert (connection.output(), log.read().names) == (b"", ["started", "cancelled"])
 
 
-def test_an_error_of_the_handler_ends_the_response() -> None:
+def test_error_of_the_handler_ends_the_response() -> None:
     connection = opened()
     connection.receive(headers(1, ends=True) + headers(3, ends=True), 0.0)
     first, second = Log(connection).read().exchanges
@@ -205,7 +205,7 @@ def test_an_error_of_the_handler_ends_the_response() -> None:
     assert (1, 5, 1) in [frame[:3] for frame in frames_in(output)]
 
 
-def test_an_invalid_response_header_is_an_error_of_the_handler() -> None:
+def test_invalid_response_header_is_an_error_of_the_handler() -> None:
     connection = opened()
     connection.receive(headers(1, ends=True), 0.0)
     (exchange,) = Log(connection).read().exchanges
@@ -280,7 +280,7 @@ def test_5_2_responses_arrive_complete_with_any_window(
     assert list(received.values()) == [bytes([index]) * size for index, size in enumerate(sizes)]
 
 
-def test_a_small_response_does_not_wait_for_a_large_one() -> None:
+def test_small_response_does_not_wait_for_a_large_one() -> None:
     connection = opened()
     connection.receive(window(0, 1 << 24) + raw(4, 0, 0, b"\0\4" + (1 << 24).to_bytes(4, "big")), 0.0)
     connection.receive(headers(1, ends=True) + headers(3, ends=True), 0.0)
@@ -308,7 +308,7 @@ def test_handler_is_notified_on_drain() -> None:
     assert not exchange.is_full
 
 
-def test_the_answer_to_a_ping_waits_for_a_response() -> None:
+def test_answer_to_a_ping_waits_for_a_response() -> None:
     connection = opened()
     connection.output()
     ping = raw(6, 0, 0, b"12345678")
@@ -355,7 +355,7 @@ def test_receive_window_is_replenished() -> None:
 # -- the end of a connection
 
 
-def test_6_8_a_shut_down_connection_completes_its_requests() -> None:
+def test_6_8_shut_down_connection_completes_its_requests() -> None:
     connection = opened()
     connection.receive(headers(1, ends=True), 0.0)
     log = Log(connection).read()
@@ -406,7 +406,7 @@ LIMITS: Final = {
 
 @pytest.mark.parametrize("name", LIMITS)
 @pytest.mark.usefixtures("few_streams")
-def test_a_connection_that_exceeds_a_limit_ends(name: str) -> None:
+def test_connection_that_exceeds_a_limit_ends(name: str) -> None:
     code, data = LIMITS[name]
     connection = opened()
     connection.receive(data, 0.0)
@@ -500,13 +500,13 @@ def test_5_4_1_invalid_frames_end_the_connection(code: ErrorCode, data: bytes) -
     assert connection.is_closed
 
 
-def test_a_connection_begins_with_the_preface() -> None:
+def test_connection_begins_with_the_preface() -> None:
     connection = Http2Connection(lambda: None)
     connection.receive(b"PRI * HTTP/1.1\r\n\r\n", 0.0)
     assert errors(connection.output()) == [(0, ErrorCode.PROTOCOL_ERROR)]
 
 
-def test_a_client_has_limited_time_for_a_frame_but_may_be_idle() -> None:
+def test_client_has_limited_time_for_a_frame_but_may_be_idle() -> None:
     connection = Http2Connection(lambda: None)
     connection.receive(PREFACE[:10], 1.0)
     connection.receive(PREFACE[10:20], 2.0)

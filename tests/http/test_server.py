@@ -64,7 +64,7 @@ async def serving(handler: Handler, tls: ssl.SSLContext | None = None) -> AsyncG
 @LOOPS
 @VERSIONS
 @pytest.mark.parametrize("size", [0, 10, 3_000_000])
-def test_a_request_gets_its_response(uvloop: bool, client: Client, size: int) -> None:
+def test_request_gets_its_response(uvloop: bool, client: Client, size: int) -> None:
     async def scenario() -> None:
         async with serving(echo) as address, connected(address) as streams:
             open_client = client(*streams)
@@ -79,7 +79,7 @@ def test_a_request_gets_its_response(uvloop: bool, client: Client, size: int) ->
 
 @LOOPS
 @VERSIONS
-def test_a_watch_sends_parts_as_fast_as_the_client_reads(uvloop: bool, client: Client) -> None:
+def test_watch_sends_parts_as_fast_as_the_client_reads(uvloop: bool, client: Client) -> None:
     total, part = 200, bytes(50_000)
 
     def handler(exchange: Exchange) -> None:
@@ -108,7 +108,7 @@ def test_a_watch_sends_parts_as_fast_as_the_client_reads(uvloop: bool, client: C
 
 @LOOPS
 @VERSIONS
-def test_a_handler_learns_that_the_client_has_gone(uvloop: bool, client: Client) -> None:
+def test_handler_learns_that_the_client_has_gone(uvloop: bool, client: Client) -> None:
     async def scenario() -> None:
         kept = Kept()
         async with serving(kept) as address:
@@ -124,7 +124,7 @@ def test_a_handler_learns_that_the_client_has_gone(uvloop: bool, client: Client)
 
 
 @VERSIONS
-def test_an_error_of_the_handler_is_status_500(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+def test_error_of_the_handler_is_status_500(client: Client, caplog: pytest.LogCaptureFixture) -> None:
     def handler(exchange: Exchange) -> None:
         raise RuntimeError("a fault in the handler")
 
@@ -142,7 +142,7 @@ def test_an_error_of_the_handler_is_status_500(client: Client, caplog: pytest.Lo
 
 @LOOPS
 @VERSIONS
-def test_a_response_before_the_end_of_a_large_request_arrives(uvloop: bool, client: Client) -> None:
+def test_response_before_the_end_of_a_large_request_arrives(uvloop: bool, client: Client) -> None:
     def refuse(exchange: Exchange) -> None:
         exchange.reply(413, (), b"too large")
 
@@ -166,7 +166,7 @@ def test_a_response_before_the_end_of_a_large_request_arrives(uvloop: bool, clie
 # -- the port
 
 
-def test_a_ping_is_answered_without_any_request() -> None:
+def test_ping_is_answered_without_any_request() -> None:
     async def scenario() -> None:
         async with serving(echo) as address, connected(address) as (reader, writer):
             writer.write(PREFACE + raw(4, 0, 0, b"") + raw(6, 0, 0, b"12345678"))
@@ -190,7 +190,7 @@ def test_listens_on_ipv6_and_on_all_addresses_of_a_name() -> None:
     run_on(False, scenario())
 
 
-def test_a_port_in_use_is_a_clear_error() -> None:
+def test_port_in_use_is_a_clear_error() -> None:
     async def scenario() -> None:
         async with serving(echo) as (host, port):
             second = HttpServer(echo)
@@ -334,7 +334,7 @@ def test_further_connections_are_refused(
     assert [record.message for record in caplog.records] == ["refused an HTTP connection: 2 are open"]
 
 
-def test_a_process_without_descriptors_accepts_connections_later(caplog: pytest.LogCaptureFixture) -> None:
+def test_process_without_descriptors_accepts_connections_later(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario() -> None:
         with socket.socket() as sock:
             sock.setblocking(False)
@@ -390,7 +390,7 @@ def test_tls_offers_both_versions(uvloop: bool, client: Client, protocol: str, t
 
 
 @LOOPS
-def test_the_name_in_a_required_certificate_is_the_peer(uvloop: bool, tmp_path: Path) -> None:
+def test_name_in_a_required_certificate_is_the_peer(uvloop: bool, tmp_path: Path) -> None:
     async def scenario() -> None:
         authority = Authority(tmp_path / "ca")
         server_context, _ = authority.of_node(1)
@@ -427,7 +427,7 @@ def test_clients_with_and_without_tls_at_the_wrong_port(
 
 
 @LOOPS
-def test_a_server_can_be_closed_during_handshakes(uvloop: bool, tmp_path: Path) -> None:
+def test_server_can_be_closed_during_handshakes(uvloop: bool, tmp_path: Path) -> None:
     async def scenario() -> None:
         server_context, _ = Authority(tmp_path / "ca").of_node(1)
         http = HttpServer(echo)

@@ -95,7 +95,7 @@ def sock() -> Iterator[socket.socket]:
         yield unconnected
 
 
-def test_an_invalid_record_after_a_request_closes_the_connection(
+def test_invalid_record_after_a_request_closes_the_connection(
     authority: Authority, sock: socket.socket
 ) -> None:
     pair = Pair(authority, sock)

@@ -67,7 +67,7 @@ def test_type_variables_are_resolved_from_class() -> None:
         push(Numbers("same name"), "5")
 
 
-def test_a_snapshot_of_a_generic_object_has_its_types() -> None:
+def test_snapshot_of_a_generic_object_has_its_types() -> None:
     """Otherwise a restored replica would have dictionaries where the other replicas have objects."""
     animals, restored = Animals("zoo"), Animals("zoo")
     push(animals, Animal("rex"))
@@ -85,7 +85,7 @@ def test_without_a_type_only_plain_values_are_taken() -> None:
     )
 
 
-def test_a_subclass_of_an_argument_is_refused() -> None:
+def test_subclass_of_an_argument_is_refused() -> None:
     with pytest.raises(
         InvalidRequest,
         match=r"^zoo.push: `item` is of class Dog, and would arrive as Animal, without 'breed'",

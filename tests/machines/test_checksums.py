@@ -81,7 +81,7 @@ def test_pieces_and_restarts_change_nothing(monkeypatch):
     assert Objects([restart(shop)[0]]).checksums() == whole
 
 
-def test_a_recursive_type_has_few_checksums():
+def test_recursive_type_has_few_checksums():
     folder = None
     for _ in range(50):
         folder = Folder(folder, [])

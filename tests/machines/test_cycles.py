@@ -104,7 +104,7 @@ def ring(size):
     return teams
 
 
-def test_a_long_ring_in_a_collection():
+def test_long_ring_in_a_collection():
     copy, _ = restart(holder(teams=(list[Team], ring(1_100))))
     assert all(one.parent is other for one, other in pairwise([*copy.teams, copy.teams[0]]))
 
@@ -152,7 +152,7 @@ class Person:
     friends: "set[Person]"
 
 
-def test_cycles_that_cannot_be_saved_are_named():
+def test_cycles_that_cannot_be_saved_are_reported():
     person = Person(set())
     person.friends.add(person)
     checked = row_class("next", "last", "previous", namespace={"__post_init__": lambda self: None})

@@ -36,7 +36,7 @@ class Nowhere:
         return command
 
 
-def test_an_object_shows_its_state() -> None:
+def test_object_shows_its_state() -> None:
     shop = Shop("berlin")
     shop.add.direct("pear", 3)
     assert repr(shop) == "<berlin stock={'pear': 3}, open=True>"
@@ -44,7 +44,7 @@ def test_an_object_shows_its_state() -> None:
     assert [repr(shop.add), repr(shop.left)] == ["<command berlin.add>", "<query berlin.left>"]
 
 
-def test_an_object_that_is_not_initialized_can_be_shown() -> None:
+def test_object_that_is_not_initialized_can_be_shown() -> None:
     class Empty(Shop):
         def __init__(self) -> None:
             assert "Empty object" in repr(self)
@@ -81,7 +81,7 @@ def test_wrong_arguments_name_the_method() -> None:
         shop.add("pear", number=3)
 
 
-def test_a_query_may_have_parentheses_like_a_command() -> None:
+def test_query_may_have_parentheses_like_a_command() -> None:
     class Asked(Shop):
         @query()
         def is_open(self) -> bool:
@@ -90,7 +90,7 @@ def test_a_query_may_have_parentheses_like_a_command() -> None:
     assert Asked().is_open.direct()
 
 
-def test_a_large_object_is_shown_without_a_copy_of_its_state() -> None:
+def test_large_object_is_shown_without_a_copy_of_its_state() -> None:
     """Debuggers and log messages call `repr` at any time."""
 
     class Large(Replicated):

@@ -37,14 +37,14 @@ def sizes_of_pieces(value):
     ),
     window_bytes=st.integers(1, 300),
 )
-def test_every_collection_is_read_whatever_the_size_of_a_piece(value: Any, window_bytes: int) -> None:
+def test_collections_are_read_at_any_piece_size(value: Any, window_bytes: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(pieces, "WINDOW_BYTES", window_bytes)
         sizes_of_pieces(value)
 
 
 @pytest.mark.parametrize("large", [{f"key {n}": n for n in range(70_000)}, list(range(1 << 20))])
-def test_a_piece_is_small(large: Any) -> None:
+def test_piece_is_small(large: Any) -> None:
     assert max(sizes_of_pieces(large)) <= pieces.WINDOW_BYTES + 5
 
 
@@ -52,7 +52,7 @@ def test_items_of_very_different_sizes():
     assert len(sizes_of_pieces(["x" * 60_000] * 50 + ["y"] * 50_000 + ["z" * 600_000] * 3)) < 500
 
 
-def test_a_scalar_is_one_piece():
+def test_scalar_is_one_piece():
     assert sizes_of_pieces("text") == [5]
 
 

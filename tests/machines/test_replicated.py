@@ -98,7 +98,7 @@ def test_wrong_arguments_fail_at_call_site() -> None:
         store.left("pear", amount=1)
 
 
-def test_a_class_inherits_state_and_methods() -> None:
+def test_class_inherits_state_and_methods() -> None:
     shop, store = Shop(), Store()
     attached(shop, store)
     shop.add.wait("pear", price=1.0)
@@ -127,7 +127,7 @@ def test_result_does_not_alias_state() -> None:
     assert held.all.direct() is held.stock, "within the machine it is"
 
 
-def test_an_object_belongs_to_one_caller() -> None:
+def test_object_belongs_to_one_caller() -> None:
     store = Store()
     with pytest.raises(ConfigurationError, match="not attached to a node or client"):
         store.left.wait("pear")
@@ -194,7 +194,7 @@ class Larger(Smaller):
     weight: int = 5
 
 
-def test_a_class_may_gain_attributes() -> None:
+def test_class_may_gain_attributes() -> None:
     """For removed attributes, see `test_state`."""
     old, new = Smaller("it"), Larger("it")
     old.stock["pear"] = 1

@@ -180,7 +180,7 @@ def test_deleted_initial_items_stay_deleted(left):
     assert dict(restart(changed(Seeded(), rows=Buckets(left.items())))[0].rows) == left
 
 
-def test_a_factory_from_prepare_is_no_loss():
+def test_factory_from_prepare_is_not_data_loss():
     class Limits(Replicated):
         rows: dict[str, int]
 

@@ -28,7 +28,7 @@ class Unasked:
         (Unasked, r"^Unasked is no state machine: it has no query\(\)$"),
     ],
 )
-def test_a_class_that_cannot_execute_commands_is_refused(kind: type, why: str) -> None:
+def test_class_that_cannot_execute_commands_is_refused(kind: type, why: str) -> None:
     for machine in (kind, kind()):
         with pytest.raises(ConfigurationError, match=why):
             signature_of(machine)

@@ -268,7 +268,7 @@ def test_unserializable_types_are_detected_early() -> None:
 
 
 @pytest.mark.parametrize("size", [3, 200_000])
-def test_a_snapshot_that_could_not_be_restored_names_the_attribute(size: int) -> None:
+def test_snapshot_that_could_not_be_restored_names_the_attribute(size: int) -> None:
     """The size of the value does not matter."""
     stock = Stock()
     machine = Objects([stock])
@@ -304,7 +304,7 @@ def test_length_constraint_applies_to_whole_value() -> None:
         verify(machine)
 
 
-def test_a_snapshot_of_another_type_is_refused_by_name() -> None:
+def test_snapshot_of_another_type_is_refused_by_name() -> None:
     old = Stock("it")
     old.stock = {"pear": 0.5}  # type: ignore[dict-item]
     with pytest.raises(

@@ -324,7 +324,7 @@ def test_refusal_names_the_declaration(former, now, version, advice):
     assert advice in str(raised.value)
 
 
-def test_version_that_was_never_in_force_leaves_no_trace():
+def test_never_activated_version_leaves_no_trace():
     first, second, third = (
         codec(bank(), *more) for more in ([], [Since(2, Dict(int))], [Since(2, Dict(str))])
     )

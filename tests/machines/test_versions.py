@@ -69,7 +69,7 @@ def test_new_command_is_invalid_before_activation() -> None:
     assert entries.of_version(1).decode(entries.encode(Deposit(5))) == Deposit(5)
 
 
-def test_a_program_begins_with_version_1() -> None:
+def test_program_begins_with_version_1() -> None:
     class Late(Replicated):
         @command(since=2)
         def add(self) -> None: ...

@@ -111,7 +111,7 @@ def test_prometheus_can_read_both_formats() -> None:
     run(scenario())
 
 
-def test_a_node_stays_ready_without_a_majority(tmp_path: Path) -> None:
+def test_node_stays_ready_without_a_majority(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with cluster(3, tmp_path) as members:
             node, counter = members[0]
@@ -129,7 +129,7 @@ def test_a_node_stays_ready_without_a_majority(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_node_that_finds_no_leader_is_not_ready() -> None:
+def test_node_that_finds_no_leader_is_not_ready() -> None:
     async def scenario() -> None:
         nodes = free_addresses(3)
         async with Node(1, nodes, entry_type=str) as node, Monitor(node).listen("127.0.0.1:0") as address:
@@ -211,7 +211,7 @@ def test_collector_and_routes_work_in_every_phase(caplog):
     assert observed() == (0, {503})
 
 
-def test_the_first_request_gets_history_problems_and_addresses():
+def test_first_request_gets_history_problems_and_addresses():
     async def scenario():
         async with cluster(3) as [(node, counter), _, (stopped, _)]:
             await counter.add()

@@ -15,7 +15,7 @@ from totora.monitoring import Monitor
 pytestmark = pytest.mark.ci
 
 
-def test_the_page_shows_a_failover(tmp_path: Path) -> None:
+def test_page_shows_a_failover(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with cluster(3, tmp_path) as members:
             leader = await eventually("a leader", lambda: members[0][0].status().leader)

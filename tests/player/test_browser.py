@@ -34,7 +34,7 @@ def broken(page: Page, tmp_path: Path) -> Page:
     return page
 
 
-def test_a_reader_steps_to_the_violation(broken: Page) -> None:
+def test_reader_steps_to_the_violation(broken: Page) -> None:
     """The page opens at the violation. From the beginning, the keyboard leads there step by step."""
     why = broken.text("why")
     assert "HandleRequestVoteRequest" in why
@@ -68,7 +68,7 @@ def test_search_finds_events(broken: Page) -> None:
     assert broken.text("found") == "1 of 1"
 
 
-def test_a_click_explains_an_event(broken: Page) -> None:
+def test_click_explains_an_event(broken: Page) -> None:
     """A click on the second row shows the explanation, the section of the paper, and the function."""
     broken.press("Home")
     x, y = broken.run(
@@ -118,7 +118,7 @@ def test_long_texts_continue_on_the_next_row(page: Page, tmp_path: Path) -> None
     assert page.run("current") == 0
 
 
-def test_a_trace_without_events_opens(page: Page, tmp_path: Path) -> None:
+def test_trace_without_events_opens(page: Page, tmp_path: Path) -> None:
     file = tmp_path / "empty.html"
     file.write_text(make_page(hostile_trace()[:1], title="empty"), "utf-8")
     page.open(file.as_uri())

@@ -31,7 +31,7 @@ def last_text(page: Path) -> str:
     return str(data["texts"][data["short"][-1]])
 
 
-def test_a_failing_test_names_the_page_of_its_run(run: Run) -> None:
+def test_failing_test_names_the_page_of_its_run(run: Run) -> None:
     """The page and the trace are in the temporary directory of pytest. The page shows the commands."""
     result = run(FAILS)
     result.assert_outcomes(failed=1)
@@ -44,7 +44,7 @@ def test_a_failing_test_names_the_page_of_its_run(run: Run) -> None:
         assert check_trace(trace).refused is None
 
 
-def test_a_replay_that_fails_writes_the_page_beside_its_trace(tmp_path: Path) -> None:
+def test_replay_that_fails_writes_the_page_beside_its_trace(tmp_path: Path) -> None:
     trace = tmp_path / "run.jsonl"
     with seeded_bug():
         words = [word for word in AGAIN if word not in ("--jobs", "1")]
@@ -53,9 +53,7 @@ def test_a_replay_that_fails_writes_the_page_beside_its_trace(tmp_path: Path) ->
     assert BROKEN in last_text(tmp_path / "run.html")
 
 
-def test_a_campaign_writes_the_page_of_the_reduced_run(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_campaign_writes_the_page_of_the_reduced_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("totora.cli.simulate.runs.Workers", InThreads)
     with seeded_bug():
         result = invoke("simulate", "--seeds", SEED, *AGAIN, "--cases", str(tmp_path), "--json")

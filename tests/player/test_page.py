@@ -27,7 +27,7 @@ def texts_of(data: dict[str, list[int]], *, column: str = "short") -> list[str]:
 
 
 @pytest.mark.parametrize("name", CAPTIONS)
-def test_the_code_of_each_rule_exists(name: str) -> None:
+def test_code_of_each_rule_exists(name: str) -> None:
     """The page names a module and a function for each rule. They are in the source."""
     if not (path := CAPTIONS[name].code):
         return
@@ -57,7 +57,7 @@ def test_lost_late_and_duplicate_messages_are_distinguished() -> None:
     assert outcomes.most_common(1)[0][0] == 0
 
 
-def test_an_election_and_an_entry_are_explained() -> None:
+def test_election_and_an_entry_are_explained() -> None:
     """The events of a small run have the right explanations, and every message arrives."""
     records: list[Record] = []
     with Cluster(3, seed=1, record=records.append) as cluster:
@@ -92,7 +92,7 @@ def test_an_election_and_an_entry_are_explained() -> None:
     assert set(data["messages"]["fate"]) == {0}
 
 
-def test_a_recorded_partition_is_shown_from_its_beginning_to_its_end() -> None:
+def test_recorded_partition_is_shown_from_its_beginning_to_its_end() -> None:
     """A follower sends little, so lost messages would not show the whole time. Notes before and after are outside of it."""
     recording = Recording()
     with Cluster(3, seed=2, record=recording) as cluster:
@@ -114,7 +114,7 @@ def test_a_recorded_partition_is_shown_from_its_beginning_to_its_end() -> None:
     assert before < first < begins < ends <= last < after
 
 
-def test_a_partition_is_found_in_the_lost_messages() -> None:
+def test_partition_is_found_in_the_lost_messages() -> None:
     """Traces of other implementations may not record the state of the network."""
     records: list[Record] = []
     with Cluster(3, seed=2, record=records.append) as cluster:

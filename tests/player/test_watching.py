@@ -22,5 +22,5 @@ def test_figure_8_shows_why_the_old_entry_is_not_committed() -> None:
     assert "milk" in replaces
 
 
-def test_the_page_shows_every_run() -> None:
+def test_page_shows_every_run() -> None:
     assert re.findall(r"^```{run} (.+)$", PAGE.read_text("utf-8"), re.MULTILINE) == list(RUNS)

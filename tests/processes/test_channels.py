@@ -154,7 +154,7 @@ def test_closing_sender_drains_responses(tmp_path: Path) -> None:
     assert [entry.value for entry in read_log(tmp_path)] == [str(n) for n in range(20)]
 
 
-def test_the_same_channels_serve_coroutines(tmp_path: Path) -> None:
+def test_same_channels_serve_coroutines(tmp_path: Path) -> None:
     """The test uses `send_async`, `recv_async` and `async for` on another event loop than the node's."""
     requests, responses = RaftNode.start(
         1, free_addresses(1), entry_type=str, data_dir=tmp_path, settings=QUICK

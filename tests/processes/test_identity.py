@@ -49,7 +49,7 @@ def test_two_nodes_do_not_share_a_directory(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_directory_of_another_node_is_refused(tmp_path: Path) -> None:
+def test_directory_of_another_node_is_refused(tmp_path: Path) -> None:
     nodes = free_addresses(2)
 
     async def scenario() -> None:
@@ -63,7 +63,7 @@ def test_a_directory_of_another_node_is_refused(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_directory_of_another_entry_type_is_refused(tmp_path: Path) -> None:
+def test_directory_of_another_entry_type_is_refused(tmp_path: Path) -> None:
     nodes = free_addresses(1)
 
     async def scenario() -> None:
@@ -114,7 +114,7 @@ def known(node: Node[str], count: int) -> bool:
     return len(stores) == count and raft.commit_index == raft.log.last_index
 
 
-def test_a_second_node_with_the_same_id_is_refused_and_not_counted(tmp_path: Path) -> None:
+def test_second_node_with_the_same_id_is_refused_and_not_counted(tmp_path: Path) -> None:
     """Another process has the id of node 3 but its own directory and address. The cluster refuses it and continues to work."""
     nodes = free_addresses(4)
     elsewhere: Address = nodes.pop(4)
@@ -135,7 +135,7 @@ def test_a_second_node_with_the_same_id_is_refused_and_not_counted(tmp_path: Pat
     run(scenario())
 
 
-def test_a_wiped_node_that_returns_is_refused_and_not_counted(tmp_path: Path) -> None:
+def test_wiped_node_that_returns_is_refused_and_not_counted(tmp_path: Path) -> None:
     """Node 3 loses its directory.
 
     One of its votes may have counted, so it must not vote again as an empty node. Therefore there is no quorum while node 2
@@ -162,7 +162,7 @@ def test_a_wiped_node_that_returns_is_refused_and_not_counted(tmp_path: Path) ->
     run(scenario())
 
 
-def test_a_node_of_another_cluster_at_a_known_address_is_refused(tmp_path: Path) -> None:
+def test_node_of_another_cluster_at_a_known_address_is_refused(tmp_path: Path) -> None:
     """There are two clusters of three. Node 3 of the second one moves to the address of node 3 of the first one."""
     first, second = free_addresses(6), {}
     for id in (4, 5, 6):

@@ -97,7 +97,7 @@ def test_invalid_bind_address_is_rejected(bind: Any) -> None:
         alone(bind=bind)
 
 
-def test_the_bound_address_may_differ_from_the_advertised_one(tmp_path: Path) -> None:
+def test_bound_address_may_differ_from_the_advertised_one(tmp_path: Path) -> None:
     """With port forwarding, peers connect to the address in `nodes`, and the node listens on another one."""
     nodes = free_addresses(4)
     inside = nodes.pop(4)
@@ -236,7 +236,7 @@ def test_use_after_stop_raises() -> None:
     run(scenario())
 
 
-def test_a_node_starts_once() -> None:
+def test_node_starts_once() -> None:
     """The second start does not affect the first one."""
 
     async def scenario() -> None:
@@ -340,7 +340,7 @@ def test_abandoned_request_is_cleaned_up() -> None:
     run(scenario())
 
 
-def test_expired_timeout_fails_immediately() -> None:
+def test_invalid_timeout_fails_immediately() -> None:
     """The timeout is not positive or not a number. The request fails immediately and does not affect the node."""
     nodes = free_addresses(3)
 
@@ -355,7 +355,7 @@ def test_expired_timeout_fails_immediately() -> None:
     run(scenario())
 
 
-def test_the_log_of_a_stopped_node_can_be_read_at_once(tmp_path: Path) -> None:
+def test_log_of_a_stopped_node_can_be_read_immediately(tmp_path: Path) -> None:
     """`stop` returns after the node has closed its files and released its lock. This also applies to a node with channels."""
 
     async def scenario() -> None:

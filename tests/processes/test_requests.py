@@ -191,7 +191,7 @@ def test_entries_are_copied_at_call_time(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_request_that_became_empty_is_refused(tmp_path: Path) -> None:
+def test_request_that_became_empty_is_refused(tmp_path: Path) -> None:
     """An empty batch would have an index in the log without an entry."""
 
     async def scenario() -> None:
@@ -221,7 +221,7 @@ class Money(msgspec.Struct):
 
 
 @pytest.mark.parametrize("wrong", [7, None, {"amount": "much"}, {"amount": -1}, object(), [1]])
-def test_an_entry_of_a_users_type_is_checked_before_it_is_appended(wrong: Any) -> None:
+def test_entry_of_a_users_type_is_checked_before_it_is_appended(wrong: Any) -> None:
     """The entry is converted by msgspec, so the rules of its type apply. A dict is accepted if it can be converted."""
     nodes = free_addresses(1)
 

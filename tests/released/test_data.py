@@ -106,7 +106,7 @@ def test_every_directory_is_verified(release: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-def test_a_backup_is_restored(release: str, tmp_path: Path) -> None:
+def test_backup_is_restored(release: str, tmp_path: Path) -> None:
     data(tmp_path, release, "backup")
     addresses = free_addresses(1)
     address = ":".join(map(str, addresses[1]))

@@ -66,7 +66,7 @@ def states(nodes: Iterable[Shelf]) -> set[str]:
 
 
 @pytest.mark.ci
-def test_replicas_of_both_releases_are_the_same_at_each_step_of_an_upgrade(tmp_path: Path) -> None:
+def test_replicas_agree_at_each_upgrade_step(tmp_path: Path) -> None:
     """Commands call other commands without `.direct`, and the later program has renamed an attribute."""
     released = programs(tmp_path / "released") / "src"
     ports = [port for _, port in free_addresses(3).values()]

@@ -62,7 +62,7 @@ def test_reads_and_appends_keep_order() -> None:
     take(pair, "a5")
 
 
-def test_the_queue_of_requests_is_bounded() -> None:
+def test_queue_of_requests_is_bounded() -> None:
     pair = channel(requests_max=2)
     assert pair.offer("a1")
     assert not pair.full

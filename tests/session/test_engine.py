@@ -242,7 +242,7 @@ def test_lost_leadership_gives_unknown_outcome(cluster: Cluster) -> None:
     assert all(a.outcome is None for a in asked)
 
 
-def test_a_link_that_breaks_loses_nothing(cluster: Cluster) -> None:
+def test_link_that_breaks_loses_nothing(cluster: Cluster) -> None:
     """Requests and responses that were in transit on the link are sent again when it is up."""
     call_lost = cluster.append(2, b"call lost")
     cluster.take(is_to(1, Propose))
@@ -508,7 +508,7 @@ def test_session_survives_client_failover(cluster: Cluster) -> None:
     cluster.check_outcomes()
 
 
-def test_a_node_without_a_leader_refuses_its_clients() -> None:
+def test_node_without_a_leader_refuses_its_clients() -> None:
     cluster = Cluster()
     client = cluster.client(2)
     asked = cluster.append(client, b"x", timeout_ms=20_000)
@@ -641,7 +641,7 @@ def test_leader_response_advances_local_commit(cluster: Cluster) -> None:
     assert cluster.engine(3).raft.commit_index == before
 
 
-def test_6_4_a_deposed_leader_confirms_no_read(cluster: Cluster) -> None:
+def test_6_4_deposed_leader_confirms_no_read(cluster: Cluster) -> None:
     cluster.partition([1], [2, 3])
     for id in (2, 3):
         cluster.unlink(1, id)
@@ -710,7 +710,7 @@ def test_unanswered_request_has_unknown_outcome() -> None:
     cluster.check_outcomes()
 
 
-def test_a_forwarded_request_carries_its_remaining_time(cluster: Cluster) -> None:
+def test_forwarded_request_carries_its_remaining_time(cluster: Cluster) -> None:
     """The latest deadline of the requests up to this one applies, because it depends on all requests before it."""
     cluster.append(2, b"a", timeout_ms=100)
     cluster.append(2, b"b", timeout_ms=900)

@@ -66,7 +66,7 @@ def test_no_leader_yet() -> None:
     assert why(cluster, 1) == "no leader: node 1 is asking for votes in term 1"
 
 
-def test_a_leader_that_was_just_elected() -> None:
+def test_leader_that_was_just_elected() -> None:
     cluster = Cluster()
     cluster.clock.now = cluster.engine(1).raft.deadline()
     cluster.engine(1).tick()
@@ -134,7 +134,7 @@ def test_stalled_disk_is_reported_while_others_commit(id):
     assert why(cluster, id).endswith(f"; {disk}")
 
 
-def test_a_leader_that_cannot_be_reached() -> None:
+def test_leader_that_cannot_be_reached() -> None:
     cluster = Cluster(5)
     cluster.elect(1)
     cluster.engine(2).linked.discard(1)

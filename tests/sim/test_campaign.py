@@ -169,7 +169,7 @@ def test_simulated_hours_limit() -> None:
     assert len(executor.plans) <= 4
 
 
-def test_an_unknown_kind_of_fault_is_refused() -> None:
+def test_unknown_kind_of_fault_is_refused() -> None:
     with pytest.raises(ValueError, match=r"no such kind of fault: boredom; there are .*power, kill"):
         Campaign(Plan(seed=0, faults=("kill", "boredom")), range(1), executor=InlineExecutor())
 
@@ -228,7 +228,7 @@ def test_killed_worker_fails_only_its_seed() -> None:
     assert not campaign.summary.ok
 
 
-def test_a_pool_that_breaks_ends_the_campaign() -> None:
+def test_broken_pool_ends_campaign() -> None:
     """The pool cannot tell which task killed it. All of its tasks count as failed, and the campaign does not hang."""
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as executor:
         executor.submit(os._exit, 1)

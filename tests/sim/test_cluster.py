@@ -435,7 +435,7 @@ def test_cyclic_state_comparison_terminates() -> None:
 # -- errors
 
 
-def test_an_expectation_that_fails_shows_the_cluster() -> None:
+def test_expectation_that_fails_shows_the_cluster() -> None:
     with Cluster(3, seed=1) as cluster:
         leader = cluster.start().leader()
         cluster.propose("x")
@@ -482,7 +482,7 @@ def test_specification_violation_ends_run(monkeypatch: pytest.MonkeyPatch) -> No
         seen[-1].advance(1)
 
 
-def test_an_error_of_the_script_inside_a_node_ends_the_run() -> None:
+def test_error_of_the_script_inside_a_node_ends_the_run() -> None:
     async def broken(node: object) -> None:
         raise ZeroDivisionError("a mistake")
 

@@ -41,7 +41,7 @@ async def listed(jobs: Queue[Any]) -> list[tuple[int, int, str]]:
     return [(letter.id, letter.deliveries, letter.reason) async for letter in jobs.dead_letters]
 
 
-def test_a_job_of_another_type_is_delivered_as_its_bytes(cluster: Cluster) -> None:
+def test_job_of_another_type_is_delivered_as_its_bytes(cluster: Cluster) -> None:
     """The worker can complete it like any other job, and then gets the next one."""
     texts, numbers = cluster.attach(Queue(str)), cluster.attach(Queue(int, "Queue"))
 

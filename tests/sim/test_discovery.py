@@ -142,7 +142,7 @@ def test_full_restart() -> None:
     play(scenario)
 
 
-def test_a_fourth_node_waits_to_be_added() -> None:
+def test_fourth_node_waits_to_be_added() -> None:
     async def scenario(named: Named) -> None:
         world = named.world
         await done(named.start(1, 2, 3))

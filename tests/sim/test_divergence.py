@@ -97,7 +97,7 @@ def test_wrong_snapshot_is_not_passed_on():
         assert service.events("snapshot_installed")
 
 
-def test_a_majority_always_remains():
+def test_majority_always_remains():
     """For all views that three members can have of three notes, at most one is outvoted."""
     ids = 1, 2, 3
     configuration = Configuration(tuple(Member(id, "host", id) for id in ids), frozenset(ids))

@@ -165,7 +165,7 @@ def test_acquire_waits_for_leader(cluster: Cluster) -> None:
     asked.result()
 
 
-def test_a_semaphore_may_be_entered_twice_by_one_task(cluster: Cluster) -> None:
+def test_semaphore_may_be_entered_twice_by_one_task(cluster: Cluster) -> None:
     semaphore = cluster.attach(Locks()).semaphore("x", 2)
 
     async def work(_: object) -> tuple[int, int]:
@@ -226,7 +226,7 @@ def test_lease_counts_from_the_request(cluster):
     assert not held.is_held
 
 
-def test_body_ignoring_cancellation_gets_error_on_exit(cluster: Cluster) -> None:
+def test_paused_holder_gets_error_on_exit(cluster: Cluster) -> None:
     """The process was blocked, so its timers could not cancel the body. The error is raised at the end of the body."""
     holder = min(cluster.others(cluster.leader()))
     working = hold(cluster, 2 * TTL_S, at=holder)
@@ -272,7 +272,7 @@ def test_stale_fencing_token_is_refused(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("leaders", [0, 1, 2])
-def test_a_change_of_the_leader_never_shortens_a_lease(leaders: int) -> None:
+def test_change_of_the_leader_never_shortens_a_lease(leaders: int) -> None:
     """Each election extends the lease by its duration, and by up to a second that was not in the log."""
     with Cluster(5, machine=Locks, seed=leaders) as cluster:
         holder = max(cluster.start().others(cluster.leader()))
@@ -313,7 +313,7 @@ def test_one_command_renews_all_leases(cluster: Cluster) -> None:
     assert len(cluster.values(1)) == before, "who holds nothing says nothing"
 
 
-def test_a_short_lease_beside_a_long_one_is_kept(cluster: Cluster) -> None:
+def test_short_lease_beside_a_long_one_is_kept(cluster: Cluster) -> None:
     locks = cluster.attach(Locks())
 
     async def take(_: object) -> Held:
@@ -434,7 +434,7 @@ def test_late_completion_raises(queues: Cluster) -> None:
     assert in_queue(queues, lambda jobs: jobs.count()) == Jobs(0, 0)
 
 
-def test_a_worker_waits_through_a_failure(queues: Cluster) -> None:
+def test_worker_waits_through_a_failure(queues: Cluster) -> None:
     """The worker loses its place in the queue and takes a new one."""
     waits = min(queues.others(queues.leader()))
     jobs = worker(queues)

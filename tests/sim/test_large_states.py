@@ -66,7 +66,7 @@ def test_node_joins_over_slow_link() -> None:
     assert 20 <= elapsed_s <= 40
 
 
-def test_a_node_joins_a_cluster_with_a_large_state(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_joins_a_cluster_with_a_large_state(monkeypatch: pytest.MonkeyPatch) -> None:
     """State and messages are small, and the connection and the disk of the new node are slower by the same factor.
 
     All steps take as long as with gigabytes.

@@ -98,7 +98,7 @@ def test_client_uses_and_configures_lease() -> None:
 
 
 @pytest.mark.parametrize("lease_s", [0.1, 0.5, 0.9])
-def test_a_leader_that_dies_is_replaced_once_its_lease_is_over(lease_s: float) -> None:
+def test_leader_that_dies_is_replaced_once_its_lease_is_over(lease_s: float) -> None:
     """The election does not begin earlier, and then takes as long as without leases."""
 
     async def scenario(world: World) -> None:

@@ -132,7 +132,7 @@ def test_lease_never_expires_early_under_faults(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_lease_outlives_its_leader_by_an_election_at_most(seed: int) -> None:
+def test_lease_outlives_its_leader_by_an_election_at_most(seed: int) -> None:
     """The wall clocks of the nodes differ by a day, and one jumps by another day, forwards or backwards."""
     with locks(seed) as cluster:
         for id in cluster.ids:

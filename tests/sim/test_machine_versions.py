@@ -61,7 +61,7 @@ class Program:
 SMALL: Final = Settings(segment_bytes=64 << 10, snapshot_bytes=4 << 10)
 
 
-def test_a_command_is_refused_until_all_members_know_it() -> None:
+def test_command_is_refused_until_all_members_support_it() -> None:
     program = Program()
     with Cluster(3, seed=1, machine=program) as cluster:
         old, new = cluster.start().attach(Till()), cluster.attach(NewTill())

@@ -99,7 +99,7 @@ def test_grow_replace_and_shrink_under_load(settings: Settings) -> None:
 
 
 @BOTH
-def test_a_node_that_was_added_serves_and_counts(settings: Settings) -> None:
+def test_node_that_was_added_serves_and_counts(settings: Settings) -> None:
     """The node answers requests, and the cluster works with it when another node is stopped."""
 
     async def scenario(world: World) -> None:
@@ -225,7 +225,7 @@ def test_wiped_node_is_removed_and_readded() -> None:
 
 
 @BOTH
-def test_a_member_moves_to_another_address(settings: Settings) -> None:
+def test_member_moves_to_another_address(settings: Settings) -> None:
     """The id and the data stay the same. Nodes that learn of the change later read the address from the log."""
 
     async def scenario(world: World) -> None:
@@ -358,7 +358,7 @@ def test_removing_absent_node_cancels_change() -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_removal_that_waits_for_the_next_leader_does_not_destroy_the_quorum(seed: int) -> None:
+def test_removal_across_leader_change_keeps_quorum(seed: int) -> None:
     """The leader crashes while a follower is about to be removed.
 
     The next leader gets the request before it has contact to any other node.
@@ -399,7 +399,7 @@ def test_change_survives_leader_failure() -> None:
     play(scenario, joiners=1)
 
 
-def test_a_client_changes_the_members_through_any_node() -> None:
+def test_client_changes_the_members_through_any_node() -> None:
     """The client skips nodes that are down, also during a change."""
 
     async def scenario(world: World) -> None:
@@ -437,7 +437,7 @@ def test_wrong_advertised_address_falls_back() -> None:
     play(scenario)
 
 
-def test_a_cluster_that_was_rescued_grows_again() -> None:
+def test_cluster_that_was_rescued_grows_again() -> None:
     """The new nodes receive a log that begins in the original cluster. They accept it as the log of the rescued cluster."""
 
     async def scenario(world: World) -> None:

@@ -16,7 +16,7 @@ UDP = Settings(segment_bytes=64 << 10, transport="udp")
 
 
 @pytest.mark.parametrize("settings", [TCP, UDP], ids=["tcp", "udp"])
-def test_the_preferred_member_takes_over_again_after_a_restart(settings: Settings) -> None:
+def test_preferred_member_takes_over_again_after_a_restart(settings: Settings) -> None:
     async def scenario(world: World) -> None:
         world.hosts[2].priority = 7
         await world.start_all()

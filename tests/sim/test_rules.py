@@ -116,7 +116,7 @@ def bound() -> Stock:
     return stock
 
 
-def test_a_call_within_a_command_fails_once_all_members_know_the_rule(
+def test_nested_call_fails_under_new_rules(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Earlier entries keep their effect, even on a node that applies them again. That node sends no calls again."""

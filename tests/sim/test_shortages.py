@@ -83,7 +83,7 @@ def short_memory(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("short_memory")
-def test_old_entries_are_read_once_there_are_descriptors_again() -> None:
+def test_reads_resume_after_descriptor_shortage() -> None:
     """A disconnected follower needs the entries, a user requests them, and the state machine of the follower applies them."""
 
     async def scenario(world: World) -> None:
@@ -112,7 +112,7 @@ def test_old_entries_are_read_once_there_are_descriptors_again() -> None:
 
 
 @pytest.mark.usefixtures("short_memory")
-def test_a_node_that_lacks_descriptors_stops_cleanly() -> None:
+def test_node_that_lacks_descriptors_stops_cleanly() -> None:
     """Reads in progress get an outcome."""
 
     async def scenario(world: World) -> None:

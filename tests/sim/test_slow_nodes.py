@@ -114,7 +114,7 @@ def test_no_flapping_if_every_leader_becomes_slow(priority):
 
 
 @pytest.mark.ci
-def test_a_preferred_member_returns_after_a_penalty_that_doubles():
+def test_preferred_member_returns_after_a_penalty_that_doubles():
     async def scenario(world):
         world.hosts[1].priority = 5
         preferred, *_ = await started(world)
@@ -128,7 +128,7 @@ def test_a_preferred_member_returns_after_a_penalty_that_doubles():
 
 
 @pytest.mark.parametrize(("priority", "successor"), [(0, 2), (5, 1)])
-def test_an_earlier_release_gets_no_reports_and_is_no_successor(monkeypatch, priority, successor):
+def test_earlier_release_gets_no_reports_or_leadership(monkeypatch, priority, successor):
     async def scenario(world):
         first, second, old = world.hosts.values()
         first.priority = priority

@@ -66,7 +66,7 @@ def test_lagging_node_catches_up_after_compaction(transport: Any) -> None:
     play(scenario, settings)
 
 
-def test_a_restart_begins_with_the_snapshot() -> None:
+def test_restart_begins_with_the_snapshot() -> None:
     """Only the entries after the snapshot are applied again. The results of earlier commands are not needed."""
     applied: list[int] = []
 
@@ -176,7 +176,7 @@ def test_transfer_resumes_with_new_leader() -> None:
     play(scenario, Settings(segment_bytes=64 << 10, snapshot_bytes=1 << 20, snapshot_rate_bytes=256 << 10))
 
 
-def test_the_older_snapshot_serves_if_the_newest_is_damaged() -> None:
+def test_older_snapshot_serves_if_the_newest_is_damaged() -> None:
     """The log after the older snapshot was kept, so no data is lost. The node reports the damage."""
 
     async def scenario(world: World) -> None:
@@ -218,7 +218,7 @@ def test_no_space_for_snapshot_stops_no_node() -> None:
     play(scenario, Settings(segment_bytes=1 << 20, snapshot_bytes=8 << 10), size=1)
 
 
-def test_a_machine_that_gives_no_snapshots_keeps_its_log() -> None:
+def test_machine_that_gives_no_snapshots_keeps_its_log() -> None:
     """A machine that cannot restore a snapshot raises an error and does not continue with an incomplete state."""
 
     class Plain:

@@ -103,11 +103,11 @@ def is_detected() -> bool:
     that detected a missing sync before come first.
     """
     try:
-        test_backup.test_a_backup_is_on_stable_storage()
+        test_backup.test_backup_is_on_stable_storage()
         test_checkpoint_files.test_removed_checkpoint_stays_removed()
         test_identity.test_promise_is_durable_before_it_is_sent()
         test_lost_power.test_sync_mark_is_written_after_its_data()
-        test_reserve.test_a_file_whose_size_was_never_synced_is_not_kept_in_reserve()
+        test_reserve.test_file_whose_size_was_never_synced_is_not_kept_in_reserve()
         live(KNOWN_LIVES)
         for seed in range(3):
             world = World(seed)
@@ -130,7 +130,7 @@ def live(seeds: Iterable[int]) -> None:
         live_through_power_failures(seed)
 
 
-def test_the_syncs_are_found() -> None:
+def test_syncs_are_found() -> None:
     """The list below must match the current code."""
     names = [sync.function for sync in syncs()]
     assert {"_flush", "_begin_segment", "_settle", "_write"} <= set(names)

@@ -68,14 +68,14 @@ def calls(prices: Dict[int]) -> Iterator[Calls]:
         yield Calls(cluster)
 
 
-def test_a_command_takes_one_round_trip_more(calls: Calls, prices: Dict[int]) -> None:
+def test_command_takes_one_extra_round_trip(calls: Calls, prices: Dict[int]) -> None:
     at_leader = calls.seconds(lambda _: prices.put("pear", 1), calls.leader)
     for _ in range(3):
         at_follower = calls.seconds(lambda _: prices.put("pear", 1), calls.follower)
         assert at_follower <= at_leader + ROUND_TRIP_S + SLACK_S
 
 
-def test_a_read_after_a_command_takes_one_round_trip_more(calls: Calls, prices: Dict[int]) -> None:
+def test_read_after_a_command_takes_one_extra_round_trip(calls: Calls, prices: Dict[int]) -> None:
     async def put_and_get(_: object) -> None:
         await prices.put("pear", 1)
         await prices.get("pear")
@@ -84,7 +84,7 @@ def test_a_read_after_a_command_takes_one_round_trip_more(calls: Calls, prices: 
     assert calls.seconds(put_and_get, calls.follower) <= at_leader + 2 * ROUND_TRIP_S + SLACK_S
 
 
-def test_a_read_by_a_lease_does_not_wait_for_a_heartbeat(calls: Calls, prices: Dict[int]) -> None:
+def test_read_by_a_lease_does_not_wait_for_a_heartbeat(calls: Calls, prices: Dict[int]) -> None:
     """The leader answers immediately with an index that the follower does not know to be committed yet."""
     calls.cluster.call(lambda node: node.members.lease(0.8))
     calls.cluster.advance(1)
@@ -94,7 +94,7 @@ def test_a_read_by_a_lease_does_not_wait_for_a_heartbeat(calls: Calls, prices: D
     assert calls.cluster.now - began <= ROUND_TRIP_S + SLACK_S
 
 
-def test_a_watch_of_the_log_sees_an_entry_after_one_round_trip_more(calls: Calls, prices: Dict[int]) -> None:
+def test_watch_of_the_log_sees_an_entry_after_one_extra_round_trip(calls: Calls, prices: Dict[int]) -> None:
     async def next_entry(node: Any) -> None:
         await anext(node.watch())
 
@@ -102,9 +102,7 @@ def test_a_watch_of_the_log_sees_an_entry_after_one_round_trip_more(calls: Calls
     assert waited_s <= 2 * ROUND_TRIP_S + SLACK_S
 
 
-def test_a_watch_of_a_dictionary_sees_a_change_after_one_round_trip_more(
-    calls: Calls, prices: Dict[int]
-) -> None:
+def test_dict_watch_takes_one_extra_round_trip(calls: Calls, prices: Dict[int]) -> None:
     async def next_change(_: object) -> None:
         await anext(prices.watch())
 
@@ -112,7 +110,7 @@ def test_a_watch_of_a_dictionary_sees_a_change_after_one_round_trip_more(
     assert waited_s <= 2 * ROUND_TRIP_S + SLACK_S
 
 
-def test_a_lock_is_handed_on_without_a_heartbeat() -> None:
+def test_lock_handover_needs_no_heartbeat() -> None:
     with slow_links(Cluster(3, seed=1, machine=Locks)) as cluster:
         calls = Calls(cluster.start())
         held = cluster.call(lambda _: cluster.attach(Locks()).lock("x").acquire(), at=calls.leader)

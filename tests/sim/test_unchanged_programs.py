@@ -110,7 +110,7 @@ class PreparedStock(Stock):
 
 
 @pytest.mark.parametrize("kind", [Stock, PreparedStock])
-def test_reading_a_defaultdict_is_no_divergence(kind):
+def test_reading_a_defaultdict_does_not_diverge(kind):
     with Service() as service:
         service.deploy(kind).ask(1, "add", "pear")
         service.ask(1, "left", "plum")
@@ -122,7 +122,7 @@ def test_defaultdict_without_defaults_is_compared():
     assert "Stock.counts" in Objects([stock]).checksums()
 
 
-def test_module_of_an_error_is_no_divergence():
+def test_error_module_does_not_cause_divergence():
     def started_as(module):
         error = type("SoldOut", (LookupError,), {"__module__": module})
 
@@ -165,7 +165,7 @@ def timers(title):
 
 
 @pytest.mark.parametrize("title", ["same", "edited"])
-def test_rebuilt_index_is_no_difference(title):
+def test_rebuilt_index_compares_equal(title):
     with Service() as service:
         service.deploy(timers("same"))
         for second in (3, 2, 1):

@@ -297,7 +297,7 @@ def test_abandoned_watch_is_cleaned_up() -> None:
     play(scenario)
 
 
-def test_a_step_that_is_cancelled_loses_nothing() -> None:
+def test_step_that_is_cancelled_loses_nothing() -> None:
     """The cancellation may come from a timeout."""
 
     async def scenario(world: World) -> None:

@@ -92,7 +92,7 @@ def test_double_bootstrap_gives_one_cluster(settings: Settings, restarted: bool)
 
 
 @pytest.mark.parametrize("size", [3, 5])
-def test_a_killed_leader_is_replaced_within_150_ms(size: int) -> None:
+def test_killed_leader_is_replaced_within_150_ms(size: int) -> None:
     """The time is from `kill -9` to the first entry that another node commits, with default timeouts.
 
     The median of 25 runs is far below the limit.
@@ -115,7 +115,7 @@ def test_a_killed_leader_is_replaced_within_150_ms(size: int) -> None:
     assert took[len(took) // 2] < 60
 
 
-def test_a_leader_whose_machine_is_gone_is_replaced_within_two_timeouts() -> None:
+def test_failover_after_host_loss_within_two_timeouts() -> None:
     """No connection is reset. The replacement takes an election timeout and the election."""
 
     async def scenario(world: World) -> None:
@@ -222,7 +222,7 @@ def test_separate_iterations_have_separate_timeouts() -> None:
     play(scenario)
 
 
-def test_a_paused_leader_comes_back_as_a_follower() -> None:
+def test_paused_leader_comes_back_as_a_follower() -> None:
     """The process is stopped for a minute. Other nodes lead in the meantime and ignore its messages."""
 
     async def scenario(world: World) -> None:
@@ -241,7 +241,7 @@ def test_a_paused_leader_comes_back_as_a_follower() -> None:
         play(scenario, seed)
 
 
-def test_a_failed_sync_stops_the_node_and_no_other() -> None:
+def test_failed_sync_stops_the_node_and_no_other() -> None:
     """The sync fails once with EIO. The error of the node names the file, and the majority continues."""
 
     async def scenario(world: World) -> None:
@@ -299,7 +299,7 @@ def _members(host: Host) -> list[Member]:
     return list(host.running._started()._engine.raft.configuration.members)
 
 
-def test_a_condition_holds_on_one_of_two_racing_appends() -> None:
+def test_condition_holds_on_one_of_two_racing_appends() -> None:
     """Two nodes append with a condition on the same last entry. One succeeds, and the other gets the new last entry."""
 
     async def scenario(world: World) -> None:
@@ -362,7 +362,7 @@ async def _quietly(host: Host, value: str) -> None:
         await host.running.propose(value, timeout_s=1)
 
 
-def test_the_same_seed_gives_the_same_run_in_any_process() -> None:
+def test_same_seed_gives_the_same_run_in_any_process() -> None:
     """The runs are identical for other values of PYTHONHASHSEED, with which sets and dictionaries of strings
     have other orders.
     """

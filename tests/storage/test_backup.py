@@ -121,7 +121,7 @@ def test_backup_round_trip(at: int) -> None:
     assert read.details.first_index == at + 1
 
 
-def test_a_backup_is_on_stable_storage() -> None:
+def test_backup_is_on_stable_storage() -> None:
     """Its name is durable too: a power failure may follow as soon as the backup is reported as complete."""
     disk = MemoryDisk("/disk")
     written = write(disk, 4)
@@ -217,7 +217,7 @@ def test_next_backup_removes_leftovers() -> None:
 
 
 @pytest.mark.parametrize("crash", ["lost", "kept", "torn", "killed"])
-def test_a_crash_leaves_the_former_backup_or_the_new_one(crash: Crash) -> None:
+def test_crash_leaves_the_former_backup_or_the_new_one(crash: Crash) -> None:
     """The test crashes before each disk operation. If there was no previous backup, there is none or the complete new one."""
     former = MemoryDisk()
     write(former, 4)
@@ -243,7 +243,7 @@ def test_a_crash_leaves_the_former_backup_or_the_new_one(crash: Crash) -> None:
         assert number > 10
 
 
-def test_a_backup_is_read_back_from_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backup_is_read_back_from_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The data is read from the disk, not from the kernel's cache, which does not show failed writes."""
     asked: list[str] = []
     fadvise, pread = os.posix_fadvise, os.pread
@@ -421,7 +421,7 @@ def test_nonempty_directory_is_untouched() -> None:
     assert files_of(disk)["mine"] == b"precious"
 
 
-def test_a_full_disk_leaves_an_empty_directory() -> None:
+def test_full_disk_leaves_an_empty_directory() -> None:
     disk = WatchedDisk("/restored")
     disk.capacity_bytes = SEGMENT_BYTES // 2
     with pytest.raises(RaftError):
@@ -429,7 +429,7 @@ def test_a_full_disk_leaves_an_empty_directory() -> None:
     assert (sorted(disk.names), disk.open_files) == ([], [])
 
 
-def test_a_node_that_the_backup_does_not_know_needs_an_address() -> None:
+def test_restore_with_new_id_needs_address() -> None:
     disk = MemoryDisk()
     write(disk)
     with (

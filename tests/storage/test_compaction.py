@@ -162,7 +162,7 @@ def test_compaction_frees_space() -> None:
     assert len(segments_of(disk)) == 1
 
 
-def test_a_log_that_is_broken_is_not_compacted() -> None:
+def test_log_that_is_broken_is_not_compacted() -> None:
     """The log reports its first error. A failed compaction also closes the log for writes."""
     sample = past()
     sample.snapshot(15)
@@ -466,7 +466,7 @@ def test_snapshot_conflicting_with_commit_is_refused() -> None:
     )
 
 
-def test_an_older_snapshot_never_truncates() -> None:
+def test_older_snapshot_never_truncates() -> None:
     """The whole log stays, wherever in the log the snapshot ends."""
     for index in range(9, 17):
         sample = past()
@@ -487,7 +487,7 @@ def test_snapshot_without_segments_is_refused() -> None:
 # -- missing files
 
 
-def test_a_compacted_log_without_its_snapshot_is_refused() -> None:
+def test_compacted_log_without_its_snapshot_is_refused() -> None:
     """The error names both files that would solve the problem."""
     sample = past()
     first = segments_of(sample.disk)[0]
@@ -500,7 +500,7 @@ def test_a_compacted_log_without_its_snapshot_is_refused() -> None:
 
 
 @pytest.mark.parametrize("offset", [5, 60, -60, -3])
-def test_a_compacted_log_whose_only_snapshot_is_damaged_is_refused(offset: int) -> None:
+def test_compacted_log_whose_only_snapshot_is_damaged_is_refused(offset: int) -> None:
     """The error names the file, wherever the damage is."""
     sample = past()
     disk = disk_of(files_of(sample.disk))

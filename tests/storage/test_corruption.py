@@ -186,7 +186,7 @@ def test_bytes_after_end_are_ignored() -> None:
         opened.close()
 
 
-def test_a_batch_that_began_a_segment_is_protected_by_the_mark() -> None:
+def test_batch_that_began_a_segment_is_protected_by_the_mark() -> None:
     """Without the mark of a clean stop, damage in the last batch would look like an interrupted write."""
     disk = disk_of(FILES)
     opened = open_node(disk)

@@ -21,7 +21,7 @@ def test_acknowledged_writes_survive_power_loss(seed: int) -> None:
     live_through_power_failures(seed)
 
 
-def test_a_failed_write_ends_the_log() -> None:
+def test_failed_write_stops_log() -> None:
     """The disk returns EIO once and then works again. The log must not trust it (fsyncgate)."""
     for what in ("pwrite", "sync"):
         disk = MemoryDisk()

@@ -10,7 +10,7 @@ from tests.storage.crashing import CRASHES, Crash
 
 
 @pytest.mark.parametrize("crash", CRASHES)
-def test_a_crash_before_any_operation_loses_nothing(crash: Crash) -> None:
+def test_crash_before_any_operation_loses_nothing(crash: Crash) -> None:
     """At the quick level, each operation is tested with one kind of crash only."""
     number = CRASHES.index(crash)
     while crash_before(number, crash, seed=number):

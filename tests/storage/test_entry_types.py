@@ -81,7 +81,7 @@ def refused(disk: WatchedDisk, entries: EntryCodec[Any]) -> str:
     return str(raised.value).removeprefix(prefix)
 
 
-def test_a_directory_of_the_first_release_opens_if_its_entries_are_of_the_type() -> None:
+def test_first_release_directory_with_same_type_opens() -> None:
     """The fingerprint depends on the Python version, so it is not compared.
 
     The directory keeps it for nodes and clients of the first release.
@@ -96,7 +96,7 @@ def test_a_directory_of_the_first_release_opens_if_its_entries_are_of_the_type()
     store.close()
 
 
-def test_a_directory_of_the_first_release_with_other_entries_is_refused() -> None:
+def test_first_release_directory_with_other_type_is_refused() -> None:
     """The error contains the command, the argument and the remedy."""
     assert refused(of_first_release(directory()), codec(TakeText, Add)) == (
         "entry 1: Shop.take: `amount`: Expected `str`, got `int`: go back to the former type, or add another command "
@@ -105,7 +105,7 @@ def test_a_directory_of_the_first_release_with_other_entries_is_refused() -> Non
     assert refused(of_first_release(directory()), codec(Take)).startswith("entry 2: ")
 
 
-def test_the_fingerprint_of_plain_text_is_the_same_everywhere() -> None:
+def test_fingerprint_of_plain_text_is_the_same_everywhere() -> None:
     """Any bytes may be valid text, so the existing entries are not checked."""
     numbers: EntryCodec[Any] = EntryCodec(int)
     disk = of_first_release(directory(numbers, [5]), numbers.fingerprint)
@@ -124,7 +124,7 @@ def test_the_fingerprint_of_plain_text_is_the_same_everywhere() -> None:
         (codec(Take, Add, More), "Shop.more is new: mark it with @command(since=2)"),
     ],
 )
-def test_a_changed_command_is_named(now: EntryCodec[Any], message: str) -> None:
+def test_changed_command_is_reported(now: EntryCodec[Any], message: str) -> None:
     """This also applies if the existing entries could be decoded.
 
     The directory does not change, so the previous program still works.
@@ -153,7 +153,7 @@ def test_activated_command_cannot_change() -> None:
     )
 
 
-def test_a_log_without_commands_names_its_entry_type() -> None:
+def test_log_without_commands_names_its_entry_type() -> None:
     disk = directory(EntryCodec(dict[str, int]), [{"pear": 1}])
     assert refused(disk, EntryCodec(dict[str, str])) == (
         "the type was dict[str, int] and is now dict[str, str]: start the node with the former entry_type"

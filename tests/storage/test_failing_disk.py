@@ -239,7 +239,7 @@ def test_full_disk_is_detected_before_append() -> None:
     assert open_node(disk).contents() == writer.model
 
 
-def test_a_batch_larger_than_a_segment_asks_for_its_size() -> None:
+def test_batch_larger_than_a_segment_asks_for_its_size() -> None:
     """The requested size is that of the file for this batch."""
     disk = disk_of(FILES)
     opened = open_node(disk)

@@ -137,7 +137,7 @@ def test_unfinished_snapshots_are_kept() -> None:
 
 @pytest.mark.parametrize("index", [9, 15])
 @pytest.mark.parametrize("fraction", [10, 0.6, -10])
-def test_damage_in_a_snapshot_is_named(index: int, fraction: float) -> None:
+def test_damage_in_a_snapshot_is_reported(index: int, fraction: float) -> None:
     """The damage is in the header, the middle or the end, of the newest snapshot or of an older one."""
     files, sample = compacted()
     name = snapshot_name(index)
@@ -224,7 +224,7 @@ def refuse(why: int) -> None:
 
 
 @pytest.mark.parametrize("configuration", [CONFIGURATION, Configuration.unknown()], ids=["listed", "found"])
-def test_a_directory_whose_node_has_not_started_yet_holds_an_empty_log(configuration: Configuration) -> None:
+def test_unstarted_directory_has_empty_log(configuration: Configuration) -> None:
     """The process was killed after it created the directory, or is still looking for the other nodes. This is not damage."""
     disk = MemoryDisk()
     open_directory(disk, rng(), 1, configuration, TYPES).release()
@@ -262,7 +262,7 @@ def test_empty_directory_after_first_start_is_reported() -> None:
         pass
 
 
-def test_a_full_segment_may_lack_its_footer_until_its_successor_is_written() -> None:
+def test_footer_is_optional_until_next_segment_exists() -> None:
     """A crash happened before the footer was written. The next start writes it, and from then on a missing footer is an error."""
     disk = WatchedDisk()
     writer = Writer(open_node(disk).log)
@@ -291,7 +291,7 @@ def test_a_full_segment_may_lack_its_footer_until_its_successor_is_written() -> 
         assert damage.path == f"/disk/{first}"
 
 
-def test_a_log_that_lost_all_segments_after_the_first_start_is_damaged() -> None:
+def test_losing_all_segments_is_corruption() -> None:
     disk = WatchedDisk()
     open_node(disk).close()
     for name in segments_of(disk):

@@ -124,14 +124,14 @@ def test_interrupted_first_start_is_repeated() -> None:
 # -- directories of other nodes and clusters
 
 
-def test_a_directory_of_another_node_is_refused() -> None:
+def test_directory_of_another_node_is_refused() -> None:
     """Two nodes with the same data would vote twice."""
     why = refused(disk_of(FILES), node_id=2)
     assert why == "/disk belongs to node 1, this is node 2: use its own data_dir"
 
 
 @pytest.mark.parametrize("ids", [(1,), (1, 3), (1, 2, 3)])
-def test_a_directory_of_other_members_is_refused(ids: tuple[int, ...]) -> None:
+def test_directory_of_other_members_is_refused(ids: tuple[int, ...]) -> None:
     """Members change only through the log, not through a changed list.
 
     When the log contains a cluster id, the list only provides addresses.
@@ -146,7 +146,7 @@ def test_a_directory_of_other_members_is_refused(ids: tuple[int, ...]) -> None:
     )
 
 
-def test_a_directory_of_a_node_that_joined_takes_any_list() -> None:
+def test_directory_of_a_node_that_joined_takes_any_list() -> None:
     """The node was started without a list and gets the members from the log."""
     disk = MemoryDisk("/disk")
     opened = open_directory(disk, random.Random(1), 4, Configuration.unknown(), TYPES)
@@ -158,7 +158,7 @@ def test_a_directory_of_a_node_that_joined_takes_any_list() -> None:
     require_same_list("/disk", read_identity(disk_of(FILES)), Configuration.unknown())
 
 
-def test_a_directory_of_another_entry_type_is_refused() -> None:
+def test_directory_of_another_entry_type_is_refused() -> None:
     """The node could not decode its entries."""
     why = refused(disk_of(FILES), types=EntryCodec(str).types)
     assert why == (
@@ -167,7 +167,7 @@ def test_a_directory_of_another_entry_type_is_refused() -> None:
     )
 
 
-def test_a_directory_of_a_newer_format_is_refused() -> None:
+def test_directory_of_a_newer_format_is_refused() -> None:
     """The fields may have changed, so the node does not decode them."""
     line = json.dumps({"format": 2, "node": {"id": 1}}).encode()
     why = refused(disk_of(FILES | {"IDENTITY": signed(line)}))
@@ -244,7 +244,7 @@ def test_invalid_identity_is_refused(line: bytes) -> None:
 # -- the lock
 
 
-def test_a_directory_in_use_is_refused() -> None:
+def test_directory_in_use_is_refused() -> None:
     """The directory can be opened after its node has released it."""
     disk = disk_of(FILES)
     opened = open_node(disk)
@@ -366,7 +366,7 @@ def test_mkdir_failure_is_reported() -> None:
         open_directory(RealDisk("/proc/totora/data"), random.Random(1), 1, CONFIGURATION, TYPES)
 
 
-def test_a_real_directory_is_locked_while_it_is_open(tmp_path: Path) -> None:
+def test_real_directory_is_locked_while_it_is_open(tmp_path: Path) -> None:
     """The lock also excludes other objects in the same process."""
     disk = RealDisk(str(tmp_path / "data"))
     directory = open_directory(disk, random.Random(1), 1, CONFIGURATION, TYPES)
@@ -390,7 +390,7 @@ def test_lock_survives_removal_of_lock_file(tmp_path: Path) -> None:
     open_directory(RealDisk(str(tmp_path)), random.Random(1), 1, CONFIGURATION, TYPES).release()
 
 
-def test_a_program_that_locks_the_directory_may_start_the_node(tmp_path: Path) -> None:
+def test_program_that_locks_the_directory_may_start_the_node(tmp_path: Path) -> None:
     """`flock DIRECTORY totora node ...` does this."""
     open_directory(RealDisk(str(tmp_path)), random.Random(1), 1, CONFIGURATION, TYPES).release()
     outer = os.open(tmp_path, os.O_RDONLY)

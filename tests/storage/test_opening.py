@@ -51,7 +51,7 @@ def directory() -> tuple[WatchedDisk, Past]:
     return disk_of(files_of(disk) | {snapshot_name(15): newer}), sample
 
 
-def test_the_newest_snapshot_goes_into_the_machine() -> None:
+def test_newest_snapshot_is_restored() -> None:
     """The log continues after the snapshot."""
     disk, sample = directory()
     machine = Machine()
@@ -65,7 +65,7 @@ def test_the_newest_snapshot_goes_into_the_machine() -> None:
 
 
 @pytest.mark.parametrize("position", [20, -70, -3])
-def test_a_damaged_one_never_reaches_the_machine(position: int) -> None:
+def test_damaged_snapshot_is_not_restored(position: int) -> None:
     """The machine gets a complete older snapshot instead, and the store reports a warning. The damage may be anywhere."""
     disk, sample = directory()
     name = snapshot_name(15)
@@ -81,7 +81,7 @@ def test_a_damaged_one_never_reaches_the_machine(position: int) -> None:
     store.close()
 
 
-def test_a_log_that_needs_none_is_opened_without() -> None:
+def test_full_log_opens_without_snapshot() -> None:
     """All snapshots are damaged but the log is complete, so the machine starts without a snapshot."""
     disk = WatchedDisk()
     opened(disk).close()
@@ -96,7 +96,7 @@ def test_a_log_that_needs_none_is_opened_without() -> None:
     store.close()
 
 
-def test_a_log_that_needs_one_is_refused_without() -> None:
+def test_compacted_log_requires_snapshot() -> None:
     """The error names the file, and no file stays open."""
     disk, _ = directory()
     for index in (9, 15):
@@ -107,7 +107,7 @@ def test_a_log_that_needs_one_is_refused_without() -> None:
     assert disk.locks == set()
 
 
-def test_a_machine_that_does_not_take_it_ends_the_start() -> None:
+def test_restore_failure_aborts_start() -> None:
     """The caller gets the error of the machine, and the directory is released unchanged."""
     disk, _ = directory()
     opened(disk).close()  # Opening the log first adds a missing mark and reserve file.
@@ -123,7 +123,7 @@ def test_a_machine_that_does_not_take_it_ends_the_start() -> None:
     assert disk.locks == set()
 
 
-def test_without_a_machine_the_snapshot_is_for_the_log_alone() -> None:
+def test_snapshot_without_machine() -> None:
     disk, sample = directory()
     store = opened(disk)
     assert store.recovered.snapshot is not None
@@ -131,7 +131,7 @@ def test_without_a_machine_the_snapshot_is_for_the_log_alone() -> None:
     store.close()
 
 
-def test_a_volatile_node_has_its_snapshots_in_memory() -> None:
+def test_volatile_node_has_its_snapshots_in_memory() -> None:
     store = opened(None, Machine().restore)
     assert store.volatile
     assert store.warnings == []

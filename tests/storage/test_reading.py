@@ -50,7 +50,7 @@ def test_any_range_is_read_while_it_is_written() -> None:
             writer.write(truncate_after=last - 3)
 
 
-def test_a_batch_is_read_whole() -> None:
+def test_batch_is_read_whole() -> None:
     """The range begins or ends in the middle of a batch."""
     disk = WatchedDisk()
     opened = open_node(disk)
@@ -63,7 +63,7 @@ def test_a_batch_is_read_whole() -> None:
     assert opened.log.read(30, 30, 1 << 20) == batches[2:]
 
 
-def test_a_read_stops_before_its_limit() -> None:
+def test_read_stops_before_its_limit() -> None:
     """A read returns at least one batch. Otherwise no reader could get past a large batch."""
     opened = open_node(disk_of(FILES))
     sizes = [len(one.data) for one in MODEL.batches]
@@ -201,7 +201,7 @@ def test_recovered_tail_is_contiguous() -> None:
     assert tail == writer.model.batches[-len(tail) :]
 
 
-def test_an_empty_log_is_opened() -> None:
+def test_empty_log_is_opened() -> None:
     """The log has no entries to read and no damage."""
     disk = WatchedDisk()
     open_node(disk).close()

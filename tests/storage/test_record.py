@@ -50,7 +50,7 @@ def encoded(
     return encode_record(SALT, SEGMENT, offset, kind, payload, synced, commit_index) + payload
 
 
-def test_the_layout_is_fixed() -> None:
+def test_layout_is_fixed() -> None:
     """The expected bytes are those of version 1. Every release that writes version 1 can read the same logs."""
     assert encoded().hex() == GOLDEN.hex()
     assert RECORD_HEADER_BYTES == 32

@@ -56,7 +56,7 @@ def test_next_segment_is_preallocated_incrementally() -> None:
     assert "reserve.tmp" not in files_of(disk)
 
 
-def test_a_file_whose_size_was_never_synced_is_not_kept_in_reserve() -> None:
+def test_file_whose_size_was_never_synced_is_not_kept_in_reserve() -> None:
     """After a failed sync, the kernel treats the data and the size of the file as written.
 
     A power failure shows that they are not on disk.
@@ -174,7 +174,7 @@ def test_partial_reserve_is_removed_after_crash() -> None:
         assert files_of(disk)["reserve"] == bytes(SEGMENT_BYTES)
 
 
-def test_a_reserve_that_is_ready_is_kept() -> None:
+def test_reserve_that_is_ready_is_kept() -> None:
     """The next start does not create it again."""
     files, _ = closed_directory()
     disk = disk_of(files)

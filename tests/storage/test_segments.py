@@ -70,7 +70,7 @@ def log_of(segments: int, segment_bytes: int = SEGMENT_BYTES) -> tuple[dict[str,
 # -- names and headers
 
 
-def test_the_header_is_fixed() -> None:
+def test_header_is_fixed() -> None:
     """The expected bytes are those of version 1, followed by zeros up to the first record."""
     header = SegmentHeader(0x11223345, STORE_ID, 7, 5, 4_000, 42, 1, 2, HardState(9, 3), 8_192)
     assert header.encode() == HEADER.ljust(FIRST_RECORD, b"\0")
@@ -112,7 +112,7 @@ def test_unrelated_files_are_untouched() -> None:
 # -- full segments
 
 
-def test_a_full_segment_is_sealed_and_has_a_successor() -> None:
+def test_full_segment_is_sealed_and_has_a_successor() -> None:
     """Its footer names its successor. Only the newest segment has no footer."""
     files, model = log_of(5)
     names = segments_of(files)
@@ -158,7 +158,7 @@ def test_opening_reads_headers_and_footers_and_the_newest_segment(segment_bytes:
         assert opened.contents() == model
 
 
-def test_a_long_log_needs_little_memory() -> None:
+def test_long_log_needs_little_memory() -> None:
     """Every footer contains the sessions of the whole log, but only one of these summaries is needed."""
     peaks = []
     summary_bytes = 0
@@ -181,7 +181,7 @@ def test_a_long_log_needs_little_memory() -> None:
     assert peaks[1] - peaks[0] < 10 * summary_bytes
 
 
-def test_a_long_log_needs_few_descriptors(tmp_path: Path) -> None:
+def test_long_log_needs_few_descriptors(tmp_path: Path) -> None:
     """Opening, writing, truncating and reading keep at most one segment open."""
     files, model = log_of(12)
     disk = disk_of(files)
@@ -212,7 +212,7 @@ def test_a_long_log_needs_few_descriptors(tmp_path: Path) -> None:
     assert len(list(Path("/proc/self/fd").iterdir())) == before
 
 
-def test_a_batch_larger_than_a_segment_gets_one_of_its_own_size() -> None:
+def test_batch_larger_than_a_segment_gets_one_of_its_own_size() -> None:
     """The large batch is the first one, follows another large one, or is between small ones."""
     for sizes in ((30_000,), (100, 30_000, 40_000, 20), (10, 9_000, 10)):
         disk = WatchedDisk()
@@ -224,7 +224,7 @@ def test_a_batch_larger_than_a_segment_gets_one_of_its_own_size() -> None:
         assert max(map(len, files_of(disk).values())) > max(sizes)
 
 
-def test_a_hard_state_survives_its_segment() -> None:
+def test_hard_state_survives_its_segment() -> None:
     """Each segment begins with the current hard state, so the newest segment is sufficient."""
     disk = WatchedDisk()
     opened = open_node(disk)
@@ -288,7 +288,7 @@ def test_footer_summarizes_whole_log() -> None:
         assert known.next_sequence == 9
 
 
-def test_a_hard_state_that_fills_a_segment_is_in_the_next_one() -> None:
+def test_hard_state_that_fills_a_segment_is_in_the_next_one() -> None:
     """The hard state is in the header of the next segment and also in a record there."""
     disk = WatchedDisk()
     opened = open_node(disk)

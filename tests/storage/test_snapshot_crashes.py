@@ -185,7 +185,7 @@ def crash_before(number: int, crash: Crash, seed: int = 0) -> bool:
 
 
 @pytest.mark.parametrize("crash", by_level(quick=("lost", "torn"), ci=CRASHES))
-def test_a_crash_at_any_operation_of_a_snapshot_loses_nothing(crash: Crash) -> None:
+def test_crash_at_any_operation_of_a_snapshot_loses_nothing(crash: Crash) -> None:
     """At the quick level, each operation is tested with one kind of crash only."""
     number = CRASHES.index(crash)
     while crash_before(number, crash, seed=number):

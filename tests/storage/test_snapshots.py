@@ -78,7 +78,7 @@ def test_file_format_is_stable() -> None:
     assert snapshot == Snapshot(42, 7, len(GOLDEN), GOLDEN[-20:-4])
 
 
-def test_a_part_is_compressed_if_it_gets_smaller() -> None:
+def test_part_is_compressed_if_it_gets_smaller() -> None:
     """The test does not compare the compressed bytes, because they depend on zlib."""
     for part, data in ((b"x" * 100, zlib.compress(b"x" * 100, 1)), (bytes(range(256)), bytes(range(256)))):
         lengths = len(data).to_bytes(4, "little") + len(part).to_bytes(4, "little")
@@ -148,7 +148,7 @@ def test_empty_snapshot() -> None:
     assert files.summary(snapshot).encode() == fold(HISTORY).encode()
 
 
-def test_a_large_summary_is_read() -> None:
+def test_large_summary_is_read() -> None:
     """The summary is larger than the data of one read call."""
     history = [batch(index, session=index << 20, sequence=1) for index in range(1, 20_000)]
     files = opened(VolatileDisk())
@@ -543,7 +543,7 @@ def test_newest_intact_snapshot_is_chosen() -> None:
     assert [damage.path for damage in errors] == [f"/disk/{NAME}"]
 
 
-def test_the_summary_is_a_copy() -> None:
+def test_summary_is_a_copy() -> None:
     """Changes to the copy do not affect the file."""
     files = opened(disk_of({NAME: DATA}))
     files.summary(SNAPSHOT).append(batch(6, 2))
@@ -575,7 +575,7 @@ def test_intact_snapshot_is_kept_over_damaged_one() -> None:
 # -- disk space
 
 
-def test_a_snapshot_leaves_room_for_the_log() -> None:
+def test_snapshot_leaves_room_for_the_log() -> None:
     """All nodes take snapshots at the same indexes, so their disks become full together.
 
     A snapshot can wait, but the log cannot.

@@ -81,7 +81,7 @@ def entries(count: int, size: int = 700, first: int = 1, term: int = 1) -> list[
     return [batch(first + n, term, size=size + n) for n in range(count)]
 
 
-def test_a_new_store_is_empty(make: Make) -> None:
+def test_new_store_is_empty(make: Make) -> None:
     """It has no term, no vote and no entry. Its configuration is the initial one."""
     recovered = make().recover()
     expected = Recovered(
@@ -197,7 +197,7 @@ def test_preallocation_terminates(store: LogStore) -> None:
     assert store.read(1, 60, LIMIT) == log
 
 
-def test_a_batch_of_any_size_is_kept(store: LogStore) -> None:
+def test_batch_of_any_size_is_kept(store: LogStore) -> None:
     """This includes the largest possible batch."""
     log = [batch(1, size=0), batch(2, size=(8 << 20) - 200), batch(3, size=20_000), batch(4)]
     for one in log:

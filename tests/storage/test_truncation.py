@@ -64,7 +64,7 @@ def check(disk: MemoryDisk, writer: Writer) -> None:
 # -- positions of truncations
 
 
-def test_a_truncation_within_the_newest_segment_is_a_record() -> None:
+def test_truncation_within_the_newest_segment_is_a_record() -> None:
     """The removed entries are not overwritten. They stay in the file but are ignored."""
     disk = WatchedDisk()
     writer = written(disk, 3)
@@ -81,7 +81,7 @@ def test_a_truncation_within_the_newest_segment_is_a_record() -> None:
 
 
 @pytest.mark.parametrize("index", range(20))
-def test_a_truncation_to_any_index(index: int) -> None:
+def test_truncation_to_any_index(index: int) -> None:
     """The log has several segments. The test checks the truncated log, then writes entries, then restarts."""
     disk = WatchedDisk()
     writer = written(disk, 20)
@@ -397,7 +397,7 @@ class HookedIndex(list[tuple[int, int]]):
         return super().__len__()
 
 
-def test_a_reader_never_returns_an_index_twice() -> None:
+def test_reader_never_returns_an_index_twice() -> None:
     """The reader uses the index from before a truncation and the end from after it, so it passes both versions of the entries."""
     disk = WatchedDisk()
     opened = open_node(disk, segment_bytes=LARGE)

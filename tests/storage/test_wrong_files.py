@@ -47,7 +47,7 @@ def refused(disk: WatchedDisk, error: type[RaftError] = StorageError) -> str:
 
 @pytest.mark.parametrize("name", [SEALED, NEWEST])
 @pytest.mark.parametrize("size", [0, 1, 100, FIRST_RECORD - 1])
-def test_a_segment_that_ends_within_its_header_is_refused(name: str, size: int) -> None:
+def test_truncated_header_is_refused(name: str, size: int) -> None:
     """The header is too short to identify the segment."""
     disk = disk_of(FILES)
     disk.truncate(name, size)
@@ -56,7 +56,7 @@ def test_a_segment_that_ends_within_its_header_is_refused(name: str, size: int) 
 
 @pytest.mark.parametrize("name", [SEALED, SEGMENTS[3], NEWEST])
 @pytest.mark.parametrize("back", [1, TRAILER_BYTES, 500])
-def test_a_segment_that_ends_early_is_refused(name: str, back: int) -> None:
+def test_truncated_segment_is_refused(name: str, back: int) -> None:
     """The file ends within its records, or only zeros are missing. A file that became shorter is not valid."""
     header = header_of(name, FILES[name])
     for size in (FIRST_RECORD, FIRST_RECORD + 100, header.size_bytes - back):
@@ -108,7 +108,7 @@ def test_segment_truncated_in_use_is_detected(size: int) -> None:
 
 
 @pytest.mark.parametrize("name", SEGMENTS)
-def test_a_missing_segment_is_noticed(name: str) -> None:
+def test_missing_segment_is_detected(name: str) -> None:
     """The missing segment is the first, one in the middle, or the newest."""
     disk = disk_of(FILES)
     disk.remove(name)
@@ -121,7 +121,7 @@ def test_a_missing_segment_is_noticed(name: str) -> None:
         assert f"/disk/{name}: missing, {SEGMENTS[at + 1]} follows it: restore the file" in why
 
 
-def test_a_log_that_lost_all_segments_is_noticed() -> None:
+def test_log_that_lost_all_segments_is_detected() -> None:
     """A directory that was started before is not a new one, even with an empty log. The node would vote twice."""
     disk = disk_of({"IDENTITY": FILES["IDENTITY"]})
     why = refused(disk)
@@ -169,7 +169,7 @@ def test_missing_newest_segment_is_detected_after_truncation() -> None:
 
 
 @pytest.mark.parametrize("name", [SEALED, SEGMENTS[3], NEWEST])
-def test_a_foreign_file_of_the_right_name_is_refused(name: str) -> None:
+def test_foreign_file_of_the_right_name_is_refused(name: str) -> None:
     """The file contains zeros, text or random bytes."""
     noise = random.Random(1).randbytes(8_192)
     for data in (bytes(8_192), b"to whom it may concern\n" * 400, noise):
@@ -178,7 +178,7 @@ def test_a_foreign_file_of_the_right_name_is_refused(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", [SEALED, SEGMENTS[3], NEWEST, "000000000003.log", "000000000099.log"])
-def test_a_segment_of_another_directory_is_refused(name: str) -> None:
+def test_segment_of_another_directory_is_refused(name: str) -> None:
     """The file replaces a segment, follows the newest one, or has an unused number.
 
     It may contain important data, so it is not removed.
@@ -192,7 +192,7 @@ def test_a_segment_of_another_directory_is_refused(name: str) -> None:
     assert f"/disk/{name} belongs to another data directory: put it back" in why
 
 
-def test_a_segment_under_another_name_is_refused() -> None:
+def test_segment_under_another_name_is_refused() -> None:
     """The newest segment has a higher number, or two segments have exchanged names."""
     renamed = {name: data for name, data in FILES.items() if name != NEWEST}
     why = refused(disk_of(renamed | {"000000000077.log": FILES[NEWEST]}), ConfigurationError)
@@ -201,7 +201,7 @@ def test_a_segment_under_another_name_is_refused() -> None:
     assert "under another name" in refused(disk_of(swapped), ConfigurationError)
 
 
-def test_a_segment_of_a_newer_format_is_refused() -> None:
+def test_segment_of_a_newer_format_is_refused() -> None:
     """The format of the header may have changed, so the rest of it is not read."""
     disk = disk_of(FILES)
     disk.names[NEWEST].data[8] = 2

@@ -91,7 +91,7 @@ def test_lin_kv_workload() -> None:
     assert "Traceback" not in output
 
 
-def test_a_value_is_any_json() -> None:
+def test_value_is_any_json() -> None:
     """Equal whatever the order of an object's members; null is a value; 1, 1.0 and true are three."""
     with running() as node:
         node.init()

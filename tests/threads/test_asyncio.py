@@ -85,7 +85,7 @@ def test_cancelled_recv_loses_no_response() -> None:
         run(scenario(requests, responses))
 
 
-def test_a_send_that_is_cancelled_is_not_sent() -> None:
+def test_send_that_is_cancelled_is_not_sent() -> None:
     async def scenario(requests: Requests[str]) -> None:
         with blocked(requests):
             while not channel_of(requests).full:

@@ -51,7 +51,7 @@ def ended(thread: threading.Thread) -> bool:
 # -- closing ---------------------------------------------------------------------------------------
 
 
-def test_the_end_of_a_with_block_closes_the_sender() -> None:
+def test_end_of_a_with_block_closes_the_sender() -> None:
     """What was sent within is answered; then iteration ends, and says so again whenever it is asked."""
     requests, responses = start()
     with requests:
@@ -198,7 +198,7 @@ def test_dropping_receiver_keeps_node_running(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("end", ["requests", "responses"])
-def test_an_end_may_be_collected_while_the_lock_is_held(end: str) -> None:
+def test_channel_can_be_collected_while_lock_is_held(end: str) -> None:
     """The collector runs wherever memory is asked for, also there: an end in a cycle must not make its own thread wait."""
     requests, responses = start()
     pair, thread = pair_of(requests), thread_of(requests)
@@ -230,7 +230,7 @@ def test_an_end_may_be_collected_while_the_lock_is_held(end: str) -> None:
     assert ended(thread)
 
 
-def test_an_iterator_keeps_its_receiver() -> None:
+def test_iterator_keeps_its_receiver() -> None:
     """`for response in RaftNode.start(...)[1]` reads; nothing is discarded under its hands."""
     requests, responses = start()
     iterator = iter(responses)

@@ -171,7 +171,7 @@ assert list(responses) == []
     ]
 
 
-def test_a_child_that_was_forked_while_the_lock_was_held_ends(tmp_path: Path) -> None:
+def test_child_forked_with_lock_held_exits(tmp_path: Path) -> None:
     """The thread that would give it back does not exist in the child."""
     output = script(
         PRELUDE
@@ -200,7 +200,7 @@ print("so does the parent")
     assert output.splitlines() == ["the child ends", "so does the parent"]
 
 
-def test_a_child_may_have_a_node_of_its_own(tmp_path: Path) -> None:
+def test_child_may_have_a_node_of_its_own(tmp_path: Path) -> None:
     """Started after the fork, as the remedy says."""
     output = script(
         PRELUDE

@@ -84,7 +84,7 @@ def check(response: Response[str], expected: Expected) -> None:
         assert (error.last_index, error.last_term) == expected.last
 
 
-def test_a_mix_of_requests_takes_effect_in_sending_order() -> None:
+def test_mix_of_requests_takes_effect_in_sending_order() -> None:
     """Appends, conditional appends and ranges, without a pause; which fail and what each sees follows from the order."""
     for seed in range(by_level(quick=2, ci=8)):
         rng = random.Random(seed)
@@ -152,7 +152,7 @@ def test_entries_are_copied_on_send() -> None:
         assert [values(answer) for answer in received(responses, 10)] == [[str(n)] for n in range(10)]
 
 
-def test_a_request_that_was_emptied_before_it_was_sent_is_refused() -> None:
+def test_request_that_was_emptied_before_it_was_sent_is_refused() -> None:
     """A batch of nothing would be an index that stands for no entry."""
     with alone() as (requests, responses):
         lines = ["a"]

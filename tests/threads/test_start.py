@@ -57,7 +57,7 @@ def test_invalid_settings_raise_from_start(tmp_path: Path) -> None:
     eventually_in_thread("no thread is left", lambda: not node_threads())
 
 
-def test_a_loop_that_cannot_be_made_raises(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_loop_that_cannot_be_made_raises(monkeypatch: pytest.MonkeyPatch) -> None:
     """No descriptor is left, perhaps: whoever starts a node does not wait for ever."""
 
     def no_loop(*, use_uvloop: bool) -> Any:
@@ -69,7 +69,7 @@ def test_a_loop_that_cannot_be_made_raises(monkeypatch: pytest.MonkeyPatch) -> N
     assert node_threads() == []
 
 
-def test_an_address_in_use_raises_and_releases_the_directory(tmp_path: Path) -> None:
+def test_address_in_use_raises_and_releases_the_directory(tmp_path: Path) -> None:
     """The second attempt, with a free address, gets the same directory."""
     nodes = free_addresses(1)
     with alone() as (first, _):
@@ -81,7 +81,7 @@ def test_an_address_in_use_raises_and_releases_the_directory(tmp_path: Path) -> 
     assert [values(answer) for answer in drained(requests, responses)] == [["a"]]
 
 
-def test_a_node_that_ended_leaves_no_thread(tmp_path: Path) -> None:
+def test_node_that_ended_leaves_no_thread(tmp_path: Path) -> None:
     """Neither its own nor those of its log."""
     with alone(tmp_path) as (requests, responses):
         requests.send(append_request(["a"]))

@@ -24,7 +24,7 @@ def explained(*history: Operation) -> Part:
     return part
 
 
-def test_a_stale_read_is_shown_with_the_write_that_it_missed() -> None:
+def test_stale_read_is_shown_with_the_write_that_it_missed() -> None:
     """The explanation contains none of the hundred correct operations around it."""
     history = [
         o for n in range(50) for o in (op("put", n, 20 * n, 20 * n + 1), op("get", n, 20 * n + 2, 20 * n + 9))

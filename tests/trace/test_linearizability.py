@@ -46,7 +46,7 @@ def test_touching_intervals_are_concurrent() -> None:
     assert is_linearizable(op("put", 1, 1, 2), op("get", None, 2, 3))
 
 
-def test_an_unknown_write_may_take_effect_late_or_never() -> None:
+def test_unknown_write_may_take_effect_late_or_never() -> None:
     late = op("put", 1, 1, None)
     assert is_linearizable(late, op("get", None, 5, 6))
     assert is_linearizable(late, op("get", None, 5, 6), op("get", 1, 7, 8))
@@ -54,13 +54,13 @@ def test_an_unknown_write_may_take_effect_late_or_never() -> None:
     assert not is_linearizable(op("get", 1, 0, 1), op("put", 1, 2, None))
 
 
-def test_an_unknown_write_takes_effect_once() -> None:
+def test_unknown_write_takes_effect_once() -> None:
     twice = (op("append", "a", 1, None), op("get", "aa", 5, 6))
     assert not is_linearizable(*twice)
     assert is_linearizable(op("append", "a", 1, None), *twice)
 
 
-def test_a_failed_write_has_no_effect() -> None:
+def test_failed_write_has_no_effect() -> None:
     failed = op("put", 1, 1, 2, status="fail")
     assert is_linearizable(failed, op("get", None, 3, 4))
     assert not is_linearizable(failed, op("get", 1, 3, 4))
@@ -70,7 +70,7 @@ def test_unknown_read_is_ignored() -> None:
     assert is_linearizable(op("get", 99, 1, None))
 
 
-def test_a_swap_needs_the_old_value() -> None:
+def test_swap_needs_the_old_value() -> None:
     put = op("put", 1, 1, 2)
     assert is_linearizable(put, op("cas", [1, 2], 3, 4), op("get", 2, 5, 6))
     assert not is_linearizable(put, op("cas", [3, 2], 3, 4))
@@ -83,7 +83,7 @@ def test_conflicting_swaps_cannot_both_succeed() -> None:
     assert not is_linearizable(put, op("cas", [0, 1], 3, 9), op("cas", [0, 2], 4, 8))
 
 
-def test_a_mismatch_is_an_observation() -> None:
+def test_mismatch_is_an_observation() -> None:
     put = op("put", 1, 1, 2)
     missed: dict[str, Any] = {"status": "fail", "mismatch": True}
     assert is_linearizable(put, op("cas", [2, 3], 3, 4, **missed))
@@ -121,7 +121,7 @@ def test_keys_are_independent() -> None:
     assert "key 'y'" in str(verdict.violations[0])
 
 
-def test_an_unlinearizable_order_over_many_clients() -> None:
+def test_unlinearizable_order_over_many_clients() -> None:
     """Two clients see two writes in different orders."""
     writes = [op("put", 1, 1, 20), op("put", 2, 1, 20)]
     one = [op("get", 1, 2, 3), op("get", 2, 4, 5)]

@@ -39,7 +39,7 @@ def lines() -> list[bytes]:
     return written
 
 
-def test_a_trace_is_checked_like_its_run(lines: list[bytes]) -> None:
+def test_trace_is_checked_like_its_run(lines: list[bytes]) -> None:
     verdict = check_trace(lines)
     assert verdict.refused is None
     assert verdict.voters == [1, 2, 3]
@@ -153,7 +153,7 @@ def test_invalid_record_reports_line(line: str, why: str) -> None:
 
 
 @pytest.mark.parametrize("header", ['{"type":"header","voters":[]}', '{"type":"header","voters":[1,1]}'])
-def test_a_header_names_each_voter_once(header: str) -> None:
+def test_header_names_each_voter_once(header: str) -> None:
     with pytest.raises(ValueError, match="line 1: voters must"):
         check_trace([header])
 

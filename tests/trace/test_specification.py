@@ -65,7 +65,7 @@ def test_every_step_of_every_node_is_allowed(seeds: range) -> None:
         record_run(seed)
 
 
-def test_a_trace_from_a_file_is_checked_like_the_run_itself() -> None:
+def test_trace_from_a_file_is_checked_like_the_run_itself() -> None:
     """The file contains all data that the specification checks."""
     records = record_run(3)
     lines = [dump_record(record) for record in records]

@@ -201,7 +201,7 @@ def test_host_names_as_addresses(tmp_path: Path, caplog: pytest.LogCaptureFixtur
     assert connection_warnings(caplog.records) == []
 
 
-def test_a_member_whose_name_is_being_looked_up_is_not_suspected(
+def test_member_whose_name_is_being_looked_up_is_not_suspected(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Node 1 does not know yet where node 2 is when it hears from there: it neither listens nor complains."""
@@ -296,7 +296,7 @@ def stores_known(node: Node[str]) -> bool:
     return known and raft.commit_index == raft.log.last_index
 
 
-def test_a_wiped_node_is_refused_and_not_counted(tmp_path: Path) -> None:
+def test_wiped_node_is_refused_and_not_counted(tmp_path: Path) -> None:
     """It voted once; as an empty node it must not vote again: with it and node 1 alone there is no quorum."""
     nodes = free_addresses(3)
 
@@ -318,7 +318,7 @@ def test_a_wiped_node_is_refused_and_not_counted(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_a_second_node_with_the_same_id_is_refused(tmp_path: Path) -> None:
+def test_second_node_with_the_same_id_is_refused(tmp_path: Path) -> None:
     """At another address, with a directory of its own, while the first one runs and after the log knows that."""
     nodes = free_addresses(4)
     elsewhere = nodes.pop(4)

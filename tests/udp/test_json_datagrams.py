@@ -120,7 +120,7 @@ def test_out_of_range_numbers_are_rejected(kind: type[Any], number: int) -> None
                 datagram.message()
 
 
-def test_a_damaged_batch_is_refused_even_under_a_right_checksum() -> None:
+def test_damaged_batch_is_refused_even_under_a_right_checksum() -> None:
     fields = json.loads(sent(AppendEntries(7, 2, 0, 0, 0, 1, (batch(),))))
     del fields["checksum"]
     text = fields["message"]["batches"][0]

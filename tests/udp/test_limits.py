@@ -74,7 +74,7 @@ def test_client_gets_size_limit_error(leading: bool) -> None:
     run(scenario())
 
 
-def test_a_range_may_be_larger_than_a_datagram() -> None:
+def test_range_may_be_larger_than_a_datagram() -> None:
     """It is read from the node's own log, and streams carry it to a client."""
     nodes = free_addresses(3)
 
@@ -87,7 +87,7 @@ def test_a_range_may_be_larger_than_a_datagram() -> None:
     run(scenario())
 
 
-def test_a_log_with_a_larger_batch_cannot_be_opened(tmp_path: Path) -> None:
+def test_log_with_a_larger_batch_cannot_be_opened(tmp_path: Path) -> None:
     """It could never be sent; over tcp it opens as before."""
     nodes = free_addresses(1)
     tcp = dataclasses.replace(UDP, transport="tcp")

@@ -283,7 +283,7 @@ def test_member_at_wrong_address_is_refused() -> None:
     run(scenario())
 
 
-def test_a_flood_under_many_names_is_bounded_in_memory_and_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_flood_under_many_names_is_bounded_in_memory_and_log(caplog: pytest.LogCaptureFixture) -> None:
     """Ids, stores and versions at random: what is remembered of them has a limit."""
     rng = random.Random(4)
 

@@ -44,7 +44,7 @@ def test_transport_mismatch_excludes_only_that_node(
     assert any("give all nodes the same transport" in why for _, why in connection_warnings(caplog.records))
 
 
-def test_without_a_majority_of_one_transport_there_is_no_quorum() -> None:
+def test_mixed_transports_give_no_quorum() -> None:
     """One of each: neither leads."""
     nodes = free_addresses(2)
 
@@ -61,7 +61,7 @@ def test_without_a_majority_of_one_transport_there_is_no_quorum() -> None:
     run(scenario())
 
 
-def test_a_cluster_may_change_its_transport(tmp_path: Path) -> None:
+def test_cluster_may_change_its_transport(tmp_path: Path) -> None:
     """All nodes stopped and started again with the other one; what fits into datagrams is kept."""
     nodes = free_addresses(3)
 

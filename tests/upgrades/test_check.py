@@ -44,7 +44,7 @@ def after_work(end):
 
 
 @pytest.mark.parametrize("name", list(EDITS)[:: by_level(quick=10, ci=3)])
-def test_the_check_agrees_with_a_start(name, tmp_path):
+def test_check_agrees_with_a_start(name, tmp_path):
     *earlier, new = EDITS[name].releases(EDITS[name].records[0])
     before = contents(directory(tmp_path, releases=tuple(earlier)))
     objects = objects_of(new)
@@ -58,7 +58,7 @@ def test_the_check_agrees_with_a_start(name, tmp_path):
     assert contents(tmp_path) == before
 
 
-def test_a_replay_is_compared(tmp_path):
+def test_replay_is_compared(tmp_path):
     for checkpoint in directory(tmp_path, "kill").glob("*.checkpoint"):
         checkpoint.unlink()
     assert check_upgrade(tmp_path, objects_of(OLD.replace("Hold seats", "Hold"))).unchecked is None
@@ -76,7 +76,7 @@ def test_commands_without_a_checksum_do_not_pass(tmp_path):
     assert "no checksum" in check_upgrade(tmp_path, objects_of(CHANGED), allow_unchecked=True).unchecked
 
 
-def test_a_backup_under_load_passes(tmp_path):
+def test_backup_under_load_passes(tmp_path):
     async def write(bookings):
         while True:
             await bookings.hold("Bob", 1)
@@ -103,7 +103,7 @@ def test_migrations_are_tried(tmp_path):
         check_upgrade(tmp_path, migrating("1 // 0"))
 
 
-def test_a_state_machine_is_checked(tmp_path):
+def test_state_machine_is_checked(tmp_path):
     assert check_upgrade(directory(tmp_path), machine=Objects(objects_of(CHANGED))).unchecked is None
 
 
@@ -126,7 +126,7 @@ def account(key, limit=10_000):
     return Account()
 
 
-def test_an_edited_restore_does_not_pass(tmp_path):
+def test_edited_restore_does_not_pass(tmp_path):
     async def pay():
         async with Node(1, free_addresses(1), machine=account("paid"), data_dir=tmp_path) as node:
             await node.apply(4_900)
@@ -138,7 +138,7 @@ def test_an_edited_restore_does_not_pass(tmp_path):
         check_upgrade(tmp_path, machine=account("cents"))
 
 
-def test_a_log_is_checked_from_a_coroutine(tmp_path):
+def test_log_is_checked_from_a_coroutine(tmp_path):
     async def scenario():
         async with Node(1, free_addresses(1), entry_type=str, data_dir=tmp_path) as node:
             entry = await node.propose("a")
@@ -151,7 +151,7 @@ def test_a_log_is_checked_from_a_coroutine(tmp_path):
     run(scenario())
 
 
-def test_a_wrong_path_is_refused(tmp_path):
+def test_wrong_path_is_refused(tmp_path):
     for path, why in ((tmp_path, "no data directory"), (tmp_path / "none", "does not exist")):
         with pytest.raises(ConfigurationError, match=why):
             check_upgrade(path, objects_of(OLD))
@@ -174,7 +174,7 @@ def renamed():
     return objects_of(OLD.replace("paid", "cents"))
 
 
-def test_the_command_checks_a_backup(tmp_path):
+def test_command_checks_a_backup(tmp_path):
     before = contents(saved(after_work(Deployment.backup), tmp_path))
     command = "check-upgrade", "--data", str(tmp_path / "backup"), "--objects"
     assert json.loads(totora(*command, f"{__name__}:changed", "--json").out)["unchecked"] is None

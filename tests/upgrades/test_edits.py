@@ -10,7 +10,7 @@ from tests.upgrades.guide import documented
 CASES = [(name, record, how) for name, edit in EDITS.items() for record in edit.records for how in SITUATIONS]
 
 
-def test_the_guide_lists_all_edits():
+def test_guide_lists_all_edits():
     assert {name: list(row) for name, row in documented().items()} == {key: list(SITUATIONS) for key in EDITS}
 
 

@@ -174,7 +174,7 @@ def negative() -> Positive:
     ],
     ids=lambda value: type(value).__name__ if not isinstance(value, type) else value.__name__,
 )
-def test_a_value_of_another_type_is_refused(entry_type: Any, entry: Any) -> None:
+def test_value_of_another_type_is_refused(entry_type: Any, entry: Any) -> None:
     """Before it is sent anywhere, with a sentence that names the type."""
     with pytest.raises(InvalidRequest, match=r"^an entry is "):
         codec_of(entry_type).encode(entry)
@@ -253,7 +253,7 @@ def test_fuzz_payloads() -> None:
     [object, Plain, complex, Callable, Set | Point, Unresolved, 5, "str"],
     ids=str,
 )
-def test_a_type_that_msgspec_does_not_know_is_refused(entry_type: Any) -> None:
+def test_unsupported_type_is_rejected(entry_type: Any) -> None:
     """When the node is made, not with the first entry."""
     with pytest.raises(ConfigurationError, match="not supported by msgspec"):
         codec_of(entry_type)

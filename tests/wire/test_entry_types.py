@@ -61,7 +61,7 @@ def test_only_wire_format_is_compared() -> None:
         assert refusal_text(node(2, documented).hello(role, 1), acceptor) is None
 
 
-def test_a_refusal_names_the_command() -> None:
+def test_refusal_names_the_command() -> None:
     acceptor = node(1, types(TAKE, ADD))
     hello = node(2, types(TAKE_MORE, ADD)).hello("client", 1)
     assert refusal_text(hello, acceptor) == (
@@ -79,7 +79,7 @@ def test_a_refusal_names_the_command() -> None:
     )
 
 
-def test_a_program_with_later_commands_works_with_the_one_before() -> None:
+def test_program_with_later_commands_works_with_the_one_before() -> None:
     newer, older = node(2, types(TAKE, ADD, later=LATER), version=2), node(1, types(TAKE, ADD))
     assert refusal_text(newer.hello("control", 1), older) is None
     assert refusal_text(older.hello("control", 2), newer) is None
@@ -93,7 +93,7 @@ def test_two_programs_of_one_version_have_the_same_commands() -> None:
     )
 
 
-def test_a_release_of_totora_may_add_commands_to_its_own_objects() -> None:
+def test_release_of_totora_may_add_commands_to_its_own_objects() -> None:
     """The program and its version stay the same."""
     union: Any = TAKE | LATER
     newer = EntryCodec[Any](union, {LATER: library_version(1)}, library_version(1) | 1).types
@@ -111,7 +111,7 @@ def test_first_release_is_accepted_by_stored_fingerprint() -> None:
     assert refusal_text(of_first_release(hello, b"another"), acceptor) is not None
 
 
-def test_a_new_directory_takes_the_fingerprint_of_a_peer() -> None:
+def test_new_directory_takes_the_fingerprint_of_a_peer() -> None:
     """Not that of a client, and none that is the same everywhere."""
     acceptor = node(1, types(TAKE), takes_fingerprint=True)
     peer, client = (node(2, types(TAKE)).hello(role, 1) for role in ("control", "client"))

@@ -72,7 +72,7 @@ def test_limit_can_rise_within_one_chunk() -> None:
     assert arrived == [(b"hello", 0), (b"message", 4_096)]
 
 
-def test_the_largest_message_fits_into_a_frame() -> None:
+def test_largest_message_fits_into_a_frame() -> None:
     """A batch at its limit, with room for another: what an answer to a range may hold."""
     body = join_payloads([bytes(BATCH_BYTES_MAX - 128)])
     batch = Batch.build(Kind.ENTRIES, 1, 1, 1, body)
@@ -87,7 +87,7 @@ def test_the_largest_message_fits_into_a_frame() -> None:
 @pytest.mark.parametrize("limit", [HANDSHAKE_BYTES_MAX, FRAME_BYTES_MAX])
 @pytest.mark.parametrize("length", [0xFFFF_FFFF, 0x8000_0000, FRAME_BYTES_MAX + 1])
 @pytest.mark.parametrize("header_length", [0, 1, 0xFFFF_FFFF])
-def test_an_oversize_frame_is_refused_at_its_length(length: int, header_length: int, limit: int) -> None:
+def test_oversize_frame_is_refused_at_its_length(length: int, header_length: int, limit: int) -> None:
     """Before another byte arrives, and with nothing allocated for it."""
     prefix = PREFIX.pack(length, header_length, 0)
     reader = FrameReader(limit)
@@ -101,7 +101,7 @@ def test_an_oversize_frame_is_refused_at_its_length(length: int, header_length: 
     assert peak_bytes < 64 << 10
 
 
-def test_an_oversize_frame_is_refused_when_its_length_comes_in_pieces() -> None:
+def test_oversize_frame_is_refused_when_its_length_comes_in_pieces() -> None:
     reader = FrameReader(FRAME_BYTES_MAX)
     prefix = PREFIX.pack(0xFFFF_FFFF, 1, 0)
     for at in range(len(prefix) - 1):
@@ -111,13 +111,13 @@ def test_an_oversize_frame_is_refused_when_its_length_comes_in_pieces() -> None:
 
 
 @pytest.mark.parametrize("limit", [0, 5, HANDSHAKE_BYTES_MAX])
-def test_the_limit_itself_is_allowed(limit: int) -> None:
+def test_limit_itself_is_allowed(limit: int) -> None:
     assert frames_of(FrameReader(limit), b"".join(frame(bytes(limit)))) == [(bytes(limit), b"")]
     assert "exceeds the limit" in refused(b"".join(frame(bytes(limit + 1))), limit)
     assert "exceeds the limit" in refused(b"".join(frame(bytes(limit), [b"x"])), limit)
 
 
-def test_a_header_longer_than_its_frame_is_refused() -> None:
+def test_header_longer_than_its_frame_is_refused() -> None:
     assert "header of 11 bytes in a frame of 10" in refused(PREFIX.pack(10, 11, 0))
     assert "header of 4,294,967,295 bytes" in refused(PREFIX.pack(0, 0xFFFF_FFFF, 0))
 
@@ -134,7 +134,7 @@ def test_partial_frame_uses_only_received_bytes() -> None:
     assert peak_bytes < 64 << 10
 
 
-def test_a_wrong_checksum_is_refused() -> None:
+def test_wrong_checksum_is_refused() -> None:
     header = b"header"
     for checksum in (0, zlib.crc32(header) ^ 1, zlib.crc32(b"Header")):
         assert "checksum" in refused(PREFIX.pack(len(header), len(header), checksum) + header)
@@ -214,7 +214,7 @@ def test_fuzz_bit_flips_with_valid_checksum() -> None:
 
 
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: type(sample).__name__)
-def test_a_frame_with_a_flipped_bit_is_never_delivered(sample: WireMessage) -> None:
+def test_frame_with_a_flipped_bit_is_never_delivered(sample: WireMessage) -> None:
     """Every single bit of a frame: it is refused, or the reader waits for more than will come."""
     data = framed(sample)
     for bit in range(8 * len(data)):

@@ -258,7 +258,7 @@ def test_every_kind_has_golden_bytes() -> None:
     assert len(SAMPLES) == len(KINDS)
 
 
-def test_the_golden_bytes_are_those_of_version_1() -> None:
+def test_golden_bytes_are_those_of_version_1() -> None:
     assert (VERSION_MIN, VERSION_MAX) == (1, 1)
 
 
@@ -304,7 +304,7 @@ def test_machine_version_defaults_to_first(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", OF_55EAF35)
-def test_a_node_of_55eaf35_knows_no_rules_and_no_commands(name: str) -> None:
+def test_node_of_55eaf35_knows_no_rules_and_no_commands(name: str) -> None:
     (sample,) = (sample for sample in HANDSHAKES if named(sample) == name)
     ((header, _),) = FrameReader(HANDSHAKE_BYTES_MAX).feed(bytes.fromhex(OF_55EAF35[name]))
     decode = decode_hello if isinstance(sample, Hello) else decode_answer

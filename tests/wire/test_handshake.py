@@ -147,7 +147,7 @@ def test_list_is_ignored_after_bootstrap() -> None:
     assert isinstance(judge(hello, local(), None), Welcome)
 
 
-def test_a_client_has_no_list() -> None:
+def test_client_has_no_list() -> None:
     hello = changed(local(2).hello("client", 1), list_hash=b"", cluster_id=None)
     assert isinstance(judge(hello, local(cluster_id=None), None), Welcome)
 
@@ -159,14 +159,14 @@ def test_another_entry_type_is_refused(role: StreamRole) -> None:
 
 
 @pytest.mark.parametrize("role", PEER_ROLES)
-def test_a_peer_must_name_its_entry_type(role: StreamRole) -> None:
+def test_peer_must_name_its_entry_type(role: StreamRole) -> None:
     """Only a client may leave it open."""
     assert code(judge(local(2, types=NodeTypes(b"")).hello(role, 1), local(), None)) == "entry_type"
 
 
 @pytest.mark.parametrize("role", PEER_ROLES)
 @pytest.mark.parametrize("to", [1, None])
-def test_a_node_with_this_nodes_own_id_is_refused(role: StreamRole, to: int | None) -> None:
+def test_node_with_this_nodes_own_id_is_refused(role: StreamRole, to: int | None) -> None:
     """Two nodes with one id, or a node whose own address stands for another in its list."""
     assert code(judge(local(1).hello(role, to), local(), None)) == "self"
 
@@ -192,18 +192,16 @@ def test_another_data_directory_is_refused(role: StreamRole, its_store: bytes) -
     "names",
     [frozenset[str](), frozenset(("node-3",)), frozenset(("node-22", "node-2.example", "2", "NODE-2"))],
 )
-def test_a_certificate_that_does_not_name_the_node_is_refused(
-    role: StreamRole, names: frozenset[str]
-) -> None:
+def test_certificate_that_does_not_name_the_node_is_refused(role: StreamRole, names: frozenset[str]) -> None:
     assert code(judge(local(2).hello(role, 1), local(), names)) == "certificate"
 
 
 @pytest.mark.parametrize("names", [frozenset(("node-2",)), frozenset(("node-3", "node-2"))])
-def test_a_certificate_that_names_the_node_is_accepted(names: frozenset[str]) -> None:
+def test_certificate_that_names_the_node_is_accepted(names: frozenset[str]) -> None:
     assert isinstance(judge(local(2).hello("control", 1), local(), names), Welcome)
 
 
-def test_a_clients_certificate_need_not_name_a_node() -> None:
+def test_clients_certificate_need_not_name_a_node() -> None:
     """That the authority signed it is what a client's certificate says."""
     hello = local(2).hello("client", 1)
     assert isinstance(judge(hello, local(), frozenset(("somebody",))), Welcome)
@@ -237,7 +235,7 @@ def test_overlong_name_is_rejected(field: str) -> None:
         decode_hello(header)
 
 
-def test_a_refusal_that_quotes_a_long_certificate_arrives() -> None:
+def test_refusal_that_quotes_a_long_certificate_arrives() -> None:
     names = frozenset(f"name-{n}.example.org" for n in range(100))
     answer = judge(local(2).hello("control", 1), local(), names)
     assert code(answer) == "certificate"
@@ -254,7 +252,7 @@ def welcome(id: int = 2, **fields: Any) -> Welcome:
 
 @pytest.mark.parametrize("clusters", [(CLUSTER, CLUSTER), (CLUSTER, None), (None, CLUSTER), (None, None)])
 @pytest.mark.parametrize("certified", [None, frozenset(("node-2",))])
-def test_the_expected_node_is_accepted(
+def test_expected_node_is_accepted(
     clusters: tuple[bytes | None, bytes | None], certified: frozenset[str] | None
 ) -> None:
     mine, its = clusters
@@ -269,7 +267,7 @@ def test_another_node_at_the_address_is_not_accepted(id: int) -> None:
 
 
 @pytest.mark.parametrize("version", [VERSION_MIN - 1, VERSION_MAX + 1, -1, 1 << 63])
-def test_a_version_that_was_not_offered_is_not_accepted(version: int) -> None:
+def test_version_that_was_not_offered_is_not_accepted(version: int) -> None:
     assert code(judge_welcome(welcome(version=version), 2, local(), None)) == "version"
 
 
@@ -284,7 +282,7 @@ def test_another_data_directory_is_not_accepted() -> None:
 
 
 @pytest.mark.parametrize("names", [frozenset[str](), frozenset(("node-1",)), frozenset(("node-22",))])
-def test_a_certificate_of_another_node_is_not_accepted(names: frozenset[str]) -> None:
+def test_certificate_of_another_node_is_not_accepted(names: frozenset[str]) -> None:
     assert code(judge_welcome(welcome(), 2, local(), names)) == "certificate"
 
 
@@ -379,7 +377,7 @@ def test_truncated_or_padded_handshake_is_rejected(greeting: Hello | Welcome | R
 
 
 @pytest.mark.parametrize("greeting", HANDSHAKES, ids=lambda greeting: type(greeting).__name__)
-def test_a_field_of_a_wrong_type_is_refused(greeting: Hello | Welcome | Refusal) -> None:
+def test_field_of_a_wrong_type_is_refused(greeting: Hello | Welcome | Refusal) -> None:
     (header,) = headers(greeting)
     fields: list[object] = msgspec.msgpack.decode(header)
     decode = decode_hello if isinstance(greeting, Hello) else decode_answer

@@ -99,7 +99,7 @@ def test_stream_can_be_split_anywhere(data: st.DataObject) -> None:
     assert receive(*pieces) == list(SAMPLES)
 
 
-def test_a_batch_is_not_encoded_again() -> None:
+def test_batch_is_not_encoded_again() -> None:
     """The very bytes that the log holds are handed to the stream."""
     message = sample_of(AppendEntries)
     header, *blob = codec.encode(message)
@@ -170,7 +170,7 @@ def refused(header: bytes, blob: bytes = b"") -> str:
 
 
 @pytest.mark.parametrize("tag", [0, 11, 15, 31, 55, 63, 64, 65, 66, 255, -1, 1 << 63, "1", None, 1.0, [1]])
-def test_an_unknown_tag_is_refused(tag: object) -> None:
+def test_unknown_tag_is_refused(tag: object) -> None:
     """Also those of the handshake: its frames are no messages."""
     refused(header_of(tag, 1, 2, 3, 4))
 
@@ -182,7 +182,7 @@ def test_handshake_is_rejected_as_message(greeting: Any) -> None:
 
 
 @pytest.mark.parametrize("sample", SAMPLES, ids=named)
-def test_a_field_of_a_wrong_type_is_refused(sample: Any) -> None:
+def test_field_of_a_wrong_type_is_refused(sample: Any) -> None:
     """Every field, in turn, is what it never may be."""
     fields = fields_of(sample)
     blob = b"".join(codec.encode(sample)[1:])
@@ -238,7 +238,7 @@ def test_batches_that_the_frame_does_not_hold_are_refused() -> None:
 
 
 @pytest.mark.parametrize("kind", CARRIERS, ids=named)
-def test_a_batch_with_a_flipped_bit_is_refused(kind: type[Any]) -> None:
+def test_batch_with_a_flipped_bit_is_refused(kind: type[Any]) -> None:
     """Every single bit of every batch, its checksum included."""
     header, *batches = codec.encode(sample_of(kind))
     blob = bytearray(b"".join(batches))
@@ -260,7 +260,7 @@ def test_invalid_batch_with_valid_checksum_is_rejected(offset: int, form: str, v
     assert refused(appending(len(data)), bytes(data)).startswith("batch")
 
 
-def test_a_batch_of_an_unknown_kind_arrives() -> None:
+def test_batch_of_an_unknown_kind_arrives() -> None:
     """What it means is for the core to say: a newer version wrote it."""
     batch = Batch.build(200, 1, 1, 1, join_payloads([b"from the future"]))
     message = AppendEntries(1, 1, 0, 0, 0, 0, (batch,))
@@ -302,19 +302,19 @@ def test_numbers_over_64_bits_are_rejected(number: int) -> None:
         codec.encode(RequestRead(number))
 
 
-def test_a_newer_sender_may_add_a_field() -> None:
+def test_newer_sender_may_add_a_field() -> None:
     """Within a protocol version fields are only added, at the end; who does not know them passes over them."""
     assert decoded(header_of(5, 98, False, "new")) == RequestRead(98)
 
 
-def test_an_older_sender_may_lack_a_field_that_has_a_default() -> None:
+def test_older_sender_may_lack_a_field_that_has_a_default() -> None:
     assert decoded(header_of(23, 4, 1, 99, "gap")) == ProposeRejected(4, 1, 99, "gap")
     assert decoded(header_of(4, 1, 2, 3, 1, 5, 6, b"")) == Propose(1, 2, 3, 1, 5, 6, b"")
     refused(header_of(4, 1, 2, 3, 1, 5, 6))
 
 
 @pytest.mark.parametrize("reason", ["", "NOT_LEADER", "not_leader ", "unheard of", 0, None])
-def test_a_reason_that_is_not_known_is_refused(reason: object) -> None:
+def test_unknown_reason_is_rejected(reason: object) -> None:
     refused(header_of(23, 4, 1, 99, reason))
     refused(header_of(25, 4, 1, 99, reason))
     refused(header_of(37, 99, reason, "text"))
@@ -332,7 +332,7 @@ def test_only_batches_are_encoded_as_batches() -> None:
         frame(msgspec.msgpack.Encoder(enc_hook=codec._batch_size).encode(message))
 
 
-def test_a_batch_shorter_than_its_header_is_refused() -> None:
+def test_batch_shorter_than_its_header_is_refused() -> None:
     for size in range(HEADER_BYTES):
         refused(appending(size), bytes(size))
 

@@ -71,7 +71,7 @@ def test_discovery_sends_hello() -> None:
     assert hello().role == "discover"
 
 
-def test_the_longest_answer_fits_into_a_frame() -> None:
+def test_longest_answer_fits_into_a_frame() -> None:
     longest = msgspec.structs.replace(PRESENT, node_id=1 << 62, host="h" * 255, port=65535)
     assert len(b"".join(encode_presence(longest))) < HANDSHAKE_BYTES_MAX
 

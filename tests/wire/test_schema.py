@@ -177,7 +177,7 @@ def test_same_wire_format_gives_equal_schema() -> None:
         assert one.digest == other.digest, (former, now)
 
 
-def test_a_difference_is_found_and_named() -> None:
+def test_difference_is_found_and_named() -> None:
     for former, now, message in DIFFERENT:
         one, other = schema_of(former), schema_of(now)
         assert str(difference(one, other)) == message
@@ -185,7 +185,7 @@ def test_a_difference_is_found_and_named() -> None:
         assert one.digest != other.digest
 
 
-def test_a_digest_and_a_comparison_agree() -> None:
+def test_digest_and_a_comparison_agree() -> None:
     schemas = list(map(schema_of, EVERYTHING.values()))
     for one in schemas:
         for other in schemas:
@@ -201,7 +201,7 @@ def test_schema_is_serializable() -> None:
         assert (read, read.digest) == (schema, schema.digest)
 
 
-def test_a_type_that_cannot_be_encoded_is_refused() -> None:
+def test_type_that_cannot_be_encoded_is_refused() -> None:
     import pytest
 
     class Plain:

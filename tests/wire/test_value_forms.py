@@ -78,7 +78,7 @@ def test_undeclared_types_are_not_compared() -> None:
     assert conflict(text, unknown) is None, "a later release has other forms"
 
 
-def test_the_longest_greeting_fits_into_a_frame() -> None:
+def test_longest_handshake_fits_into_a_frame() -> None:
     forms = encode_forms({f"object {number}": Form.TEXT for number in range(2 * OBJECTS_MAX)})
     assert len(forms) == 6 * OBJECTS_MAX
     commands = Summary(

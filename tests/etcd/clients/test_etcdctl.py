@@ -78,7 +78,7 @@ def test_leases(etcdctl: Etcdctl) -> None:
     assert etcdctl.fail("put", "leased", "1", "--lease", lease) == f"Error: {lost}\n"
 
 
-def test_a_key_ends_with_its_lease(etcdctl: Etcdctl) -> None:
+def test_key_expires_with_its_lease(etcdctl: Etcdctl) -> None:
     lease = etcdctl.run("lease", "grant", "2").split()[1]
     with etcdctl.start("watch", "short", "--rev", str(etcdctl.revision() + 1)) as watching:
         etcdctl.run("put", "short", "1", "--lease", lease)
@@ -102,7 +102,7 @@ def test_compaction(etcdctl: Etcdctl) -> None:
     )
 
 
-def test_a_lock_is_held_by_one_command(etcdctl: Etcdctl, tmp_path: Path) -> None:
+def test_lock_is_held_by_one_command(etcdctl: Etcdctl, tmp_path: Path) -> None:
     """The second command runs when the first one has ended, and each one knows its key and the revision of that."""
     with etcdctl.start("lock", "nightly") as first:
         (key,) = first.read(1)
@@ -118,7 +118,7 @@ def test_a_lock_is_held_by_one_command(etcdctl: Etcdctl, tmp_path: Path) -> None
     assert next_key != key
 
 
-def test_an_election_has_one_winner(etcdctl: Etcdctl) -> None:
+def test_election_has_one_winner(etcdctl: Etcdctl) -> None:
     with etcdctl.start("elect", "boss", "ann") as ann, etcdctl.start("elect", "--listen", "boss") as listener:
         key, value = ann.read(2)
         assert (key[:5], value) == ("boss/", "ann")

@@ -40,7 +40,7 @@ def test_concurrency_package(program: str, printed: str, cluster: Cluster) -> No
     assert (ended.stdout, ended.stderr) == (printed, "")
 
 
-def test_a_history_under_failures_is_linearizable(tmp_path: Path) -> None:
+def test_history_under_failures_is_linearizable(tmp_path: Path) -> None:
     """The leader is killed and started again, and then paused until there is another one. The program also checks its watches."""
     out = tmp_path / "history"
     with running_servers(tmp_path) as cluster:

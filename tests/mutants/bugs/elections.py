@@ -74,7 +74,7 @@ BUGS: Final = (
             )
         ],
         violates=["HandleRequestVoteRequest"],
-        tests=["test_5_4_1_a_vote_goes_only_to_a_log_at_least_as_up_to_date"],
+        tests=["test_5_4_1_vote_requires_up_to_date_log"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(
@@ -89,7 +89,7 @@ BUGS: Final = (
             )
         ],
         violates=["HandleRequestVoteRequest"],
-        tests=["test_5_4_1_a_vote_goes_only_to_a_log_at_least_as_up_to_date"],
+        tests=["test_5_4_1_vote_requires_up_to_date_log"],
     ),
     Bug(
         "half_is_a_majority",
@@ -97,7 +97,7 @@ BUGS: Final = (
         "paper 5.2",
         [(quorum._majority, "len(voters) // 2 + 1", "(len(voters) + 1) // 2")],
         violates=["BecomeLeader"],
-        tests=["test_5_2_an_even_cluster_needs_more_than_half", "test_all_properties_hold_in_random_runs"],
+        tests=["test_5_2_even_cluster_needs_more_than_half", "test_all_properties_hold_in_random_runs"],
     ),
     Bug(
         "vote_counted_twice",
@@ -163,7 +163,7 @@ BUGS: Final = (
             )
         ],
         violates=["BecomeLeader"],
-        tests=["test_5_2_a_candidates_own_vote_counts_once_durable"],
+        tests=["test_5_2_candidates_own_vote_counts_once_durable"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(

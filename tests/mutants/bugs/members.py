@@ -31,7 +31,7 @@ BUGS: Final = (
         "thesis 4.1",
         [(membership._may_step, "max(latest_index, leader.first_index)", "leader.first_index")],
         violates=["Configuration"],
-        tests=["test_a_cancellation_waits_for_the_step_before_it"],
+        tests=["test_cancellation_waits_for_the_step_before_it"],
     ),
     Bug(
         "joint_consensus_left_out",

@@ -72,7 +72,7 @@ BUGS: Final = (
         "paper 5.1",
         [(replication.on_append_entries, "if call.term < state.current_term:", "if False:")],
         violates=["HandleAppendEntriesRequest"],
-        tests=["test_5_3_receiver_1_a_stale_term_is_refused"],
+        tests=["test_5_3_receiver_1_stale_term_is_refused"],
     ),
     Bug(
         "committed_beyond_what_was_verified",
@@ -126,7 +126,7 @@ BUGS: Final = (
         [(State.answer, "and self.hard_state_durable", "")],
         violates=["Durability"],
         tests=[
-            "test_5_3_a_heartbeat_of_a_new_term_is_answered_once_the_term_is_durable",
+            "test_5_3_new_term_is_durable_before_heartbeat_response",
             "test_all_properties_hold_in_random_runs",
         ],
         unlikely="It needs a rare sequence of faults.",
@@ -200,7 +200,7 @@ BUGS: Final = (
         [(replication.lead, 'append_own(state, leader, Kind.NOOP, b"")', "pass")],
         violates=["Unavailable: unavailable"],
         tests=[
-            "test_5_4_2_a_new_leader_appends_an_entry_of_its_term_at_once",
+            "test_5_4_2_new_leader_appends_an_entry_of_its_term_immediately",
             "test_all_properties_hold_in_random_runs",
         ],
     ),

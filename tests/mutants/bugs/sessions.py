@@ -49,7 +49,7 @@ BUGS: Final = (
         "If entries are truncated, their requests count as not appended.",
         "thesis 6.3",
         [(SessionTable._take_back_run, "known.runs.pop()", "return")],
-        tests=["test_the_table_is_rolled_back_with_the_log"],
+        tests=["test_table_is_rolled_back_with_the_log"],
         unlikely="The outcome of a request is unknown without need, but no answer is wrong.",
     ),
     Bug(
@@ -171,7 +171,7 @@ BUGS: Final = (
             )
         ],
         violates=["a stale mismatch names N, N was there"],
-        tests=["test_a_mismatch_with_a_committed_entry_still_waits_for_leadership"],
+        tests=["test_mismatch_with_a_committed_entry_still_waits_for_leadership"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(

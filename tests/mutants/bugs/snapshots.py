@@ -25,7 +25,7 @@ BUGS: Final = (
         "A snapshot of entries that are committed on this node removes nothing.",
         "redisraft#43, rqlite#2747",
         [(snapshots.snapshot_fetched, "if index <= state.commit_index:", "if False:")],
-        tests=["test_7_an_older_snapshot_removes_nothing"],
+        tests=["test_7_older_snapshot_removes_nothing"],
         unlikely="A follower that fetches a snapshot rarely gets the same entries from another node meanwhile.",
     ),
     Bug(
@@ -128,7 +128,7 @@ BUGS: Final = (
                 "pass",
             )
         ],
-        tests=["test_7_the_log_is_kept_for_a_follower_that_receives_a_snapshot"],
+        tests=["test_7_log_is_kept_for_a_follower_that_receives_a_snapshot"],
         unlikely="The bug costs time only: the follower gets another snapshot.",
     ),
     Bug(

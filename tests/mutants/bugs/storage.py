@@ -62,7 +62,7 @@ BUGS: Final = (
         "A snapshot is durable before the log that it replaces is deleted.",
         "etcd#6368",
         [(snapshots._Unfinished._publish, "disk.sync_dir()", "pass")],
-        tests=["test_a_crash_at_any_operation_of_a_snapshot_loses_nothing"],
+        tests=["test_crash_at_any_operation_of_a_snapshot_loses_nothing"],
         unlikely="The power must fail before the directory is synced for another reason.",
     ),
     Bug(
@@ -70,7 +70,7 @@ BUGS: Final = (
         "A snapshot gets its final name after it is on stable storage.",
         "etcd#10219",
         [(snapshots._Unfinished._sync, "self._open.sync()", "pass")],
-        tests=["test_a_crash_at_any_operation_of_a_snapshot_loses_nothing"],
+        tests=["test_crash_at_any_operation_of_a_snapshot_loses_nothing"],
         unlikely="The power must fail directly after a snapshot.",
     ),
     Bug(
@@ -100,7 +100,7 @@ BUGS: Final = (
         "Entries after a snapshot are kept at the start.",
         "paper 7, receiver rule 6",
         [(recovery._compare, "if held == term:", "if False:")],
-        tests=["test_an_older_snapshot_never_truncates"],
+        tests=["test_older_snapshot_never_truncates"],
         unlikely="This needs a snapshot and a restart.",
     ),
     Bug(
@@ -117,7 +117,7 @@ BUGS: Final = (
         "paper 5.3",
         [(WriteAheadLog._truncate_after, "self._put(RecordType.TRUNCATION, encode_index(index))", "pass")],
         violates=["Restart"],
-        tests=["test_a_truncation_within_the_newest_segment_is_a_record"],
+        tests=["test_truncation_within_the_newest_segment_is_a_record"],
         unlikely="It needs a rare sequence of faults.",
     ),
     Bug(

@@ -106,7 +106,7 @@ class Temporary(Replicated):
         ),
     ],
 )
-def test_state_that_a_restart_would_lose_is_named(machine: Callable[[], Replicated], why: str) -> None:
+def test_state_that_a_restart_would_lose_is_reported(machine: Callable[[], Replicated], why: str) -> None:
     """The first run reports it, although no node takes a snapshot."""
     with Cluster(1, machine=machine) as cluster:
         stock: Any = cluster.start().attach(machine())
@@ -117,7 +117,7 @@ def test_state_that_a_restart_would_lose_is_named(machine: Callable[[], Replicat
         cluster.close()
 
 
-def test_a_restarted_node_keeps_shared_objects():
+def test_restarted_node_keeps_shared_objects():
     with Cluster(3, machine=Indexed) as cluster:
         stock = cluster.start().attach(Indexed())
         stock.add.wait("pear", 1)
@@ -146,7 +146,7 @@ class Pairs:
         self.pairs = msgspec.msgpack.decode(b"".join(parts))
 
 
-def test_the_restore_of_a_custom_machine_is_checked():
+def test_restore_of_a_custom_machine_is_checked():
     with Cluster(1, machine=Pairs) as cluster:
         cluster.start().apply(1)
         with pytest.raises(Divergence, match=r"pairs\[0\]: 'a tuple' and 'a list': correct snapshot"):
@@ -154,7 +154,7 @@ def test_the_restore_of_a_custom_machine_is_checked():
         cluster.close()
 
 
-def test_a_restore_that_fails_is_reported():
+def test_restore_that_fails_is_reported():
     class Strict(Pairs):
         def restore(self, parts):
             self.pairs = msgspec.msgpack.decode(b"".join(parts), type=list[int])

@@ -47,7 +47,7 @@ def digest(transport: str, workload: str, seed: str) -> str:
         for transport in ("tcp", "udp")
     ],
 )
-def test_a_trace_is_the_same_in_any_process(workload: str, transport: str) -> None:
+def test_trace_is_the_same_in_any_process(workload: str, transport: str) -> None:
     """In other processes, sets and dictionaries of strings have other orders."""
     expected = digest(transport, workload, "7")
     for hash_seed in by_level(quick=("4711",), ci=("0", "4711")):
@@ -67,7 +67,7 @@ def test_different_seeds_give_different_runs(workload: str) -> None:
     assert digest("tcp", workload, "7") != digest("tcp", workload, "8")
 
 
-def test_a_schedule_depends_on_seed_length_and_kinds_alone() -> None:
+def test_schedule_depends_on_seed_length_and_kinds_alone() -> None:
     """Size, transport and rate change the run, but not its faults."""
     usual = scheduled(Plan(seed=7))
     assert scheduled(Plan(seed=7, size=5, transport="udp", rate_per_s=1)) == usual

@@ -41,7 +41,7 @@ def test_what_was_seen():
         (("--simulate-seed", "5"), [5]),
     ],
 )
-def test_a_test_runs_once_for_each_seed_and_is_one_report(
+def test_test_runs_once_for_each_seed_and_is_one_report(
     run: Run, options: tuple[str, ...], seeds: list[int]
 ) -> None:
     result = run(SEEDS, *options)
@@ -291,7 +291,7 @@ def test_is_known_to_fail(cluster):
 """
 
 
-def test_the_mark_describes_the_cluster_and_its_faults(run: Run) -> None:
+def test_mark_describes_the_cluster_and_its_faults(run: Run) -> None:
     run(STORM).assert_outcomes(passed=7, skipped=1, xfailed=1)
 
 

@@ -63,11 +63,11 @@ def test_every_property_holds_where_the_log_is_long(seed: int) -> None:
     assert report.committed > 500
 
 
-def test_the_same_plan_gives_the_same_history() -> None:
+def test_same_plan_gives_the_same_history() -> None:
     assert played(3, seconds=5) == played.__wrapped__(3, seconds=5)
 
 
-def test_a_history_can_be_written_and_checked_elsewhere() -> None:
+def test_history_can_be_written_and_checked_elsewhere() -> None:
     """The history contains all operations of the clients, of every kind and with every kind of outcome."""
     history = [operation for seed in SEEDS for operation in played(seed)[1]]
     assert list(load_history(dump_history(history))) == history
@@ -78,7 +78,7 @@ def test_a_history_can_be_written_and_checked_elsewhere() -> None:
     assert check_history(load_history(dump_history(one))).ok
 
 
-def test_a_client_has_a_new_number_after_an_unknown_outcome() -> None:
+def test_client_has_a_new_number_after_an_unknown_outcome() -> None:
     """Therefore each client in a history has one operation at a time."""
     histories = [played(seed)[1] for seed in SEEDS]
     assert any(operation.status == "unknown" for history in histories for operation in history)
