@@ -32,7 +32,7 @@ class Ledger(Replicated):
         return sum(self.amounts)
 
 
-OBJECTS = "tests.aio.test_past:objects"
+OBJECTS = "tests.aio.test_state_at:objects"
 
 
 def objects() -> list[Ledger | Locks]:
