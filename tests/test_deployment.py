@@ -17,6 +17,7 @@ from typing import Final
 import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.shell import TOTORA
 from tests.pages import ROOT
 
 pytestmark = pytest.mark.ci
@@ -174,9 +175,8 @@ def network() -> Iterator[Network]:
 
 def test_documented_three_host_deployment(network: Network, tmp_path: Path) -> None:
     """A rolling restart and the loss of the leader's host lose nothing."""
-    certificates = tmp_path / "certificates"
-    certificates.mkdir()
-    assert done(["bash", "-e", "-c", block(TLS_PAGE, "sh", "openssl")], cwd=certificates)
+    certificates = tmp_path / "certs"
+    assert done([*TOTORA, *block(TLS_PAGE, "sh", "totora certs").split()[1:]], cwd=tmp_path)
     hosts = {id: Host(id, network, tmp_path / str(id), certificates) for id in IDS}
     prepare, put = block(PAGE, "sh", "totora status").split("totora status\n")
 

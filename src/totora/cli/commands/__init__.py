@@ -17,6 +17,7 @@ __all__ = ["totora"]
 COMMANDS: Final = {
     "append": "Append lines of text, each exactly once, in order.",
     "backup": "Copy everything committed to a file, or check such a file.",
+    "certs": "Create and renew certificates for TLS.",
     "check-history": "Check whether a history is linearizable.",
     "check-trace": "Check a trace against Raft's specification.",
     "check-upgrade": "Check a new release of your program on its data.",
