@@ -20,6 +20,7 @@ __all__ = [
     "advance",
     "collect",
     "complete",
+    "drain",
     "finish",
     "in_steps",
     "portions",
@@ -104,6 +105,13 @@ def portions(items: Iterable[T]) -> Iterator[list[T]]:
         yield portion
 
 
+def drain(items: list[T]) -> Iterator[T]:
+    """Remove the items of a list, in order. Freeing a million of them at once would be a long step."""
+    items.reverse()
+    while items:
+        yield items.pop()
+
+
 def collect(items: Iterable[T | None], limit: int = 0) -> Steps[list[T]]:
     """The items that are not None. limit: their maximum number; 0: all."""
     found: list[T] = []
@@ -133,5 +141,5 @@ def sort(
         yield len(portion)
     if len(runs) <= 1:
         return runs[0] if runs else []
-    merged = merge(*runs, key=key, reverse=reverse)
+    merged = merge(*map(drain, runs), key=key, reverse=reverse)
     return (yield from collect(merged, limit))
