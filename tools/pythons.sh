@@ -1,15 +1,20 @@
 #!/bin/sh
 # Run the tests that depend on Python and on the dependencies (asyncio, types, files, wire format) elsewhere than in .venv:
 # on every other supported Python that is installed, and once with the lowest dependencies that pyproject.toml allows.
+# The newest of them runs the broad set of tests, and the others the small one. TESTS=... replaces both sets.
 set -eu
 
-supported='3.11 3.12 3.13 3.14'
-tests=${TESTS:-'tests/aio tests/machines tests/storage tests/threads tests/wire tests/released tests/http tests/etcd'}
+newest=3.14
+supported="$newest 3.13 3.12 3.11"
+conda_prefix=build/pythons/conda
+broad='tests/aio tests/machines tests/storage tests/threads tests/wire tests/released tests/http tests/etcd'
+small='tests/machines tests/wire tests/threads/test_asyncio.py tests/aio/test_futures.py tests/aio/test_loops.py
+       tests/aio/test_network.py tests/aio/test_program.py tests/aio/test_tls.py'
 own=$(.venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 
-# Print the path of the interpreter of this version, from PATH or from pyenv's folder.
+# Print the path of the interpreter of this version, from PATH, from pyenv's folder, or as installed below.
 find_python() {
-    for candidate in "python$1" "${PYENV_ROOT:-$HOME/.pyenv}/versions/$1".*/bin/python; do
+    for candidate in "python$1" "${PYENV_ROOT:-$HOME/.pyenv}/versions/$1".*/bin/python "$conda_prefix/bin/python$1"; do
         if "$candidate" -c 'import ensurepip, venv' 2>/dev/null; then
             echo "$candidate"
             return
@@ -31,18 +36,26 @@ run_tests() {
     "$venv/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --no-build-isolation --no-index --editable .
     "$venv/bin/totora" demo --json >build/pythons/demo.json || { cat build/pythons/demo.json; exit 1; }
     # shellcheck disable=SC2086
-    LEVEL=quick "$venv/bin/python" -m pytest -q -n 2 --dist worksteal -p no:cacheprovider $tests
+    LEVEL=quick "$venv/bin/python" -m pytest -q -n 2 --dist worksteal -p no:cacheprovider ${TESTS:-$tests}
 }
 
 mkdir -p build/pythons
+if [ "$own" != "$newest" ] && ! find_python "$newest" >/dev/null && command -v micromamba >/dev/null; then
+    micromamba create --yes --quiet --prefix "$PWD/$conda_prefix" --override-channels --channel conda-forge \
+        "python=$newest" >/dev/null || echo "note: micromamba cannot install Python $newest" >&2
+fi
+
+tests=$broad
 missing=
 for version in $supported; do
     [ "$version" != "$own" ] || continue
     if python=$(find_python "$version"); then
         run_tests "$version" "$python" test.txt
+        tests=$small
     else
         missing="$missing $version"
     fi
 done
+tests=$small
 run_tests lowest .venv/bin/python test.txt lowest.txt
 [ -z "$missing" ] || printf '%-9s %s\n' pythons "not installed here, so not tested:$missing"

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 
 from ..errors import ConfigurationError
 from ..wire.types.evolution import require_version
+from .parameters import function_signature
 
 __all__ = ["migration", "migrations_of"]
 
@@ -49,7 +50,7 @@ def _is_plain_method(function: object) -> bool:
     deferred = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
     if not inspect.isfunction(function) or function.__code__.co_flags & deferred:
         return False
-    return len(inspect.signature(function).parameters) == 1
+    return len(function_signature(function).parameters) == 1
 
 
 def migrations_of(kind: type, since: int = 1) -> dict[str, int]:

@@ -3,18 +3,31 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable
 from typing import Any
 
 from ..errors import ConfigurationError
 
-__all__ = ["require_arguments", "require_parameters"]
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _UNRESOLVED: dict[str, Any] = {"annotation_format": Format.FORWARDREF}
+else:
+    _UNRESOLVED: dict[str, Any] = {}
+
+__all__ = ["function_signature", "require_arguments", "require_parameters"]
+
+
+def function_signature(function: Callable[..., Any]) -> inspect.Signature:
+    """`inspect.signature`, also if an annotation names a class that is not defined yet, as Python 3.14 allows."""
+    return inspect.signature(function, **_UNRESOLVED)
 
 
 def require_arguments(name: str, function: Callable[..., Any], *args: Any, **kwargs: Any) -> None:
     """Raises TypeError, with the name of the method, if an argument is missing or unknown."""
     try:
-        inspect.signature(function).bind(*args, **kwargs)
+        function_signature(function).bind(*args, **kwargs)
     except TypeError as error:
         raise TypeError(f"{name}(): {error}") from None
 
@@ -25,7 +38,7 @@ def require_parameters(name: str, function: Callable[..., Any]) -> None:
         raise ConfigurationError(
             f"{name} is asynchronous, but commands and queries run synchronously: remove `async`"
         )
-    _, *parameters = inspect.signature(function).parameters.values()
+    _, *parameters = function_signature(function).parameters.values()
     for parameter in parameters:
         if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
             raise ConfigurationError(

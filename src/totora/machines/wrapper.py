@@ -9,6 +9,7 @@ from typing import Any, Final, Generic, ParamSpec, Protocol, Self, TypedDict, Ty
 from ..errors import ConfigurationError
 from ..session.requests import Leased, Stale
 from .own import Caller
+from .parameters import function_signature
 
 __all__ = ["NO_OPTIONS", "Options", "Wrapper"]
 
@@ -79,5 +80,5 @@ class Wrapper(Generic[P, A_co]):
     @property
     def __signature__(self) -> inspect.Signature:
         """The signature of the method, for editors, `help` and frameworks."""
-        signature = inspect.signature(self._method.function)
+        signature = function_signature(self._method.function)
         return signature.replace(parameters=list(signature.parameters.values())[1:])
