@@ -28,7 +28,7 @@ def test_seeds(cluster, simulate_seed):
     seen.append(simulate_seed)
     print("seed", simulate_seed)
 
-def test_what_was_seen():
+def test_print_seen():
     print("seen", seen)
 """
 
@@ -41,9 +41,7 @@ def test_what_was_seen():
         (("--simulate-seed", "5"), [5]),
     ],
 )
-def test_test_runs_once_for_each_seed_and_is_one_report(
-    run: Run, options: tuple[str, ...], seeds: list[int]
-) -> None:
+def test_each_seed_runs_once_with_one_report(run: Run, options: tuple[str, ...], seeds: list[int]) -> None:
     result = run(SEEDS, *options)
     result.assert_outcomes(passed=2)
     assert f"seen {seeds}" in printed(result)
@@ -146,7 +144,7 @@ def test_sets_are_no_harm_in_themselves(cluster):
     cluster.settle()
 
 @pytest.mark.simulate(seeds=1, machine=Ordered, entry_type=Command, hash_seeds=False)
-def test_nobody_looks(cluster):
+def test_without_assertions(cluster):
     cluster.apply(Put("x", 1))
 """
 
@@ -261,7 +259,7 @@ def test_kinds(cluster):
     assert set(cluster._injector.injected) == {"kill"}
 
 @pytest.mark.simulate(seeds=1, hash_seeds=False, start=False)
-def test_nobody_runs(cluster):
+def test_no_node_is_started(cluster):
     assert cluster.running == set()
 
 def test_without_a_mark(cluster):
