@@ -160,7 +160,7 @@ def test_nodes_are_a_mapping_or_pairs(nodes: Any) -> None:
         ([], "nodes lists no node: give the address of every member"),
         (None, r"nodes is a mapping or a list of pairs of an id and \(host, port\), not None"),
         (3, r"nodes is a mapping or a list of pairs of an id and \(host, port\), not 3"),
-        ("1=a:1", r"nodes are pairs of an id and \(host, port\), not '1'"),
+        ("a:1", "is not id=host:port"),
         ([1, 2], r"nodes are pairs of an id and \(host, port\), not 1"),
         ({1: "127.0.0.1:7001"}, r"nodes are pairs of an id and \(host, port\)"),
         ({1: ("a", 1, 2)}, r"nodes are pairs of an id and \(host, port\)"),

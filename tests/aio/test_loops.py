@@ -28,15 +28,13 @@ def test_request_on_another_event_loop_is_an_error_immediately() -> None:
         requests: list[Callable[[], Awaitable[object]]] = [
             partial(node.index_range, 1, 1),
             node.read_index,
-            partial(counter.add, 1),
-            counter.get,
             client.read_index,
-            partial(remote.add, 1),
         ]
         for request in requests:
             with pytest.raises(ConfigurationError, match="runs on another event loop"):
                 async with asyncio.timeout(HANG_S):
                     await request()
+        assert await counter.get() == await remote.get() == 2, "objects pass their calls on"
 
     with Node(1, nodes, objects=[counter]) as node, Client(nodes, objects=[remote]) as client:
         assert counter.add.wait(2) == 2

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Any
 
 __all__ = ["Body"]
@@ -20,14 +21,21 @@ class Body:
         self._task = task
         self._cancelled_before = task.cancelling()
         self.is_cancelled = False
+        self._has_ended = False
 
     def cancel(self) -> None:
-        """Cancel the body. The block must raise another error instead of `asyncio.CancelledError`."""
-        self.is_cancelled = True
-        self._task.cancel()
+        """Cancel the body, from any thread. The block must raise another error instead of `asyncio.CancelledError`."""
+        loop = self._task.get_loop()
+        if asyncio._get_running_loop() is not loop:
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(self.cancel)
+        elif not self._has_ended:
+            self.is_cancelled = True
+            self._task.cancel()
 
     def ended_by_cancel(self, error: BaseException | None) -> bool:
         """Call it once in `__aexit__`. Whether the body ended because of `cancel`, and the task was not cancelled too."""
+        self._has_ended = True
         if not self.is_cancelled or self._task is not asyncio.current_task():
             return False
         return self._task.uncancel() <= self._cancelled_before and isinstance(error, asyncio.CancelledError)

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 import msgspec
 
-from ...config import checked_nodes, is_loopback
+from ...config import checked_nodes, is_loopback, is_number, parse_host_port
 from ...core.configuration import MEMBERS_MAX
+from ...environment import variable_of
 from ...errors import ConfigurationError
 from ...types import Address, NodeId, format_address
 
@@ -84,7 +85,7 @@ class Seeds(ParamType[range]):
         if isinstance(value, range):
             return value
         first, colon, last = str(value).partition(":")
-        if not _is_number(first) or (last and not _is_number(last)):
+        if not is_number(first) or (last and not is_number(last)):
             self.fail(f"{value!r} is not A:B, A: or a number.", param, ctx)
         begin = int(first)
         end = (int(last) if last else sys.maxsize) if colon else begin + 1
@@ -102,34 +103,16 @@ def timeout_option(default_s: float, meaning: str) -> Callable[[F], F]:
 
 def parse_address(text: str) -> Address:
     """Parse `host:port`. An IPv6 host is in brackets. Raises BadParameter."""
-    host, colon, port = text.rpartition(":")
-    bracketed = host.startswith("[") and host.endswith("]")
-    host = host[1:-1] if bracketed else host
-    if not colon or not host or not _is_number(port) or any(c.isspace() for c in host):
-        raise click.BadParameter(f"{text!r} is not host:port")
-    if ":" in host and not bracketed:
-        raise click.BadParameter(
-            f"{text!r} is not host:port: write an IPv6 host in brackets, [{host}]:{port}"
-        )
-    if not 0 < int(port) < 65_536:
-        raise click.BadParameter(f"{text!r} has no port from 1 to 65535")
-    return host, int(port)
-
-
-def _is_number(text: str) -> bool:
-    return text.isascii() and text.isdecimal() and len(text) < 20
+    try:
+        return parse_host_port(text)
+    except ConfigurationError as error:
+        raise click.BadParameter(str(error)) from error
 
 
 def parse_nodes(text: str) -> dict[NodeId, Address]:
     """Parse `id=host:port,...`. Raises BadParameter."""
-    pairs: list[tuple[NodeId, Address]] = []
-    for part in text.split(","):
-        id, equals, address = part.strip().partition("=")
-        if not equals or not _is_number(id):
-            raise click.BadParameter(f"{part.strip()!r} is not id=host:port, as in 1=10.0.0.1:7000")
-        pairs.append((int(id), parse_address(address)))
     try:
-        return checked_nodes(pairs)
+        return checked_nodes(text)
     except ConfigurationError as error:
         raise click.BadParameter(str(error)) from error
 
@@ -141,7 +124,7 @@ def nodes_option(*, required: bool = True) -> Callable[[F], F]:
         metavar="ID=HOST:PORT,...",
         callback=lambda context, option, text: None if text is None else parse_nodes(text),
         required=required,
-        envvar="TOTORA_NODES",
+        envvar=variable_of("--nodes"),
         show_envvar=True,
         help="ID and address of every member, separated by commas.",
     )
@@ -254,7 +237,7 @@ def security_options(command: F) -> F:
         ("--tls-key", "PEM file of the private key."),
         ("--tls-cert", "PEM file of the certificate. That of a node is for node-<id>."),
     ):
-        variable = f"TOTORA_{name.removeprefix('--').replace('-', '_').upper()}"
+        variable = variable_of(name)
         file = click.Path(path_type=Path)
         click.option(name, type=file, metavar="FILE", envvar=variable, show_envvar=True, help=meaning)(
             gathered
@@ -262,7 +245,7 @@ def security_options(command: F) -> F:
     click.option(
         "--insecure-plaintext",
         is_flag=True,
-        envvar="TOTORA_INSECURE_PLAINTEXT",
+        envvar=variable_of("--insecure-plaintext"),
         show_envvar=True,
         help="Allow unencrypted traffic to other hosts.",
     )(gathered)

@@ -1,0 +1,250 @@
+"""`Service`: replicated objects that connect to their cluster at the first call."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Generator, Iterable, Mapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import replace
+from typing import Any, Final
+from weakref import WeakSet
+
+from ..config import Settings, checked_nodes, is_loopback
+from ..environment import DEV_NODES, ClusterConfig
+from ..errors import ConfigurationError
+from ..machines.objects import Handle, Objects, replicas_of
+from ..machines.replicated import Replicated
+from ..machines.state_guard import guard
+from ..types import Address, NodeId, format_address
+from .api.portal import Portal
+from .client import Client
+from .system.native_threads import uses_gevent
+from .system.tls import tls_contexts
+
+__all__ = ["Service"]
+
+_LOOPBACK: Final = "127.0.0.1"
+
+_services: Final[WeakSet[Service]] = WeakSet()
+_locks: Final[dict[tuple[int, bool], threading.RLock]] = {}
+
+
+def _lock() -> threading.RLock:
+    """The lock for opening and closing clients. One from before a fork or gevent's patches could deadlock."""
+    return _locks.setdefault((os.getpid(), uses_gevent()), threading.RLock())
+
+
+class Service:
+    """The replicated objects of an application. Declare it once, in a module::
+
+        bookings, locks = Bookings(), Locks()
+        service = Service(bookings, locks)
+
+    `totora run module:service` runs a node for them. All other processes are clients. Each connects at its
+    first call, from any thread, event loop, greenlet or forked child. Creating a service does no I/O.
+
+    objects: those of the cluster, or some of them.
+    nodes: the members, as for `Client`. Default: TOTORA_NODES.
+    tls_cert, tls_key, tls_ca: PEM files. Default: TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA.
+    insecure_plaintext: allow unencrypted traffic to other hosts. Default: TOTORA_INSECURE_PLAINTEXT.
+    settings: for the clients and the node.
+
+    Calls raise ConfigurationError if no cluster is configured. So does reading the state of an object
+    outside of its commands and queries.
+    """
+
+    def __init__(
+        self,
+        *objects: Replicated | Handle,
+        nodes: str | Mapping[NodeId, Address] | Iterable[tuple[NodeId, Address]] | None = None,
+        tls_cert: str | os.PathLike[str] | None = None,
+        tls_key: str | os.PathLike[str] | None = None,
+        tls_ca: str | os.PathLike[str] | None = None,
+        insecure_plaintext: bool | None = None,
+        settings: Settings | None = None,
+    ) -> None:
+        self.objects: Final = objects
+        """The objects, for `Node(..., objects=service.objects)`. Their calls then go to that node."""
+        self.settings: Final = settings or Settings()
+        cert, key, ca = (None if path is None else os.fspath(path) for path in (tls_cert, tls_key, tls_ca))
+        self.config: Final = ClusterConfig(
+            None if nodes is None else checked_nodes(nodes), cert, key, ca, insecure_plaintext
+        )
+        self._client: _ServiceClient | None = None
+        self._inherited: Final[list[_ServiceClient]] = []
+        """The clients of parent processes. Their finalizers must not touch what the parents still use."""
+        self._test: tuple[ClusterConfig, Objects] | None = None
+        self._replicas: Final = replicas_of(objects)
+        if not self._replicas:
+            raise ConfigurationError("a service needs objects, as in Service(bookings, locks)")
+        self._attach()
+        _services.add(self)
+
+    def __repr__(self) -> str:
+        return f"<Service of {', '.join(replica.__totora__.name for replica in self._replicas)}>"
+
+    def testing(self) -> AbstractContextManager[None]:
+        """Run an empty cluster of one node, in memory and on a free port, and use it within the block::
+
+            with service.testing():
+                bookings.hold.wait("A1")
+
+        Meanwhile no service of this process or of a new child process uses its configured cluster.
+        Raises ConfigurationError within another such block of this service.
+        """
+        return _Block(self._start_test)
+
+    def close(self) -> None:
+        """Disconnect. Calls in progress fail, and the next call connects again. It is not needed at exit.
+
+        Example::
+
+            service.close()
+        """
+        with _lock():
+            if self._client is not None and not self._client.portal.is_forked:
+                try:
+                    self._client.__exit__(None, None, None)
+                finally:
+                    self._client = None
+
+    def _attach(self) -> None:
+        for replica in self._replicas:
+            replica.__totora__.portal = self._portal
+            guard(replica, _refuse_read)
+
+    def _portal(self) -> Portal:
+        """The event loop of this process's client, which is started if necessary."""
+        client = self._client
+        if client is None or client.portal.is_forked:
+            client = self._connect()
+        return client.portal
+
+    def _connect(self) -> _ServiceClient:
+        with _lock():
+            if self._client is not None:
+                if not self._client.portal.is_forked:
+                    return self._client
+                self._inherited.append(self._client)
+                self._client = None
+            try:
+                config, objects = self._test or (self._configured(), Objects(self.objects))
+                self._client = _ServiceClient(config, objects, self.settings, self._portal).__enter__()
+            finally:
+                self._attach()
+            return self._client
+
+    def _configured(self) -> ClusterConfig:
+        config = self.config.completed(os.environ)
+        if config.nodes is None:
+            raise ConfigurationError(
+                "no cluster is configured: set TOTORA_NODES (1=host:port,2=...) or pass nodes= to Service; "
+                "for development use `totora run MODULE:service --dev -- COMMAND`, and in tests "
+                "`with service.testing():`"
+            )
+        exposed = next((host for host, _ in config.nodes.values() if not is_loopback(host)), None)
+        if exposed and not config.tls_files() and not config.insecure_plaintext:
+            raise ConfigurationError(
+                f"{exposed} is not a loopback address: set TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA, "
+                "or TOTORA_INSECURE_PLAINTEXT=1 if the network is trusted"
+            )
+        return config
+
+    def _start_test(self, stack: ExitStack) -> None:
+        """The node executes the objects themselves: commands may use other objects by their global names."""
+        from .node import Node  # Clients do not load the server.
+
+        if self._test is not None:
+            raise ConfigurationError("service.testing() is active already: use one block at a time")
+        self._close_all()
+        stack.callback(self._attach)
+        objects = Objects(self.objects)
+        # Nothing connects to the listed port of the only member.
+        node: Node[Any] = Node(
+            1,
+            {1: (_LOOPBACK, 1)},
+            bind=(_LOOPBACK, 0),
+            objects=objects,
+            settings=replace(self.settings, transport="tcp"),
+        )
+        stack.enter_context(node)
+        stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
+        self._test = ClusterConfig({1: node.address}), objects
+        stack.callback(self._end_test)
+        self._connect()
+
+    def _end_test(self) -> None:
+        self._test = None
+        self._close_all()
+
+    @staticmethod
+    def _close_all() -> None:
+        """Make the services that have no test node read their configuration again."""
+        for service in list(_services):
+            if service._test is None:
+                service.close()
+
+
+class _ServiceClient(Client[Any]):
+    """A client that leaves the state of its objects alone, because the node of a test may be using it."""
+
+    def __init__(
+        self, config: ClusterConfig, objects: Objects, settings: Settings, portal: Callable[[], Portal]
+    ) -> None:
+        files = config.tls_files()
+        super().__init__(
+            config.nodes or {},
+            objects=objects,
+            tls=None if files is None else tls_contexts(*files)[1],
+            insecure_plaintext=bool(config.insecure_plaintext),
+            settings=settings,
+        )
+        objects.attach(self, self._uses_objects, portal)
+
+    def _bind_objects(self, objects: Objects, *, is_starting: bool) -> None:
+        pass
+
+    def _release_objects(self, objects: Objects) -> None:
+        pass
+
+    @property
+    def portal(self) -> Portal:
+        assert self._portal is not None, "it was entered"
+        return self._portal
+
+
+class _Block(AbstractContextManager[None]):
+    """Unlike a `contextmanager` it is no decorator, which would end before an asynchronous test begins."""
+
+    def __init__(self, start: Callable[[ExitStack], None]) -> None:
+        self._start: Final = start
+        self._stack = ExitStack()
+
+    def __enter__(self) -> None:
+        with _lock(), ExitStack() as stack:
+            self._start(stack)
+            self._stack = stack.pop_all()
+
+    def __exit__(self, *error: object) -> None:
+        with _lock():
+            self._stack.close()
+
+
+@contextmanager
+def _variable(name: str, value: str) -> Generator[None]:
+    before = os.environ.get(name)
+    os.environ[name] = value
+    try:
+        yield
+    finally:
+        if before is None:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = before
+
+
+def _refuse_read(message: str) -> None:
+    # The threads of a test's node read the state for snapshots and deadlines.
+    if not threading.current_thread().name.startswith("totora"):
+        raise ConfigurationError(message)

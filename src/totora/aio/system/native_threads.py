@@ -1,0 +1,83 @@
+"""Threads of the operating system, also after gevent has replaced those of `threading` with greenlets.
+
+An event loop needs one: asyncio allows one running loop in each thread, and all its greenlets would see it.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import closing
+from importlib import import_module
+from typing import Final, Protocol
+
+__all__ = ["Signal", "new_signal", "start_thread", "uses_gevent"]
+
+
+def uses_gevent() -> bool:
+    """Whether gevent has patched this process."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and any(map(monkey.is_module_patched, ("threading", "socket")))
+
+
+class Signal(Protocol):
+    """Wakes the thread or greenlet that created it. Any thread may call `set`, once."""
+
+    def set(self) -> None: ...
+
+    def wait(self) -> None: ...
+
+
+class _ThreadSignal:
+    def __init__(self) -> None:
+        self._lock: Final = threading.Lock()
+        self._lock.acquire()
+
+    def set(self) -> None:
+        self._lock.release()
+
+    def wait(self) -> None:
+        self._lock.acquire()
+
+
+class _GreenletSignal:
+    def __init__(self) -> None:
+        self._loop: Final = import_module("gevent").get_hub().loop
+        self._event: Final = import_module("gevent.event").Event()
+
+    def set(self) -> None:
+        self._loop.run_callback_threadsafe(self._event.set)
+
+    def wait(self) -> None:
+        # Without an active watcher, gevent takes the wait for a deadlock and raises LoopExit.
+        with closing(self._loop.async_()) as watcher:
+            watcher.start(lambda: None)
+            self._event.wait()
+
+
+def new_signal() -> Signal:
+    return _GreenletSignal() if uses_gevent() else _ThreadSignal()
+
+
+def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
+    """Start a thread that does not keep the process alive. Returns a function that waits for its end."""
+    if not uses_gevent():
+        thread = threading.Thread(target=run, name=name, daemon=True)
+        thread.start()
+        return thread.join
+    gevent, original = import_module("gevent"), import_module("gevent.monkey").get_original
+    running = original("_thread", "allocate_lock")()
+    running.acquire()
+
+    def run_with_hub() -> None:
+        try:
+            threading.current_thread().name = name
+            run()
+            gevent.idle()  # The threads that `run` has started are greenlets of this one. Let them end.
+            gevent.get_hub().destroy(destroy_loop=True)
+        finally:
+            running.release()
+
+    original("_thread", "start_new_thread")(run_with_hub, ())
+    return lambda: gevent.get_hub().threadpool.apply(running.acquire)

@@ -1,0 +1,73 @@
+"""The environment variables that say how to reach a cluster, for `Service` and the command line."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from .config import checked_nodes
+from .errors import ConfigurationError
+from .types import Address, NodeId
+
+__all__ = ["DEV_NODES", "ClusterConfig", "variable_of"]
+
+DEV_NODES: Final = "TOTORA_DEV_NODES"
+"""The node of `totora run --dev` or of a test. For a `Service`, it replaces all other configuration."""
+
+_TRUE: Final = ("1", "true", "t", "yes", "y", "on")
+_FALSE: Final = ("0", "false", "f", "no", "n", "off", "")
+
+
+def variable_of(option: str) -> str:
+    """The variable for an option or argument: TOTORA_TLS_CA for `--tls-ca` and `tls_ca`."""
+    return f"TOTORA_{option.removeprefix('--').replace('-', '_').upper()}"
+
+
+class ClusterConfig(msgspec.Struct, frozen=True):
+    """How to reach a cluster. The fields have the names of the command line's options. None: not set."""
+
+    nodes: dict[NodeId, Address] | None = None
+    tls_cert: str | None = None
+    tls_key: str | None = None
+    tls_ca: str | None = None
+    insecure_plaintext: bool | None = None
+
+    def completed(self, environ: Mapping[str, str]) -> ClusterConfig:
+        """Take the fields that are not set from variables. Raises ConfigurationError for invalid ones."""
+        if nodes := _nodes(environ, DEV_NODES):
+            return ClusterConfig(nodes)
+        allowed = self.insecure_plaintext
+        return ClusterConfig(
+            self.nodes or _nodes(environ, variable_of("nodes")),
+            self.tls_cert or environ.get(variable_of("tls_cert")) or None,
+            self.tls_key or environ.get(variable_of("tls_key")) or None,
+            self.tls_ca or environ.get(variable_of("tls_ca")) or None,
+            _flag(environ, variable_of("insecure_plaintext")) if allowed is None else allowed,
+        )
+
+    def tls_files(self) -> tuple[str, str, str] | None:
+        """The certificate, key and CA; None: no TLS. Raises ConfigurationError if only some are set."""
+        if self.tls_cert and self.tls_key and self.tls_ca:
+            return self.tls_cert, self.tls_key, self.tls_ca
+        if self.tls_cert or self.tls_key or self.tls_ca:
+            raise ConfigurationError(
+                "TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA (or tls_cert=, tls_key= and tls_ca=) "
+                "belong together: set all three"
+            )
+        return None
+
+
+def _nodes(environ: Mapping[str, str], name: str) -> dict[NodeId, Address] | None:
+    try:
+        return checked_nodes(text) if (text := environ.get(name)) else None
+    except ConfigurationError as error:
+        raise ConfigurationError(f"{name}: {error}") from None
+
+
+def _flag(environ: Mapping[str, str], name: str) -> bool:
+    text = environ.get(name, "").strip().lower()
+    if text not in (*_TRUE, *_FALSE):
+        raise ConfigurationError(f"{name} is 1 or 0, not {text!r}")
+    return text in _TRUE
