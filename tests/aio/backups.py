@@ -11,7 +11,7 @@ from totora import Address, NodeId
 from totora.aio.remote.backup import back_up
 from totora.aio.system.disk import RealDisk
 from totora.aio.system.real import real_ports
-from totora.storage.backup import Account, BackupWriter, Details, open_backup
+from totora.storage.backup import BackupContents, BackupWriter, Details, open_backup
 from totora.storage.restoring import plan, restore
 
 NOW_NS = 1_800_000_000 * 10**9
@@ -22,7 +22,7 @@ async def copied(
     folder: Path,
     begin: Callable[[Details], BackupWriter] | None = None,
     timeout_s: float = 5.0,
-) -> Account:
+) -> BackupContents:
     disk = RealDisk(str(folder))
     usual = lambda details: BackupWriter(disk, "backup", details)  # noqa: E731
     return await back_up(list(nodes.values()), real_ports(None, None), begin or usual, timeout_s)

@@ -20,7 +20,7 @@ from totora.aio.remote import backup as copying
 from totora.aio.system.disk import RealDisk
 from totora.core.batch import Batch
 from totora.sim.workloads.key_value import Append, Command, Get, KeyValue, Put
-from totora.storage.backup import Account, BackupWriter, Details
+from totora.storage.backup import BackupContents, BackupWriter, Details
 
 
 def left_in(folder: Path) -> list[Path]:
@@ -258,7 +258,7 @@ def test_cancelled_backup_leaves_no_files(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with running(nodes, tmp_path) as members:
             await members[1].propose("entry")
-            tasks: list[asyncio.Future[Account]] = []
+            tasks: list[asyncio.Future[BackupContents]] = []
             loop = asyncio.get_running_loop()
 
             def happens() -> None:

@@ -18,7 +18,7 @@ from tests.aio.certificates import run_on
 from tests.nodes import running
 from totora.aio.system import dialling
 from totora.aio.system.dialling import Dialler
-from totora.aio.system.resolving import Place, look_up
+from totora.aio.system.resolving import AddrInfo, look_up
 from totora.types import Address
 
 LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])
@@ -75,7 +75,7 @@ async def connected(dialler: Dialler, address: Address) -> Any:
     """Connect, and return the address of the server that answered."""
     found: list[Any] = []
 
-    async def connect_to(target: Place) -> bool:
+    async def connect_to(target: AddrInfo) -> bool:
         _, writer = await asyncio.open_connection(*target[4])
         found.append(writer.get_extra_info("peername"))
         writer.close()

@@ -23,7 +23,7 @@ from totora.core.configuration import Member
 from totora.types import Address, NodeId
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.wire.handshake import Refusal
-from totora.wire.presence import seeking
+from totora.wire.presence import discovery_hello
 from totora.wire.types.entry_types import NodeTypes
 
 SHORT = Settings(
@@ -119,7 +119,7 @@ def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: p
         assert answer.text.startswith("its cluster has not begun: 1 of 2 nodes are here (1); ")
         client.close()
         other_type = await Stranger.connect(nodes[1])
-        refused = await other_type.greet(seeking(Member(2, "a", 1, b"s"), NodeTypes(b"another type")))
+        refused = await other_type.greet(discovery_hello(Member(2, "a", 1, b"s"), NodeTypes(b"another type")))
         assert isinstance(refused, Refusal)
         assert refused.code == "entry_type"
         other_type.close()

@@ -17,7 +17,7 @@ from tests.nodes import QUICK
 from totora import Client, Entry, Node, OutOfRange, Overloaded, RangeTooLarge
 from totora.aio.api import log_api as face_module
 from totora.aio.api import ranges as ranges_module
-from totora.aio.remote.pending import Pending
+from totora.aio.remote.pending import RequestQueue
 from totora.config import RANGE_BYTES_MAX
 from totora.core.batch import HEADER_BYTES
 from totora.wire.client import ReadRanges
@@ -76,27 +76,27 @@ def test_large_range_spans_several_responses(kind: str) -> None:
 def test_reads_in_one_iteration_share_a_request(monkeypatch: pytest.MonkeyPatch) -> None:
     """Reads with their own timeout are sent separately."""
     asked: list[ReadRanges] = []
-    outgoing = Pending.outgoing
+    outgoing = RequestQueue.outgoing
 
-    def watched(self: Pending, now: int) -> Any:
+    def watched(self: RequestQueue, now: int) -> Any:
         for question in outgoing(self, now):
             asked.append(question)
             yield question
 
-    monkeypatch.setattr(Pending, "outgoing", watched)
+    monkeypatch.setattr(RequestQueue, "outgoing", watched)
 
     async def scenario() -> None:
         async with open_api("client") as client:
             index = (await client.propose(b"entry")).index
             await asyncio.gather(*(client.index_range(index, index) for _ in range(100)))
-            assert [question.places for question in asked] == [(index, index) * 100]
+            assert [question.bounds for question in asked] == [(index, index) * 100]
             asked.clear()
             await asyncio.gather(
                 client.index_range(index, index),
                 client.index_range(index, index, timeout_s=HANG_S),
                 client.index_range(index, index),
             )
-            assert sorted(len(question.places) // 2 for question in asked) == [1, 1, 1]
+            assert sorted(len(question.bounds) // 2 for question in asked) == [1, 1, 1]
 
     run(scenario())
 
@@ -261,6 +261,6 @@ def test_read_in_next_iteration_gets_new_request(kind: str) -> None:
             assert not group.room, "the turn is over"
             second = api.index_range(index, index)
             assert await asyncio.wait_for(second, HANG_S) == await first
-            assert group.places == [index, index]
+            assert group.bounds == [index, index]
 
     run(scenario())

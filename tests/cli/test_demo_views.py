@@ -29,7 +29,7 @@ def scene(**marks: Mark) -> Scene:
     }
     scene.marks = {3: "killed", **{int(name[1:]): mark for name, mark in marks.items()}}
     scene.acknowledged, scene.rate = 210_123, 54_321.4
-    scene.story = [Event(0.58, "started", "3 processes run"), KILLED, TOOK_OVER]
+    scene.events = [Event(0.58, "started", "3 processes run"), KILLED, TOOK_OVER]
     return scene
 
 
@@ -131,7 +131,7 @@ def test_short_window_shows_latest_events() -> None:
     """A live display must fit in the window, because it is redrawn in place. The final one shows all events."""
     events = [Event(float(n), "e", f"event {n}") for n in range(20)]
     low = scene()
-    low.story = events
+    low.events = events
     lines = picture(low, height=16, color_system=None)
     assert len(lines) <= 16
     assert "event 19" in lines[-1]
@@ -144,13 +144,13 @@ def test_short_window_shows_latest_events() -> None:
 def test_control_characters_are_neutralized() -> None:
     evil = scene()
     evil.title = "of \x1b[2J.txt [bold]"
-    evil.story = [Event(1.0, "finding", "found '\x07' [red]", "bad")]
+    evil.events = [Event(1.0, "finding", "found '\x07' [red]", "bad")]
     lines = picture(evil, color_system=None)
     assert "of \\x1b[2J.txt [bold]" in lines[0]
     assert "found '\\x07' [red]" in lines[-1]
     output: list[str] = []
     with PlainView(evil, output.append) as view:
-        view.happened(evil.story[0])
+        view.happened(evil.events[0])
     assert output == ["of \\x1b[2J.txt [bold]", "  1.00 s  ✗ found '\\x07' [red]"]
 
 

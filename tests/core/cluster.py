@@ -339,7 +339,7 @@ class Cluster:
                 case fx.Compact(base_index):
                     self.disks[id].compact(base_index)
                     self.other.append((id, effect))
-                case fx.Became(role="candidate"):
+                case fx.RoleChanged(role="candidate"):
                     self.other.append((id, effect))
                     self.step(id, ev.ClockRead(self.wall_ns(id)))
                 case fx.Apply(commit_index):

@@ -49,7 +49,7 @@ def test_5_1_higher_term_in_request_converts_to_follower(role: RoleName) -> None
     node = c.nodes[1]
     assert (node.role_name, node.current_term, node.leader_id) == ("follower", 9, 2)
     assert chosen(effects, fx.Persist)[0].hard_state == HardState(9, None)
-    assert chosen(effects, fx.Became) == [fx.Became("follower", 9, 2)]
+    assert chosen(effects, fx.RoleChanged) == [fx.RoleChanged("follower", 9, 2)]
 
 
 @pytest.mark.parametrize("role", ROLES)

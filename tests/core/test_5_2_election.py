@@ -138,7 +138,7 @@ def test_5_2_candidate_with_votes_of_a_majority_leads() -> None:
     c.receive(1, 2, VoteAccepted(1, None))
     assert c.role(1) == "candidate"
     effects = c.receive(1, 3, VoteAccepted(1, None))
-    assert chosen(effects, fx.Became) == [fx.Became("leader", 1, 1)]
+    assert chosen(effects, fx.RoleChanged) == [fx.RoleChanged("leader", 1, 1)]
 
 
 def test_5_2_even_cluster_needs_more_than_half() -> None:

@@ -15,7 +15,7 @@ from totora.core import effects as fx
 from totora.core import events as ev
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import MEMBERS_MAX, Change, Configuration, Member, Wanted
-from totora.core.membership import CHANGE_KEYS_MAX, PATIENCE_TIMEOUTS, ROUNDS_MAX
+from totora.core.membership import CHANGE_KEYS_MAX, ROUNDS_MAX, STALL_TIMEOUTS
 from totora.core.messages import AppendAccepted, AppendEntries, TimeoutNow
 from totora.core.quorum import has_quorum
 from totora.core.roles import Follower, Leader
@@ -152,7 +152,7 @@ def test_6_joining_server_never_campaigns() -> None:
     c = elected_cluster(joiners=1)
     c.advance(10_000)
     assert isinstance(c.nodes[4].role, Follower)
-    assert c.nodes[4].neighbours == ()
+    assert c.nodes[4].link_peers == ()
     assert c.nodes[4].current_term == 0
 
 
@@ -266,7 +266,7 @@ def test_4_2_1_stalled_server_stays_learner(answers: bool) -> None:
     if not answers:
         c.crash(4)
     behind(c, 4)
-    timeout_ms = PATIENCE_TIMEOUTS * SETTINGS.election_min_s * 1_000
+    timeout_ms = STALL_TIMEOUTS * SETTINGS.election_min_s * 1_000
     for _ in range(round(timeout_ms / 50) + 5):
         c.advance(50, deliver=False)
         c.deliver(lambda e: not (e.to == 4 and isinstance(e.message, AppendEntries) and e.message.batches))
@@ -347,9 +347,9 @@ def test_6_removed_voter_learns_of_removal() -> None:
     assert done(c)
     settled(c, {1, 2}, (1, 2, 3))
     assert c.nodes[3].is_removed
-    assert c.nodes[3].neighbours == ()
-    assert [m.id for m in c.nodes[1].neighbours] == [2]
-    assert [m.id for m in c.nodes[2].neighbours] == [1]
+    assert c.nodes[3].link_peers == ()
+    assert [m.id for m in c.nodes[1].link_peers] == [2]
+    assert [m.id for m in c.nodes[2].link_peers] == [1]
     c.crash(1)
     c.advance(5_000, deliver=False)
     assert isinstance(c.nodes[3].role, Follower)
@@ -363,9 +363,9 @@ def test_6_removal_does_not_wait_for_dead_member() -> None:
     ask(c, remove=[3])
     c.deliver()
     assert done(c)
-    assert {m.id for m in c.nodes[1].neighbours} == {2, 3}
+    assert {m.id for m in c.nodes[1].link_peers} == {2, 3}
     c.advance(SETTINGS.election_max_s * 1_000 + 200)
-    assert [m.id for m in c.nodes[1].neighbours] == [2]
+    assert [m.id for m in c.nodes[1].link_peers] == [2]
     assert 3 not in c.leader(1).progress
 
 
@@ -572,7 +572,7 @@ def test_config_rolled_back() -> None:
     c.heal()
     c.advance(2_000)
     settled(c, {1, 2, 3, 4, 5}, range(1, 6))
-    assert {m.id for m in c.nodes[1].neighbours} == {2, 3, 4, 5}
+    assert {m.id for m in c.nodes[1].link_peers} == {2, 3, 4, 5}
 
 
 def test_config_needs_current_term() -> None:
@@ -871,7 +871,7 @@ def test_abandoned_change_still_times_out() -> None:
     leader = c.until_leader(within_ms=10_000)
     c.deliver()
     assert c.nodes[leader].configuration.joining == {5}
-    c.advance(PATIENCE_TIMEOUTS * SETTINGS.election_min_s * 1_000 + 500)
+    c.advance(STALL_TIMEOUTS * SETTINGS.election_min_s * 1_000 + 500)
     settled(c, {1, 2, 3, 4}, (leader,))
     assert c.nodes[leader].configuration.member(5) is not None
 

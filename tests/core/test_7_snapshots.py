@@ -18,7 +18,7 @@ from totora.core.messages import (
     RequestChunk,
 )
 from totora.core.roles import Leader
-from totora.core.snapshots import PATIENCE_TIMEOUTS
+from totora.core.snapshots import STALL_TIMEOUTS
 from totora.core.summary import LogSummary, Snapshot
 from totora.errors import ProtocolError
 
@@ -137,7 +137,7 @@ def test_7_unchanged_log_reuses_latest_snapshot() -> None:
     fill(c)
     c.step(1, ev.SnapshotRequested(KEY))
     snapshot = c.take_snapshot(1)
-    assert c.step(1, ev.SnapshotRequested(KEY)) == [fx.SnapshotStands(KEY, snapshot)]
+    assert c.step(1, ev.SnapshotRequested(KEY)) == [fx.SnapshotUpToDate(KEY, snapshot)]
     new = Cluster(3)
     (refused,) = chosen(new.step(1, ev.SnapshotRequested(KEY)), fx.SnapshotRefused)
     assert (refused.key, "nothing is committed" in refused.why) == (KEY, True)
@@ -294,11 +294,11 @@ def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
     c = left_behind()
     c.deliver()
     wanted = c.found(3, fx.Fetch)[-1].snapshot
-    timeout_ms = PATIENCE_TIMEOUTS * c.settings.election_max_s * 1_000
+    timeout_ms = STALL_TIMEOUTS * c.settings.election_max_s * 1_000
     for n in range(4):
         c.advance(timeout_ms / 2)
         call = RequestChunk(n, wanted, 0, 100)
-        assert c.step(1, ev.ChunkAsked(3, call)) == [fx.SendChunk(3, call)]
+        assert c.step(1, ev.ChunkRequested(3, call)) == [fx.SendChunk(3, call)]
         fill(c)
         c.take_snapshot(1)
         assert c.nodes[1].log.base_index <= wanted.last_included_index
@@ -311,7 +311,7 @@ def test_7_log_is_kept_for_a_follower_that_receives_a_snapshot() -> None:
 
 def test_7_follower_that_verifies_a_file_asks_for_no_bytes() -> None:
     c = left_behind()
-    assert c.step(1, ev.ChunkAsked(3, RequestChunk(1, Snapshot(5, 1, 10, b"d"), 0, 0))) == []
+    assert c.step(1, ev.ChunkRequested(3, RequestChunk(1, Snapshot(5, 1, 10, b"d"), 0, 0))) == []
 
 
 def test_7_probe_before_the_log_becomes_an_offer() -> None:
@@ -340,7 +340,7 @@ def test_7_idle_follower_is_offered_newer_snapshot() -> None:
     for _ in range(2):
         fill(c)
         c.take_snapshot(1)
-    c.advance(2 * PATIENCE_TIMEOUTS * c.settings.election_max_s * 1_000)
+    c.advance(2 * STALL_TIMEOUTS * c.settings.election_max_s * 1_000)
     assert c.found(3, fx.Fetch)[-1].snapshot.last_included_index > first.last_included_index
     fill(c)
     c.take_snapshot(1)
@@ -352,7 +352,7 @@ def test_7_any_server_serves_chunks() -> None:
     c = cluster()
     call = RequestChunk(1, Snapshot(5, 1, 10, b"d"), 0, 10)
     for id in (1, 2):
-        assert c.step(id, ev.ChunkAsked(3, call)) == [fx.SendChunk(3, call)]
+        assert c.step(id, ev.ChunkRequested(3, call)) == [fx.SendChunk(3, call)]
 
 
 def test_7_already_committed_snapshot_is_acknowledged() -> None:
@@ -595,7 +595,7 @@ def test_lost_snapshot_is_not_offered():
     assert follower.snapshot == older
     assert due_after(ev.SnapshotLost(older)) == [state.commit_index]
     before = len(c.found(1, fx.SnapshotDue))
-    c.advance((PATIENCE_TIMEOUTS + 1) * c.settings.election_max_s * 1_000)
+    c.advance((STALL_TIMEOUTS + 1) * c.settings.election_max_s * 1_000)
     assert follower.snapshot is None
     assert len(c.found(1, fx.SnapshotDue)) == before + 1
     c.step(1, ev.Snapshotted(newest))

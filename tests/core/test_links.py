@@ -210,7 +210,7 @@ def test_pre_candidate_reports_no_leader() -> None:
     c.step(2, ev.LinkLost(1))
     assert c.nodes[2].leader_id == 1
     c.tick(2)
-    assert c.found(2, fx.Became)[-1] == fx.Became("pre-candidate", 1, None)
+    assert c.found(2, fx.RoleChanged)[-1] == fx.RoleChanged("pre-candidate", 1, None)
 
 
 # -- a start

@@ -45,7 +45,7 @@ def test_probing_sends_one_message_at_a_time() -> None:
     assert progress.may_send(WINDOW)
     progress.sent(9, 100, now=0)
     assert not progress.may_send(WINDOW)
-    assert (progress.next_index, progress.under_way) == (5, True)
+    assert (progress.next_index, progress.has_in_flight) == (5, True)
 
 
 def test_window_limits_messages() -> None:
@@ -65,7 +65,7 @@ def test_window_limits_bytes() -> None:
     progress.sent(1, WINDOW, now=3)
     assert (progress.may_send(WINDOW), progress.progress_ns) == (False, 3)
     progress.matched(1, now=4)
-    assert (progress.may_send(WINDOW), progress.in_flight_bytes, progress.under_way) == (True, 0, False)
+    assert (progress.may_send(WINDOW), progress.in_flight_bytes, progress.has_in_flight) == (True, 0, False)
 
 
 def test_match_index_never_falls_and_next_index_stays_above_it() -> None:
@@ -85,7 +85,7 @@ def test_probing_resets_window() -> None:
     progress.sent(2, 10, now=0)
     progress.reading = True
     progress.probe(1)
-    assert (progress.may_send(WINDOW), progress.in_flight_bytes, progress.under_way) == (True, 0, False)
+    assert (progress.may_send(WINDOW), progress.in_flight_bytes, progress.has_in_flight) == (True, 0, False)
 
 
 # -- the window in a cluster

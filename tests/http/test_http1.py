@@ -80,10 +80,10 @@ def test_responses_without_body() -> None:
 
 def test_expect_100_continue() -> None:
     connection, log = opened(POST.replace(HOST, HOST + b"Expect: 100-continue\r\n"))
-    connection.invite(log.exchanges[0])
+    connection.send_continue(log.exchanges[0])
     assert connection.output() == b"HTTP/1.1 100 Continue\r\n\r\n"
     connection.receive(b"abcd", 0.0)
-    connection.invite(log.exchanges[0])
+    connection.send_continue(log.exchanges[0])
     log.read().exchanges[0].reply(200, (), b"")
     assert connection.output().startswith(b"HTTP/1.1 200 OK")
     assert not connection.is_closed

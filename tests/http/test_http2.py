@@ -127,9 +127,9 @@ def test_expect_100_continue() -> None:
     connection = opened()
     connection.receive(headers(1, *REQUEST, ("expect", "100-continue")), 0.0)
     (exchange,) = Log(connection).read().exchanges
-    connection.invite(exchange)
+    connection.send_continue(exchange)
     exchange.reply(200, (), b"")
-    connection.invite(exchange)
+    connection.send_continue(exchange)
     client = h2.connection.H2Connection()
     client.initiate_connection()
     client.send_headers(1, list(REQUEST))

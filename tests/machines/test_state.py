@@ -255,7 +255,7 @@ class Loose(Replicated):
 
 
 def test_unserializable_types_are_detected_early() -> None:
-    problems = Objects([Loose()]).signature.troubles
+    problems = Objects([Loose()]).signature.problems
     assert [problem.partition(" may contain")[0].partition(" is a")[0] for problem in problems] == [
         "Loose.people",
         "Loose.groups",
@@ -264,7 +264,7 @@ def test_unserializable_types_are_detected_early() -> None:
     ]
     assert "values of type Person" in problems[0]
     assert "would be a dict after a restart" in problems[3]
-    assert not Objects([Store()]).signature.troubles
+    assert not Objects([Store()]).signature.problems
 
 
 @pytest.mark.parametrize("size", [3, 200_000])

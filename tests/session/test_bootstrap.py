@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from tests.levels import by_level
 from totora.core.configuration import Member
 from totora.errors import ConfigurationError
-from totora.session.bootstrap import PLACES_MAX, Begin, Bootstrap, Join, Promise, Step, Wait
+from totora.session.bootstrap import ADDRESSES_MAX, Begin, Bootstrap, Join, Promise, Step, Wait
 from totora.types import Address
-from totora.wire.presence import Present, acquaintance, digest_of
+from totora.wire.presence import Present, digest_of, match_member
 
 EXPECT: Final = 3
 IDS: Final = range(EXPECT)
@@ -73,7 +73,7 @@ def store_of(member: Member) -> bytes:
 
 def founding_of(machine: Machine) -> Bootstrap:
     founding = Bootstrap(machine.member, EXPECT, machine.promised)
-    founding.look_at([address_of(id + 1) for id in IDS if id != machine.id], {})
+    founding.set_addresses([address_of(id + 1) for id in IDS if id != machine.id], {})
     founding._promises.update(machine.promises)
     for id, response in enumerate(machine.responses or ()):
         if response is not None and id != machine.id:
@@ -134,7 +134,7 @@ class Model:
         local_node = asked.member
         if asked.begun:
             # The response of a running node, as in `present_of`.
-            you = acquaintance(asked.begun, other.id, store_of(other))
+            you = match_member(asked.begun, other.id, store_of(other))
             founders = digest_of(asked.begun)
             return Present(
                 1,
@@ -312,7 +312,7 @@ class _ComparesNothing(Bootstrap):
     """A variant that promises as soon as it sees the expected number of nodes."""
 
     def _agree(self, others: list[tuple[Address, Present]]) -> Step:
-        self._require_sense(others)
+        self._check_consistency(others)
         obstacle = self._obstacle()
         return Promise(self._all()) if obstacle is None else Wait(obstacle)
 
@@ -320,15 +320,15 @@ class _ComparesNothing(Bootstrap):
 class _BeginsAlone(_ComparesNothing):
     """A variant that founds a cluster after only its own promise."""
 
-    def _keep(self, others: list[tuple[Address, Present]]) -> Step:
+    def _await_votes(self, others: list[tuple[Address, Present]]) -> Step:
         return Begin(self.promised)
 
 
 class _PromisesAgain(Bootstrap):
     """A variant that replaces its promise with the nodes that it sees now."""
 
-    def _keep(self, others: list[tuple[Address, Present]]) -> Step:
-        step = super()._keep(others)
+    def _await_votes(self, others: list[tuple[Address, Present]]) -> Step:
+        step = super()._await_votes(others)
         return self._agree(others) if isinstance(step, Wait) else step
 
 
@@ -353,7 +353,7 @@ def local_node(
     promised: tuple[Member, ...] = (), expect: int = EXPECT, address_count: int = EXPECT
 ) -> Bootstrap:
     founding = Bootstrap(member(1), expect, promised)
-    founding.look_at([address_of(id) for id in range(1, address_count + 1)], {})
+    founding.set_addresses([address_of(id) for id in range(1, address_count + 1)], {})
     founding.heard(address_of(1), founding.present(1, 1, store_of(member(1))))
     return founding
 
@@ -411,7 +411,7 @@ def test_missing_nodes_are_explained() -> None:
     founding.missed(address_of(2), "refused")
     founding.heard(address_of(3), present(3))
     assert waits(founding) == "2 of 3 nodes are here (1, 3); host-2:7000: refused"
-    founding.look_at([address_of(1), address_of(3)], {"more": "no such name"})
+    founding.set_addresses([address_of(1), address_of(3)], {"more": "no such name"})
     assert waits(founding) == "2 of 3 nodes are here (1, 3); more: no such name"
 
 
@@ -419,7 +419,7 @@ def test_silent_address_prevents_promise() -> None:
     """A node that does not respond may belong to a cluster."""
     founding = all_here(seen=digest_of(LIST))
     assert founding.step() == Promise(LIST)
-    founding.look_at([address_of(id) for id in (1, 2, 3, 4)], {})
+    founding.set_addresses([address_of(id) for id in (1, 2, 3, 4)], {})
     assert "host-4:7000: no answer yet" in waits(founding)
     founding.heard(address_of(4), present(4, expect=0))
     assert waits(founding) == "node 4 at host-4:7000 waits to be added to a cluster"
@@ -427,7 +427,7 @@ def test_silent_address_prevents_promise() -> None:
 
 def test_node_with_two_addresses_counts_once() -> None:
     founding = all_here(seen=digest_of(LIST))
-    founding.look_at([*(address_of(id) for id in (1, 2, 3)), ("::1", 7000)], {})
+    founding.set_addresses([*(address_of(id) for id in (1, 2, 3)), ("::1", 7000)], {})
     founding.heard(("::1", 7000), present(3, seen=digest_of(LIST)))
     assert founding.step() == Promise(LIST)
 
@@ -478,7 +478,7 @@ def test_permanent_problem_is_an_error() -> None:
         too_many.heard(address_of(id), present(id))
     assert refused(too_many).startswith("found nodes 1, 2, 3, 4, but the new cluster starts with 3")
     with pytest.raises(ConfigurationError, match="has 63 addresses"):
-        local_node(address_count=PLACES_MAX + 1)
+        local_node(address_count=ADDRESSES_MAX + 1)
 
 
 def test_node_waits_on_problems_of_peers() -> None:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from itertools import count
 
 from totora.errors import Unavailable
-from totora.session.expiry import FEW, LOOK_NS, next_look_ns
+from totora.session.expiry import FEW, SCAN_NS, next_scan_ns
 from totora.session.reads import ReadIndexes
 from totora.types import FAR_NS
 
 
 def test_scan_is_due_at_earliest_deadline() -> None:
-    assert next_look_ns([], 5) == FAR_NS
-    assert next_look_ns([10**9, 10**8], 5) == 10**8
+    assert next_scan_ns([], 5) == FAR_NS
+    assert next_scan_ns([10**9, 10**8], 5) == 10**8
 
 
 def test_scans_are_amortized() -> None:
@@ -30,4 +30,4 @@ def test_scans_are_amortized() -> None:
     assert len(late) == many
     assert all(isinstance(outcome, Unavailable) for outcome in late)
     assert looks < 50 + FEW
-    assert now <= many * every_ns + many * LOOK_NS
+    assert now <= many * every_ns + many * SCAN_NS

@@ -15,9 +15,9 @@ from totora.session.snapshots import (
     CHUNK_WINDOW,
     CHUNKS_WAITING_MAX,
     STUCK_TIMEOUTS,
-    Carrier,
-    Fetching,
-    Sending,
+    ChunkQueue,
+    Download,
+    SnapshotTransfers,
 )
 from totora.types import FAR_NS, NodeId
 
@@ -70,7 +70,7 @@ class Node:
         self.fetched: list[tuple[Snapshot, LogSummary]] = []
         raft = Cluster(1).engine(1).raft
         numbers = count(1)
-        self.carrier = Carrier(
+        self.transfers = SnapshotTransfers(
             raft,
             self.handler,
             settings or Settings(),
@@ -81,12 +81,12 @@ class Node:
         )
 
     def arrive(self, call: RequestChunk) -> None:
-        self.carrier.accepted(call.request_id, bytes(call.size_bytes))
+        self.transfers.accepted(call.request_id, bytes(call.size_bytes))
 
     def write(self) -> None:
         """Complete the pending write of a piece."""
         snapshot, offset, size_bytes = self.handler.written[-1]
-        self.carrier.chunk_kept(snapshot, offset + size_bytes)
+        self.transfers.chunk_kept(snapshot, offset + size_bytes)
 
 
 def summary() -> LogSummary:
@@ -99,7 +99,7 @@ def summary() -> LogSummary:
 def test_chunk_requests_are_windowed() -> None:
     """Pieces that have arrived but are not written count, so memory is limited. Each completed write allows another request."""
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     asked = node.handler.calls()
     assert [(peer, call.offset) for peer, call in asked] == [
         (2, n * CHUNK_BYTES) for n in range(CHUNK_WINDOW)
@@ -108,11 +108,11 @@ def test_chunk_requests_are_windowed() -> None:
         node.arrive(call)
     assert node.handler.calls() == []
     assert node.handler.written == [(FILE, 0, CHUNK_BYTES)]
-    assert node.carrier.fetching == (FILE, 0)
+    assert node.transfers.fetching == (FILE, 0)
     node.write()
     assert [call.offset for _, call in node.handler.calls()] == [CHUNK_WINDOW * CHUNK_BYTES]
     assert node.handler.written[-1] == (FILE, CHUNK_BYTES, CHUNK_BYTES)
-    assert node.carrier.fetching == (FILE, CHUNK_BYTES)
+    assert node.transfers.fetching == (FILE, CHUNK_BYTES)
 
 
 def whole(node: Node) -> Iterator[tuple[NodeId, RequestChunk]]:
@@ -121,7 +121,7 @@ def whole(node: Node) -> Iterator[tuple[NodeId, RequestChunk]]:
     while calls:
         yield calls[-1]
         node.arrive(calls.pop()[1])
-        while node.handler.written and node.carrier.fetching is not None and not node.handler.whole:
+        while node.handler.written and node.transfers.fetching is not None and not node.handler.whole:
             before = len(node.handler.written)
             node.write()
             if len(node.handler.written) == before:
@@ -132,16 +132,16 @@ def whole(node: Node) -> Iterator[tuple[NodeId, RequestChunk]]:
 def test_file_is_written_in_order_and_reported_when_complete() -> None:
     """The core learns of the file only after it is complete and verified."""
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     sizes = {call.offset: call.size_bytes for _, call in whole(node)}
     assert sum(sizes.values()) == SIZE
     assert [offset for _, offset, _ in node.handler.written] == sorted(sizes)
     assert node.handler.whole == [FILE]
     assert node.fetched == []
     received = summary()
-    node.carrier.snapshot_kept(FILE, received)
+    node.transfers.snapshot_kept(FILE, received)
     assert node.fetched == [(FILE, received)]
-    assert node.carrier.fetching is None
+    assert node.transfers.fetching is None
 
 
 def test_invalid_file_is_not_installed() -> None:
@@ -150,18 +150,18 @@ def test_invalid_file_is_not_installed() -> None:
     Another one is requested immediately, the same one after some time and from the beginning.
     """
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     for _ in whole(node):
         pass
-    node.carrier.snapshot_kept(FILE, None)
-    assert (node.fetched, node.carrier.fetching) == ([], None)
-    node.carrier.fetch(2, FILE)
+    node.transfers.snapshot_kept(FILE, None)
+    assert (node.fetched, node.transfers.fetching) == ([], None)
+    node.transfers.fetch(2, FILE)
     assert node.handler.calls() == []
-    node.carrier.fetch(2, OTHER)
-    assert node.carrier.fetching == (OTHER, 0)
+    node.transfers.fetch(2, OTHER)
+    assert node.transfers.fetching == (OTHER, 0)
     node.handler.calls()
     node.clock.now += STUCK_NS
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     assert node.handler.calls()[0][1].offset == 0
 
 
@@ -169,15 +169,15 @@ def test_transfer_resumes_after_reconnect() -> None:
     """The transfer continues with the same peer, or with another one that has the same file."""
     for other in (2, 3):
         node = Node()
-        node.carrier.fetch(2, FILE)
+        node.transfers.fetch(2, FILE)
         asked = node.handler.calls()
         node.arrive(asked[0][1])
         node.linked.discard(2)
-        node.carrier.link_lost(2)
+        node.transfers.link_lost(2)
         node.write()
         assert node.handler.calls() == [], "there is nobody to ask"
         node.linked.add(2)
-        node.carrier.fetch(other, FILE)
+        node.transfers.fetch(other, FILE)
         again = node.handler.calls()
         assert {peer for peer, _ in again} == {other}
         assert [call.offset for _, call in again] == [n * CHUNK_BYTES for n in range(1, CHUNK_WINDOW + 1)]
@@ -191,35 +191,35 @@ STUCK_NS: Final = STUCK_TIMEOUTS * Settings().election_max_ns
 def test_new_offer_does_not_interrupt_transfer() -> None:
     """If no more pieces arrive, the new snapshot is requested from its beginning."""
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     first = node.handler.calls()
-    node.carrier.fetch(3, OTHER)
-    node.carrier.fetch(3, FILE)
+    node.transfers.fetch(3, OTHER)
+    node.transfers.fetch(3, FILE)
     assert node.handler.calls() == []
     node.arrive(first[0][1])
     node.clock.now += STUCK_NS
     node.write()
     node.handler.calls()
-    node.carrier.fetch(3, OTHER)
-    assert node.carrier.fetching == (FILE, CHUNK_BYTES)
+    node.transfers.fetch(3, OTHER)
+    assert node.transfers.fetching == (FILE, CHUNK_BYTES)
     node.clock.now += STUCK_NS
-    node.carrier.fetch(3, OTHER)
-    assert node.carrier.fetching == (OTHER, 0)
+    node.transfers.fetch(3, OTHER)
+    assert node.transfers.fetching == (OTHER, 0)
     assert {(peer, call.snapshot) for peer, call in node.handler.calls()} == {(3, OTHER)}
-    node.carrier.chunk_kept(FILE, CHUNK_BYTES)
-    assert node.carrier.fetching == (OTHER, 0), "what is written of the former one counts for nothing"
+    node.transfers.chunk_kept(FILE, CHUNK_BYTES)
+    assert node.transfers.fetching == (OTHER, 0), "what is written of the former one counts for nothing"
 
 
 def test_reliable_link_requests_chunk_once() -> None:
     """Otherwise every chunk would be sent twice over a slow connection, which would stay overloaded."""
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     asked = node.handler.calls()
     for seconds in range(10):
-        assert node.carrier.deadline() == FAR_NS
+        assert node.transfers.deadline() == FAR_NS
         node.clock.now += S
-        node.carrier.fetch(2, FILE)
-        node.carrier.expire(node.clock.now)
+        node.transfers.fetch(2, FILE)
+        node.transfers.expire(node.clock.now)
         assert node.handler.calls() == [], seconds
     node.arrive(asked[0][1])
     assert node.handler.written == [(FILE, 0, CHUNK_BYTES)]
@@ -228,10 +228,10 @@ def test_reliable_link_requests_chunk_once() -> None:
 def test_stalled_transfer_retries_with_same_ids() -> None:
     """A response to either request counts."""
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     asked = node.handler.calls()
     node.clock.now += STUCK_NS
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     assert node.handler.calls() == asked
 
 
@@ -239,15 +239,15 @@ def test_missing_chunk_is_requested_again() -> None:
     """If messages can be lost, the request is soon repeated with the same number. A response of the wrong size is ignored."""
     settings = Settings(transport="udp")
     node = Node(settings)
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     asked = node.handler.calls()
-    assert node.carrier.deadline() == settings.retransmit_ns
-    node.carrier.accepted(asked[0][1].request_id, b"short")
+    assert node.transfers.deadline() == settings.retransmit_ns
+    node.transfers.accepted(asked[0][1].request_id, b"short")
     ((_, again),) = node.handler.calls()
     assert again.offset == 0
     node.arrive(asked[1][1])
-    node.clock.now = node.carrier.deadline()
-    node.carrier.expire(node.clock.now)
+    node.clock.now = node.transfers.deadline()
+    node.transfers.expire(node.clock.now)
     assert [call for _, call in node.handler.calls()] == [*(call for _, call in asked[2:]), again]
 
 
@@ -257,35 +257,35 @@ def test_leader_is_notified_of_verification() -> None:
     It reports nothing if no more pieces arrive.
     """
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     assert node.handler.is_at_work()
     node.clock.now += STUCK_NS - 1
-    node.carrier.fetch(3, OTHER)
+    node.transfers.fetch(3, OTHER)
     assert node.handler.is_at_work(), "this file comes first"
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     for _ in whole(node):
         pass
     assert node.handler.whole == [FILE]
     node.clock.now += 100 * STUCK_NS
-    node.carrier.fetch(3, OTHER)
+    node.transfers.fetch(3, OTHER)
     assert node.handler.is_at_work()
-    assert node.carrier.fetching == (FILE, SIZE)
-    node.carrier.snapshot_kept(FILE, None)
-    node.carrier.fetch(2, FILE)
+    assert node.transfers.fetching == (FILE, SIZE)
+    node.transfers.snapshot_kept(FILE, None)
+    node.transfers.fetch(2, FILE)
     assert not node.handler.is_at_work(), "it is damaged there"
 
 
 def test_transfer_aborts_if_source_file_is_gone() -> None:
     """The leader offers another snapshot. A response to an old request changes nothing."""
     node = Node()
-    node.carrier.fetch(2, FILE)
+    node.transfers.fetch(2, FILE)
     asked = node.handler.calls()
-    node.carrier.rejected(4_711)
-    assert node.carrier.fetching == (FILE, 0)
-    node.carrier.rejected(asked[0][1].request_id)
-    assert node.carrier.fetching is None
-    assert node.carrier.deadline() == FAR_NS
+    node.transfers.rejected(4_711)
+    assert node.transfers.fetching == (FILE, 0)
+    node.transfers.rejected(asked[0][1].request_id)
+    assert node.transfers.fetching is None
+    assert node.transfers.deadline() == FAR_NS
     node.arrive(asked[1][1])
     assert node.handler.written == []
 
@@ -298,15 +298,15 @@ def test_chunks_are_rate_limited() -> None:
     node = Node(Settings(snapshot_rate_bytes=10 * CHUNK_BYTES))
     calls = [RequestChunk(n, FILE, n * CHUNK_BYTES, CHUNK_BYTES) for n in range(4)]
     for peer, call in zip((2, 3, 2, 3), calls, strict=True):
-        node.carrier.asked(peer, call)
+        node.transfers.asked(peer, call)
     assert node.handler.read == [(2, calls[0])]
     for n in range(1, 4):
-        assert node.carrier.deadline() == n * 100 * MS
-        node.clock.now = node.carrier.deadline()
-        node.carrier.expire(node.clock.now)
+        assert node.transfers.deadline() == n * 100 * MS
+        node.clock.now = node.transfers.deadline()
+        node.transfers.expire(node.clock.now)
         assert len(node.handler.read) == n + 1
     node.clock.now += S
-    node.carrier.asked(2, calls[0])
+    node.transfers.asked(2, calls[0])
     assert len(node.handler.read) == 5, "what was not used is not saved up, and not owed"
 
 
@@ -314,8 +314,8 @@ def test_chunk_request_gets_data_or_refusal() -> None:
     """The refusal means that the file does not exist."""
     node = Node()
     call = RequestChunk(7, FILE, 0, 5)
-    node.carrier.chunk_read(2, call, b"bytes")
-    node.carrier.chunk_read(3, call, None)
+    node.transfers.chunk_read(2, call, b"bytes")
+    node.transfers.chunk_read(3, call, None)
     assert node.handler.sent == [
         (2, ChunkAccepted(0, None, 7, b"bytes")),
         (3, ChunkRejected(0, None, 7)),
@@ -324,7 +324,7 @@ def test_chunk_request_gets_data_or_refusal() -> None:
 
 def test_queued_chunks_are_bounded_and_dropped_with_link() -> None:
     """A peer that requests more pieces must repeat the request."""
-    sending = Sending(CHUNK_BYTES)
+    sending = ChunkQueue(CHUNK_BYTES)
     for n in range(CHUNKS_WAITING_MAX + 5):
         sending.ask(2 + n % 2, RequestChunk(n, FILE, 0, CHUNK_BYTES))
     sending.link_lost(2)
@@ -360,7 +360,7 @@ def test_engine_routes_chunks() -> None:
 
 def test_unsolicited_chunk_is_dropped() -> None:
     """An earlier process of the node requested it."""
-    fetching = Fetching(lambda: 1, CHUNK_BYTES, S)
+    fetching = Download(lambda: 1, CHUNK_BYTES, S)
     fetching.accepted(1, b"x", 0)
     assert fetching.outgoing(0) == []
     assert fetching.to_keep() is None

@@ -226,7 +226,7 @@ def test_old_results_are_not_saved_for_ever(monkeypatch):
 
 def test_failing_checkpoints_keep_the_budget(monkeypatch):
     monkeypatch.setattr(checkpoints, "UNIT_BYTES", 1)
-    monkeypatch.setattr(checkpoints, "COMPLAIN_EVERY_NS", 1)
+    monkeypatch.setattr(checkpoints, "WARN_EVERY_NS", 1)
     with Service(1) as service:
         service.deploy(release(), skew=0.5).ask(1, "reserve", 8)
         assert len(service.advance(30).events("checkpoint_failed")) == 1

@@ -8,7 +8,7 @@ import pytest
 from tests.levels import by_level
 from tests.sim.bookings import Service, release
 from totora import RepairFailed, Unavailable
-from totora.aio.server.verdict import judge
+from totora.aio.server.verdict import decide
 from totora.core.configuration import Configuration, Member
 from totora.core.messages import StateReport, StateView
 from totora.machines.objects import Objects
@@ -106,7 +106,7 @@ def test_majority_always_remains():
         for checksums in product((0, 1), repeat=3)
     ]
     for chosen in product(reports, repeat=3):
-        verdicts = [judge(id, dict(zip(ids, chosen, strict=True)), configuration) for id in ids]
+        verdicts = [decide(id, dict(zip(ids, chosen, strict=True)), configuration) for id in ids]
         assert sum(verdict.kind == "outvoted" for verdict in verdicts if verdict) == (len(set(chosen)) > 1)
 
 

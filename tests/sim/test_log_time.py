@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from totora.aio.server.timekeeping import APART_NS, STEP_NS, wait_ns
+from totora.aio.server.timekeeping import INTERVAL_MIN_NS, STEP_NS, wait_ns
 from totora.config import Settings
 from totora.errors import NotYet
 from totora.sim import Cluster
@@ -204,7 +204,7 @@ def test_past_deadline_is_rate_limited() -> None:
         leader = cluster.leader()
         before = cluster.status(leader).last_index
         cluster.advance(5)
-        assert 5 < cluster.status(leader).last_index - before <= 5 * S // APART_NS
+        assert 5 < cluster.status(leader).last_index - before <= 5 * S // INTERVAL_MIN_NS
 
 
 def test_pass_time_error_stops_no_node() -> None:
@@ -230,4 +230,4 @@ def test_time_entries_get_denser_near_deadline() -> None:
     assert wait_ns(DAY_NS) == DAY_NS // 16
     assert wait_ns(10 * S) == wait_ns(S) == S
     assert wait_ns(S // 2) == S // 2
-    assert wait_ns(0) == wait_ns(-S) == APART_NS
+    assert wait_ns(0) == wait_ns(-S) == INTERVAL_MIN_NS

@@ -85,7 +85,7 @@ def test_forgotten_peer_connects_again(id):
         accepted = list(runtime._links._accepted)
         runtime._links.set_peers({})
         assert all(end.closed for end in accepted)
-        runtime._neighbours.link()
+        runtime._peers.link()
         await write(world.hosts[id])
 
     World(1, size=2).run(scenario)

@@ -47,7 +47,7 @@ def check_integrity(disk: MemoryDisk, kept: Kept | None = None, store_id: bytes 
         segment_bytes=1,
         may_create=True,
     )
-    log.look(kept)
+    log.inspect(kept)
     assert [str(damage) for damage in log.verify()] == []
 
 

@@ -17,7 +17,7 @@ from totora.core.skipping import resume_index, skips_to
 from totora.core.summary import LogSummary, Snapshot
 from totora.errors import ConfigurationError, RaftError, StorageError
 from totora.sim.env.disk import Inode, MemoryDisk
-from totora.storage.backup import Account, BackupWriter, Details, open_backup
+from totora.storage.backup import BackupContents, BackupWriter, Details, open_backup
 from totora.storage.frozen import frozen
 from totora.storage.restoring import plan, restore
 from totora.storage.snapshots import SnapshotFiles
@@ -69,7 +69,7 @@ def details_of(snapshot: Snapshot | None) -> Details:
     return Details(2, OLD, FINGERPRINT, LENGTH, 3, snapshot, 10**18)
 
 
-def write(disk: MemoryDisk, at: int = 0, *, replace: bool = False) -> Account:
+def write(disk: MemoryDisk, at: int = 0, *, replace: bool = False) -> BackupContents:
     """Write a backup whose snapshot ends at entry `at`. 0 means no snapshot."""
     snapshot, data = snapshot_at(at) if at else (None, b"")
     before = files_of(disk).get("backup")
@@ -337,7 +337,7 @@ def test_log_of_other_cluster_is_detected() -> None:
         writer.finish()
 
 
-def _verify(data: bytes) -> Account:
+def _verify(data: bytes) -> BackupContents:
     with open_backup(disk_of({"backup": data}), "backup") as backup:
         return backup.verify()
 
@@ -397,7 +397,7 @@ def test_restore_keeps_entries_sessions_and_state(at: int, node_id: int) -> None
         (s.number, list(s.runs)) for s in expected.sessions
     ]
     files = SnapshotFiles(disk)
-    files.look()
+    files.inspect()
     if at:
         (snapshot,) = files.found()
         assert list(files.parts(snapshot)) == PARTS

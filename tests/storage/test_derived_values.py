@@ -27,7 +27,7 @@ from totora.sim.checks.plain_summary import PlainSummary
 from totora.sim.env.disk import MemoryDisk
 from totora.storage import wal
 from totora.storage.record import RecordType, encode_record
-from totora.storage.recovery import sound_records
+from totora.storage.recovery import valid_records
 from totora.storage.segment import FIRST_RECORD, Footer, opened, read_footer, read_header
 from totora.storage.snapshots import SnapshotFiles
 from totora.storage.wal import WriteAheadLog
@@ -166,7 +166,7 @@ class Run:
     def read(self, name):
         with opened(self.disk, name) as file:
             header = read_header(self.disk, name, file, STORE_ID)
-            records, _ = sound_records(file.pread(file.size(), FIRST_RECORD), header)
+            records, _ = valid_records(file.pread(file.size(), FIRST_RECORD), header)
             return header, records, read_footer(file, header)
 
     def check_commit_index(self, index, batches):

@@ -20,7 +20,7 @@ from totora.storage.record import (
     find_record,
     read_record,
 )
-from totora.storage.recovery import _ZEROS, _filled, _last_trace
+from totora.storage.recovery import _ZEROS, _filled, _last_salt_end
 from totora.storage.segment import SegmentHeader
 from totora.types import NUMBER_MAX
 
@@ -170,4 +170,4 @@ def test_salt_before_trailing_zeros_is_found(zeros: int, salt: int) -> None:
     """The salt may end with zeros, so that it is not clear where the following zeros begin."""
     header = SegmentHeader(salt, bytes(16), 1, 0, 0, 1, 0, 0, HardState(), 1 << 20)
     data = b"\7" * 100 + salt.to_bytes(4, "little") + bytes(zeros)
-    assert _last_trace(data, header, _filled(data)) == 104
+    assert _last_salt_end(data, header, _filled(data)) == 104

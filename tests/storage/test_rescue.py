@@ -19,7 +19,7 @@ from totora.errors import ConfigurationError
 from totora.sim.env.disk import MemoryDisk
 from totora.storage.frozen import frozen
 from totora.storage.identity import open_directory
-from totora.storage.rescue import look, rescue
+from totora.storage.rescue import inspect, rescue
 
 FILES, MODEL = closed_directory()
 SEGMENT_BYTES = 64 << 10
@@ -29,7 +29,7 @@ NOW_NS = 1_800_000_000 * 10**9
 def test_inspection_is_read_only() -> None:
     disk = disk_of(FILES)
     with unchanged(disk):
-        survivor = look(disk, random.Random(1))
+        survivor = inspect(disk, random.Random(1))
     with frozen(disk, random.Random(1)) as found:
         recovered = found.recovered
     assert (survivor.node_id, survivor.others) == (1, (2,))
@@ -44,7 +44,7 @@ def test_rescue_creates_single_member_cluster() -> None:
     with frozen(disk, random.Random(1)) as found:
         before = list(found.batches(1, found.recovered.last_index))
         old = found.recovered
-    assert rescue(disk, random.Random(7), SEGMENT_BYTES, NOW_NS) == look(disk_of(FILES), random.Random(1))
+    assert rescue(disk, random.Random(7), SEGMENT_BYTES, NOW_NS) == inspect(disk_of(FILES), random.Random(1))
     with frozen(disk, random.Random(1)) as found:
         new = found.recovered
         *kept, added = found.batches(1, old.last_index + 1)
@@ -110,12 +110,12 @@ def test_non_member_is_refused() -> None:
     opened = open_node(disk, node_id=4, configuration=Configuration.unknown())
     opened.close()
     with pytest.raises(ConfigurationError, match="is of node 4, which is no member as far as it knows"):
-        look(disk, random.Random(1))
+        inspect(disk, random.Random(1))
 
 
 def test_invalid_directory_is_refused() -> None:
     with pytest.raises(ConfigurationError, match="is no data directory"):
-        look(MemoryDisk("/disk"), random.Random(1))
+        inspect(MemoryDisk("/disk"), random.Random(1))
 
 
 def test_directory_without_log_is_refused() -> None:
@@ -123,4 +123,4 @@ def test_directory_without_log_is_refused() -> None:
     disk = MemoryDisk("/disk")
     open_directory(disk, random.Random(1), 4, Configuration.unknown(), TYPES).release()
     with pytest.raises(Exception, match="holds no log yet"):
-        look(disk, random.Random(1))
+        inspect(disk, random.Random(1))

@@ -167,7 +167,7 @@ def crash_before(number: int, crash: Crash, seed: int = 0) -> bool:
     end(disk, crash, rng)
     if number // len(CRASHES) % by_level(quick=4, ci=1) == 0:
         files = SnapshotFiles(disk)
-        files.look()
+        files.inspect()
         check_integrity(disk, files.newest(lambda damage: None))
     node = script.open(2)
     # The log has the same content after another restart, and new writes are durable.

@@ -210,7 +210,7 @@ def test_unfinished_snapshots_are_removed() -> None:
     """The next start or the next new snapshot removes it. No other file changes."""
     unfinished = {"snapshot.tmp": b"x", "incoming.tmp": b"y"}
     disk = disk_of({**unfinished, NAME: DATA, "reserve.tmp": b"", "snapshot.bak": b""})
-    SnapshotFiles(disk).look()
+    SnapshotFiles(disk).inspect()
     assert len(files_of(disk)) == 5
     assert opened(disk).found() == [SNAPSHOT]
     assert sorted(files_of(disk)) == [NAME, "reserve.tmp", "snapshot.bak"]

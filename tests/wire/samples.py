@@ -20,7 +20,7 @@ from totora.wire.codec import WireMessage
 from totora.wire.frames import FRAME_BYTES_MAX, FrameReader
 from totora.wire.handshake import Hello, Refusal, Welcome
 from totora.wire.results import Raised, Results
-from totora.wire.types.entry_types import Summary
+from totora.wire.types.entry_types import CommandDigests
 
 __all__ = [
     "HANDSHAKES",
@@ -134,12 +134,12 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     c.TakeSnapshot(89, 5_000_000_000),
     c.SnapshotReport(89, SnapshotStatus(index=7, term=3, size_bytes=300_000, first_index=5)),
     c.BeginBackup(88, 5_000_000_000),
-    c.BackupBegun(88, 2, b"c" * 16, b"f" * 16, 9, 4, _SNAPSHOT),
+    c.BackupStarted(88, 2, b"c" * 16, b"f" * 16, 9, 4, _SNAPSHOT),
     c.ReadPiece(87, _SNAPSHOT, 262_144, 1_000),
     c.PieceRead(87, b"piece"),
     c.AwaitCommit(84, 750_000_000, 12),
     c.CommitReached(84, 13),
-    c.TellResults(86),
+    c.SubscribeResults(86),
     c.CommandsDone(99, 9, 4, _RESULTS),
     c.AskMachine(85, 5_000_000_000, b"query", 1_000_000_000, True),
     c.MachineAnswered(85, Results(1, b"\x91\x07")),
@@ -165,7 +165,7 @@ HANDSHAKES: Final[tuple[Hello | Welcome | Refusal, ...]] = (
         5,
         2,
         1,
-        Summary(b"v" * 16, b"w" * 16, b"takeput "),
+        CommandDigests(b"v" * 16, b"w" * 16, b"takeput "),
     ),
     Welcome(1, None, 1, b"t" * 16, 4, 9, 6, 5, 2, 1),
     Refusal("member", "node 2 is not a member"),

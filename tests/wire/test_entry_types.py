@@ -12,7 +12,7 @@ from totora.core.version_numbers import library_version
 from totora.errors import InvalidRequest
 from totora.wire.entries import EntryCodec
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
-from totora.wire.handshake import Hello, Local, Refusal, Welcome, encode_handshake, judge
+from totora.wire.handshake import Hello, Local, Refusal, Welcome, check_hello, encode_handshake
 from totora.wire.types.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
 
 
@@ -49,7 +49,7 @@ def of_first_release(hello: Hello, fingerprint: bytes) -> Hello:
 
 def refusal_text(hello: Hello, acceptor: Local) -> str | None:
     """The refusal; None: it is let in."""
-    answer = judge(hello, acceptor, None)
+    answer = check_hello(hello, acceptor, None)
     return answer.text if isinstance(answer, Refusal) else None
 
 
@@ -123,7 +123,7 @@ def test_new_directory_takes_the_fingerprint_of_a_peer() -> None:
 
 def test_untyped_client_is_accepted() -> None:
     hello = node(2, EntryTypes(b"")).hello("client", 1)
-    assert isinstance(judge(hello, node(1, types(TAKE)), None), Welcome)
+    assert isinstance(check_hello(hello, node(1, types(TAKE)), None), Welcome)
 
 
 @pytest.mark.parametrize("name", ["x" * 300, "\u4e2d" * 300, "a\nb\x1b[31m"])
@@ -135,7 +135,7 @@ def test_any_program_fits_in_handshake(name: str, count: int) -> None:
     longest = msgspec.structs.replace(
         acceptor.hello("control", 1 << 62), host="h" * 255, incarnation=1 << 62, membership=1 << 62
     )
-    refusal = judge(other.hello("client", 1), acceptor, None)
+    refusal = check_hello(other.hello("client", 1), acceptor, None)
     assert isinstance(refusal, Refusal)
     assert refusal.text.isprintable()
     is_named = "where an entry is" in refusal.text or "which has the command" in refusal.text

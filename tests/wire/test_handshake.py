@@ -24,12 +24,12 @@ from totora.wire.handshake import (
     Refusal,
     StreamRole,
     Welcome,
+    check_hello,
+    check_welcome,
     decode_answer,
     decode_hello,
     encode_handshake,
     hash_of_list,
-    judge,
-    judge_welcome,
 )
 from totora.wire.types.entry_types import NodeTypes
 
@@ -88,13 +88,13 @@ def test_member_is_accepted(role: StreamRole, clusters: tuple[bytes | None, byte
     """Whether or not the cluster has a name already, at either end."""
     mine, its = clusters
     acceptor = local(1, cluster_id=mine, known=frozenset((1, 2)))
-    answer = judge(local(2, cluster_id=its).hello(role, 1), acceptor, None)
+    answer = check_hello(local(2, cluster_id=its).hello(role, 1), acceptor, None)
     assert answer == Welcome(1, mine, 1, store(1), 4, 9)
 
 
 def test_new_client_is_accepted() -> None:
     stranger = Hello("totora", 1, 1, "client", None, b"", 0, b"", 0, b"", "", 0, None)
-    assert isinstance(judge(stranger, local(), None), Welcome)
+    assert isinstance(check_hello(stranger, local(), None), Welcome)
 
 
 @pytest.mark.parametrize("role", ROLES)
@@ -104,12 +104,12 @@ def test_new_client_is_accepted() -> None:
 def test_another_protocol_version_is_refused(role: StreamRole, versions: tuple[int, int]) -> None:
     low, high = versions
     hello = changed(local(2).hello(role, 1), version_min=low, version_max=high)
-    assert code(judge(hello, local(), None)) == "version"
+    assert code(check_hello(hello, local(), None)) == "version"
 
 
 def test_highest_common_version_is_chosen() -> None:
     hello = changed(local(2).hello("control", 1), version_min=0, version_max=VERSION_MAX + 9)
-    assert judge(hello, local(), None) == local().welcome(VERSION_MAX)
+    assert check_hello(hello, local(), None) == local().welcome(VERSION_MAX)
 
 
 def test_version_is_checked_first() -> None:
@@ -117,18 +117,18 @@ def test_version_is_checked_first() -> None:
     hello = changed(
         local(7, cluster_id=OTHER, types=NodeTypes(b"x")).hello("control", 5), version_min=2, version_max=2
     )
-    assert code(judge(hello, local(), None)) == "version"
+    assert code(check_hello(hello, local(), None)) == "version"
 
 
 @pytest.mark.parametrize("role", ROLES)
 def test_wrong_target_node_is_refused(role: StreamRole) -> None:
     """The addresses in somebody's list are mixed up."""
-    assert code(judge(local(2).hello(role, 3), local(), None)) == "address"
+    assert code(check_hello(local(2).hello(role, 3), local(), None)) == "address"
 
 
 @pytest.mark.parametrize("role", ROLES)
 def test_another_cluster_is_refused(role: StreamRole) -> None:
-    assert code(judge(local(2, cluster_id=OTHER).hello(role, 1), local(), None)) == "cluster"
+    assert code(check_hello(local(2, cluster_id=OTHER).hello(role, 1), local(), None)) == "cluster"
 
 
 @pytest.mark.parametrize("role", PEER_ROLES)
@@ -138,44 +138,44 @@ def test_list_mismatch_is_refused_before_bootstrap(
 ) -> None:
     mine, its = clusters
     hello = local(2, cluster_id=its, members=(1, 2)).hello(role, 1)
-    assert code(judge(hello, local(cluster_id=mine), None)) == "list"
+    assert code(check_hello(hello, local(cluster_id=mine), None)) == "list"
 
 
 def test_list_is_ignored_after_bootstrap() -> None:
     """Members come and go; the lists with which nodes were first started differ then."""
     hello = local(2, members=(1, 2)).hello("control", 1)
-    assert isinstance(judge(hello, local(), None), Welcome)
+    assert isinstance(check_hello(hello, local(), None), Welcome)
 
 
 def test_client_has_no_list() -> None:
     hello = changed(local(2).hello("client", 1), list_hash=b"", cluster_id=None)
-    assert isinstance(judge(hello, local(cluster_id=None), None), Welcome)
+    assert isinstance(check_hello(hello, local(cluster_id=None), None), Welcome)
 
 
 @pytest.mark.parametrize("role", ROLES)
 def test_another_entry_type_is_refused(role: StreamRole) -> None:
     hello = local(2, types=NodeTypes(b"x" * 16)).hello(role, 1)
-    assert code(judge(hello, local(), None)) == "entry_type"
+    assert code(check_hello(hello, local(), None)) == "entry_type"
 
 
 @pytest.mark.parametrize("role", PEER_ROLES)
 def test_peer_must_name_its_entry_type(role: StreamRole) -> None:
     """Only a client may leave it open."""
-    assert code(judge(local(2, types=NodeTypes(b"")).hello(role, 1), local(), None)) == "entry_type"
+    assert code(check_hello(local(2, types=NodeTypes(b"")).hello(role, 1), local(), None)) == "entry_type"
 
 
 @pytest.mark.parametrize("role", PEER_ROLES)
 @pytest.mark.parametrize("to", [1, None])
 def test_node_with_this_nodes_own_id_is_refused(role: StreamRole, to: int | None) -> None:
     """Two nodes with one id, or a node whose own address stands for another in its list."""
-    assert code(judge(local(1).hello(role, to), local(), None)) == "self"
+    assert code(check_hello(local(1).hello(role, to), local(), None)) == "self"
 
 
 @pytest.mark.parametrize("role", PEER_ROLES)
 @pytest.mark.parametrize("id", [4, 0, -1, (1 << 64) - 1])
 def test_non_member_is_refused(role: StreamRole, id: int) -> None:
     hello = changed(local(2).hello(role, 1), node_id=id)
-    assert code(judge(hello, local(), None)) == "member"
+    assert code(check_hello(hello, local(), None)) == "member"
 
 
 @pytest.mark.parametrize("role", PEER_ROLES)
@@ -183,8 +183,8 @@ def test_non_member_is_refused(role: StreamRole, id: int) -> None:
 def test_another_data_directory_is_refused(role: StreamRole, its_store: bytes) -> None:
     """A wiped node must not vote a second time, nor may a second node with the same id."""
     hello = changed(local(2).hello(role, 1), store_id=its_store)
-    assert code(judge(hello, local(known=frozenset((2,))), None)) == "store"
-    assert isinstance(judge(hello, local(), None), Welcome), "not before the log knows the right one"
+    assert code(check_hello(hello, local(known=frozenset((2,))), None)) == "store"
+    assert isinstance(check_hello(hello, local(), None), Welcome), "not before the log knows the right one"
 
 
 @pytest.mark.parametrize("role", PEER_ROLES)
@@ -193,18 +193,18 @@ def test_another_data_directory_is_refused(role: StreamRole, its_store: bytes) -
     [frozenset[str](), frozenset(("node-3",)), frozenset(("node-22", "node-2.example", "2", "NODE-2"))],
 )
 def test_certificate_that_does_not_name_the_node_is_refused(role: StreamRole, names: frozenset[str]) -> None:
-    assert code(judge(local(2).hello(role, 1), local(), names)) == "certificate"
+    assert code(check_hello(local(2).hello(role, 1), local(), names)) == "certificate"
 
 
 @pytest.mark.parametrize("names", [frozenset(("node-2",)), frozenset(("node-3", "node-2"))])
 def test_certificate_that_names_the_node_is_accepted(names: frozenset[str]) -> None:
-    assert isinstance(judge(local(2).hello("control", 1), local(), names), Welcome)
+    assert isinstance(check_hello(local(2).hello("control", 1), local(), names), Welcome)
 
 
 def test_clients_certificate_need_not_name_a_node() -> None:
     """That the authority signed it is what a client's certificate says."""
     hello = local(2).hello("client", 1)
-    assert isinstance(judge(hello, local(), frozenset(("somebody",))), Welcome)
+    assert isinstance(check_hello(hello, local(), frozenset(("somebody",))), Welcome)
 
 
 @pytest.mark.parametrize("role", ROLES)
@@ -214,7 +214,7 @@ def test_any_hello_gets_decodable_response(role: StreamRole) -> None:
     @settings(max_examples=EXAMPLES, deadline=None)
     @given(any_message(Hello), st.none() | st.frozensets(st.text(max_size=8), max_size=3))
     def check(hello: Hello, certified: frozenset[str] | None) -> None:
-        answer = judge(changed(hello, role=role), local(), certified)
+        answer = check_hello(changed(hello, role=role), local(), certified)
         data = b"".join(encode_handshake(answer))
         assert len(data) <= 12 + HANDSHAKE_BYTES_MAX
         arrived = [decode_answer(header) for header, _ in FrameReader(HANDSHAKE_BYTES_MAX).feed(data)]
@@ -228,7 +228,7 @@ def test_overlong_name_is_rejected(field: str) -> None:
     """A refusal quotes it: it must not grow beyond what the other end takes."""
     hello = changed(local(2).hello("control", 1), **{field: b"x" * 64})
     (header,) = headers(hello)
-    answer = judge(decode_hello(header), local(cluster_id=b"y" * 64), None)
+    answer = check_hello(decode_hello(header), local(cluster_id=b"y" * 64), None)
     assert sum(map(len, encode_handshake(answer))) <= 12 + HANDSHAKE_BYTES_MAX
     (header,) = headers(changed(hello, **{field: b"x" * 65}))
     with pytest.raises(ProtocolError, match="length <= 64"):
@@ -237,7 +237,7 @@ def test_overlong_name_is_rejected(field: str) -> None:
 
 def test_refusal_that_quotes_a_long_certificate_arrives() -> None:
     names = frozenset(f"name-{n}.example.org" for n in range(100))
-    answer = judge(local(2).hello("control", 1), local(), names)
+    answer = check_hello(local(2).hello("control", 1), local(), names)
     assert code(answer) == "certificate"
     assert sum(map(len, encode_handshake(answer))) <= 12 + HANDSHAKE_BYTES_MAX
 
@@ -257,33 +257,33 @@ def test_expected_node_is_accepted(
 ) -> None:
     mine, its = clusters
     dialler = local(cluster_id=mine, known=frozenset((2,)))
-    assert judge_welcome(welcome(cluster_id=its), 2, dialler, certified) is None
+    assert check_welcome(welcome(cluster_id=its), 2, dialler, certified) is None
 
 
 @pytest.mark.parametrize("id", [1, 3, 4, 0, -1])
 def test_another_node_at_the_address_is_not_accepted(id: int) -> None:
     """Itself included."""
-    assert code(judge_welcome(welcome(node_id=id), 2, local(), None)) == "address"
+    assert code(check_welcome(welcome(node_id=id), 2, local(), None)) == "address"
 
 
 @pytest.mark.parametrize("version", [VERSION_MIN - 1, VERSION_MAX + 1, -1, 1 << 63])
 def test_version_that_was_not_offered_is_not_accepted(version: int) -> None:
-    assert code(judge_welcome(welcome(version=version), 2, local(), None)) == "version"
+    assert code(check_welcome(welcome(version=version), 2, local(), None)) == "version"
 
 
 def test_another_cluster_is_not_accepted() -> None:
-    assert code(judge_welcome(welcome(cluster_id=OTHER), 2, local(), None)) == "cluster"
+    assert code(check_welcome(welcome(cluster_id=OTHER), 2, local(), None)) == "cluster"
 
 
 def test_another_data_directory_is_not_accepted() -> None:
     answer = welcome(store_id=store(3))
-    assert code(judge_welcome(answer, 2, local(known=frozenset((2,))), None)) == "store"
-    assert judge_welcome(answer, 2, local(), None) is None, "not before the log knows the right one"
+    assert code(check_welcome(answer, 2, local(known=frozenset((2,))), None)) == "store"
+    assert check_welcome(answer, 2, local(), None) is None, "not before the log knows the right one"
 
 
 @pytest.mark.parametrize("names", [frozenset[str](), frozenset(("node-1",)), frozenset(("node-22",))])
 def test_certificate_of_another_node_is_not_accepted(names: frozenset[str]) -> None:
-    assert code(judge_welcome(welcome(), 2, local(), names)) == "certificate"
+    assert code(check_welcome(welcome(), 2, local(), names)) == "certificate"
 
 
 # -- the bytes -------------------------------------------------------------------------------------
@@ -399,7 +399,7 @@ def test_fuzz_bit_flips() -> None:
             hello = decode_hello(memoryview(bits_flipped(bytes(header), bits)))
         except ProtocolError:
             continue
-        assert isinstance(judge(hello, local(), None), Welcome | Refusal)
+        assert isinstance(check_hello(hello, local(), None), Welcome | Refusal)
 
 
 # -- the list --------------------------------------------------------------------------------------
@@ -423,8 +423,8 @@ def stranger(**fields: object) -> Hello:
 
 def test_peer_with_newer_membership_is_accepted() -> None:
     """A server takes entries from a leader of which it has never heard (thesis 4.1)."""
-    assert isinstance(judge(stranger(), local(), None), Welcome)
-    refusal = judge(stranger(membership=0), local(), None)
+    assert isinstance(check_hello(stranger(), local(), None), Welcome)
+    refusal = check_hello(stranger(membership=0), local(), None)
     assert isinstance(refusal, Refusal)
     assert refusal.text == "node 9 is not a member of the cluster of node 1: add it there"
 
@@ -432,14 +432,14 @@ def test_peer_with_newer_membership_is_accepted() -> None:
 @pytest.mark.parametrize("cluster_id", [None, b"another cluster!"])
 def test_newer_membership_requires_cluster_id(cluster_id: bytes | None) -> None:
     """It has to know which cluster that is."""
-    assert isinstance(judge(stranger(cluster_id=cluster_id), local(), None), Refusal)
+    assert isinstance(check_hello(stranger(cluster_id=cluster_id), local(), None), Refusal)
 
 
 def test_removed_member_is_notified() -> None:
     """And what to do about it."""
     node = local()
     removed = msgspec.structs.replace(node.configuration, removed=(9,), version=4)
-    refusal = judge(stranger(), replace(node, configuration=removed), None)
+    refusal = check_hello(stranger(), replace(node, configuration=removed), None)
     assert isinstance(refusal, Refusal)
     assert refusal.text == "node 9 was removed from the cluster of node 1: stop it, or add it again"
 
@@ -448,8 +448,8 @@ def test_joining_node_accepts_only_cluster_that_added_it() -> None:
     """Whoever knows of a change may have; whoever knows of none has not."""
     waiting = replace(local(4, cluster_id=None), configuration=Configuration.unknown(), list_hash=b"")
     added = changed(local(1).hello("control", 4), membership=1)
-    assert isinstance(judge(added, waiting, None), Welcome)
-    refusal = judge(changed(added, membership=0), waiting, None)
+    assert isinstance(check_hello(added, waiting, None), Welcome)
+    refusal = check_hello(changed(added, membership=0), waiting, None)
     assert isinstance(refusal, Refusal)
     assert "node 4 waits to be added to a cluster, and that of node 1 has not added it" in refusal.text
 
@@ -458,6 +458,6 @@ def test_newer_membership_allows_new_directory() -> None:
     """It was removed and added anew under its id since, with another one, and this node is yet to hear of it."""
     behind = local(known=frozenset((2,)))
     welcome = changed(local(2).welcome(1), store_id=store(7))
-    assert judge_welcome(welcome, 2, behind, None) is not None
-    assert judge_welcome(changed(welcome, membership=2), 2, behind, None) is None
-    assert judge_welcome(changed(welcome, membership=2, cluster_id=None), 2, behind, None) is not None
+    assert check_welcome(welcome, 2, behind, None) is not None
+    assert check_welcome(changed(welcome, membership=2), 2, behind, None) is None
+    assert check_welcome(changed(welcome, membership=2, cluster_id=None), 2, behind, None) is not None

@@ -17,15 +17,23 @@ from tests.wire.samples import bits_flipped
 from totora.core.configuration import Configuration, Member
 from totora.errors import ProtocolError
 from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
-from totora.wire.handshake import Hello, Local, Refusal, decode_hello, encode_handshake, hash_of_list, judge
+from totora.wire.handshake import (
+    Hello,
+    Local,
+    Refusal,
+    check_hello,
+    decode_hello,
+    encode_handshake,
+    hash_of_list,
+)
 from totora.wire.presence import (
     Present,
+    check_discovery_hello,
     decode_presence,
     digest_of,
+    discovery_hello,
     encode_presence,
-    judge_seeker,
     present_of,
-    seeking,
 )
 from totora.wire.types.entry_types import NodeTypes
 
@@ -55,7 +63,7 @@ def local(**fields: Any) -> Local:
 
 
 def hello(id: int = 2, store_id: bytes = b"s" * 16, types: NodeTypes = TYPE) -> Hello:
-    return seeking(Member(id, "b", 2, store_id), types)
+    return discovery_hello(Member(id, "b", 2, store_id), types)
 
 
 def test_golden_bytes() -> None:
@@ -95,15 +103,15 @@ def test_foreign_peer_gets_refusal() -> None:
     assert present_of(local(), hello(types=NodeTypes(b"o" * 16)), None) == Refusal(
         "entry_type", "node 2 has another entry type than node 1: give all the same"
     )
-    refused = judge_seeker(hello(), 1, TYPE, frozenset(("node-3",)))
+    refused = check_discovery_hello(hello(), 1, TYPE, frozenset(("node-3",)))
     assert refused is not None
     assert refused.code == "certificate"
-    assert judge_seeker(hello(), 1, TYPE, frozenset(("node-2",))) is None
+    assert check_discovery_hello(hello(), 1, TYPE, frozenset(("node-2",))) is None
     newer = msgspec.structs.replace(hello(), version_min=7, version_max=8)
-    refused = judge_seeker(newer, 1, TYPE, None)
+    refused = check_discovery_hello(newer, 1, TYPE, None)
     assert refused is not None
     assert refused.code == "version"
-    assert refused == judge(newer, local(), None)
+    assert refused == check_hello(newer, local(), None)
 
 
 def test_list_digest_ignores_order() -> None:

@@ -9,7 +9,13 @@ import pytest
 
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.wire.handshake import MAGIC, Hello, encode_handshake
-from totora.wire.types.entry_types import COMMANDS_NAMED_MAX, RECENT_BYTES, RECENT_MAX, SHORT_BYTES, Summary
+from totora.wire.types.entry_types import (
+    COMMANDS_NAMED_MAX,
+    RECENT_BYTES,
+    RECENT_MAX,
+    SHORT_BYTES,
+    CommandDigests,
+)
 from totora.wire.types.value_forms import OBJECTS_MAX, Form, conflict, encode_forms, form_of
 
 
@@ -81,7 +87,7 @@ def test_undeclared_types_are_not_compared() -> None:
 def test_longest_handshake_fits_into_a_frame() -> None:
     forms = encode_forms({f"object {number}": Form.TEXT for number in range(2 * OBJECTS_MAX)})
     assert len(forms) == 6 * OBJECTS_MAX
-    commands = Summary(
+    commands = CommandDigests(
         b"f" * 16, b"l" * 16, b"s" * SHORT_BYTES * COMMANDS_NAMED_MAX, forms, b"r" * RECENT_BYTES * RECENT_MAX
     )
     largest = (1 << 63) - 1

@@ -110,21 +110,21 @@ def check_upgrade(
 
 def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
     """Make a cluster of one member from the source. Returns that member, and the last entry of the source."""
-    disk, chance = RealDisk(str(copy)), random.SystemRandom()
+    disk, rng = RealDisk(str(copy)), random.SystemRandom()
     if source.is_file():
         with open_backup(RealDisk(str(source.parent), read_only=True), source.name) as backup:
             planned = plan(backup, backup.details.node_id, _ADDRESS)
-            restore(backup, planned, disk, chance, _SETTINGS.segment_bytes, time.time_ns())
+            restore(backup, planned, disk, rng, _SETTINGS.segment_bytes, time.time_ns())
             return planned.node_id, backup.details.index
     if not source.is_dir():
         raise ConfigurationError(f"{source} does not exist: give a data directory or a backup")
     disk.prepare()
-    with frozen(RealDisk(str(source), read_only=True), chance):
+    with frozen(RealDisk(str(source), read_only=True), rng):
         for file in source.iterdir():
             if file.is_file() and file.name != LOCK:
                 shutil.copyfile(file, copy / file.name)
-    survivor = rescue(disk, chance, _SETTINGS.segment_bytes, time.time_ns())
-    return survivor.node_id, survivor.last_index
+    recovery = rescue(disk, rng, _SETTINGS.segment_bytes, time.time_ns())
+    return recovery.node_id, recovery.last_index
 
 
 def _unchecked(found: Frozen, applier: Applier[Any, Any, Any, Any] | None) -> str | None:

@@ -157,14 +157,14 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
             )
         if len(set(added)) < len(added) or gone & set(added):
             yield "each member can be named once"
-        if strangers := sorted(id for id in gone if self.member(id) is None):
-            yield f"node {strangers[0]} is not a member"
+        if unknown := sorted(id for id in gone if self.member(id) is None):
+            yield f"node {unknown[0]} is not a member"
         addresses = {member.address: member.id for member in self.members if member.id not in gone}
         for wanted in change.add:
             member = self.member(wanted.id)
             if member is None and wanted.host is None and wanted.port is None:
                 yield f"node {wanted.id} is not a member: give its address to add it"
-            if (wanted.host, wanted.port) != (None, None) and (fault := _fault(wanted)) is not None:
+            if (wanted.host, wanted.port) != (None, None) and (fault := _address_problem(wanted)) is not None:
                 yield fault
             if member is not None and self._has(wanted):
                 vote = "votes already" if wanted.votes else "is a learner already"
@@ -284,7 +284,7 @@ def _seconds(time_ns: int) -> str:
     return f"{time_ns / 1e9:g} s"
 
 
-def _fault(wanted: Wanted) -> str | None:
+def _address_problem(wanted: Wanted) -> str | None:
     """Return why an address is invalid. None: it is valid.
 
     An invalid address must not get into the log, because every member would try to connect to it.

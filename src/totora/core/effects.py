@@ -20,7 +20,6 @@ __all__ = [
     "Append",
     "Apply",
     "Base",
-    "Became",
     "ChangeRefused",
     "Changed",
     "Compact",
@@ -28,6 +27,7 @@ __all__ = [
     "Fetch",
     "HardState",
     "Install",
+    "Notification",
     "Persist",
     "ReadEntries",
     "ReadReady",
@@ -35,13 +35,13 @@ __all__ = [
     "Reconfigured",
     "Refused",
     "RequestKey",
+    "RoleChanged",
     "RolledBack",
     "Send",
     "SendChunk",
     "SnapshotDue",
     "SnapshotRefused",
-    "SnapshotStands",
-    "Told",
+    "SnapshotUpToDate",
     "TransferRefused",
     "WriteToken",
 ]
@@ -120,7 +120,7 @@ class SnapshotDue(msgspec.Struct):
     summary: LogSummary
 
 
-class SnapshotStands(msgspec.Struct):
+class SnapshotUpToDate(msgspec.Struct):
     """The response to `SnapshotRequested` if a snapshot already contains all entries that are committed here."""
 
     key: RequestKey
@@ -243,7 +243,7 @@ class ChangeRefused(msgspec.Struct):
     again: bool = False
 
 
-class Became(msgspec.Struct):
+class RoleChanged(msgspec.Struct):
     """The role, the term or the known leader has changed. This is for logs, status and callers that wait for a leader."""
 
     role: RoleName
@@ -262,16 +262,16 @@ class Reconfigured(msgspec.Struct):
     """The configuration in force or the neighbours have changed.
 
     configuration: the latest one in the log, committed or not (section 6).
-    neighbours: the nodes to connect to: the other members, nodes that may become members, and recently removed ones.
+    link_peers: the nodes to connect to: the other members, nodes that may become members, and recently removed ones.
     """
 
     configuration: Configuration
-    neighbours: tuple[Member, ...]
+    link_peers: tuple[Member, ...]
 
 
-Told: TypeAlias = (
+Notification: TypeAlias = (
     SnapshotDue
-    | SnapshotStands
+    | SnapshotUpToDate
     | SnapshotRefused
     | Fetch
     | SendChunk
@@ -285,10 +285,10 @@ Told: TypeAlias = (
     | TransferRefused
     | Changed
     | ChangeRefused
-    | Became
+    | RoleChanged
     | RolledBack
     | Reconfigured
 )
 """The less frequent effects. Their order relative to writes and messages does not matter, like that of `Apply`."""
 
-Effect: TypeAlias = Persist | Send | Apply | Told
+Effect: TypeAlias = Persist | Send | Apply | Notification

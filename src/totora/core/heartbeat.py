@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ..types import LogIndex, NodeId
 from .configuration import Configuration
-from .leases import asked_ns, round_begun
+from .leases import asked_ns, round_started
 from .messages import AppendEntries
 from .quorum import has_quorum
 from .roles import Leader
@@ -56,7 +56,7 @@ def broadcast_heartbeat(state: State, leader: Leader) -> None:
     """
     leader.round += 1
     if state.log.summary.configuration.lease_ns:
-        round_begun(state, leader)
+        round_started(state, leader)
     for peer in leader.progress:
         send_heartbeat(state, leader, peer)
 

@@ -41,12 +41,14 @@ def log_matching(one: Sequence[Batch], other: Sequence[Batch]) -> None:
     by_index = {batch.first_index: batch for batch in other}
     matched = False
     for batch in reversed(one):
-        twin = by_index.get(batch.first_index)
-        if twin is None:
+        counterpart = by_index.get(batch.first_index)
+        if counterpart is None:
             continue
-        if matched or twin.term == batch.term:
+        if matched or counterpart.term == batch.term:
             matched = True
-            assert twin == batch, f"Log Matching: {batch!r} and {twin!r} differ below an entry that agrees"
+            assert counterpart == batch, (
+                f"Log Matching: {batch!r} and {counterpart!r} differ below an entry that agrees"
+            )
 
 
 def leader_completeness(

@@ -15,10 +15,19 @@ from typing import Final
 from ..types import NodeId, Term
 from .messages import AppendEntries
 from .quorum import has_quorum
-from .roles import Leader, Leasehold
+from .roles import Leader, LeaderLease
 from .state import State
 
-__all__ = ["LEASE_USED", "asked_ns", "free_ns", "give_up", "grant", "holds_lease", "may_vote", "round_begun"]
+__all__ = [
+    "LEASE_USED",
+    "asked_ns",
+    "free_ns",
+    "give_up",
+    "grant",
+    "holds_lease",
+    "may_vote",
+    "round_started",
+]
 
 LEASE_USED: Final = 4, 5
 """The part of a lease that a leader uses: 4/5.
@@ -65,10 +74,10 @@ def asked_ns(state: State, leader: Leader) -> int:
     It is 0 if there are no leases, or if the target of a leadership transfer was told to start its election.
     """
     transfer = leader.transfer
-    return 0 if transfer is not None and transfer.asked else _leasehold(state, leader).length_ns
+    return 0 if transfer is not None and transfer.asked else _current_lease(state, leader).length_ns
 
 
-def _leasehold(state: State, leader: Leader) -> Leasehold:
+def _current_lease(state: State, leader: Leader) -> LeaderLease:
     """Return the lease under the configurations that are in force now. When these change, earlier promises no longer count.
 
     If there are uncommitted configurations, the shortest duration applies: after a restart, a voter may know only one of them.
@@ -78,14 +87,14 @@ def _leasehold(state: State, leader: Leader) -> Leasehold:
     if lease is None or lease.generation != summary.generation:
         index = summary.configurations[0][0]
         length_ns = min(configuration.lease_ns for _, configuration in summary.configurations)
-        lease = leader.lease = Leasehold(summary.generation, length_ns, index)
+        lease = leader.lease = LeaderLease(summary.generation, length_ns, index)
     return lease
 
 
-def round_begun(state: State, leader: Leader) -> None:
+def round_started(state: State, leader: Leader) -> None:
     """Store when a round was sent. A lease counts from this time, not from the responses."""
     if asked_ns(state, leader):
-        _leasehold(state, leader).rounds.append((leader.round, state.now))
+        _current_lease(state, leader).rounds.append((leader.round, state.now))
 
 
 def holds_lease(state: State, leader: Leader) -> bool:
@@ -95,14 +104,14 @@ def holds_lease(state: State, leader: Leader) -> bool:
     """
     if not asked_ns(state, leader) or state.commit_index < leader.first_index:
         return False
-    lease = _leasehold(state, leader)
+    lease = _current_lease(state, leader)
     while lease.rounds and _is_granted(state, leader, lease, lease.rounds[0][0]):
         lease.since_ns = lease.rounds.popleft()[1]
     used, whole = LEASE_USED
     return lease.since_ns is not None and state.now < lease.since_ns + lease.length_ns * used // whole
 
 
-def _is_granted(state: State, leader: Leader, lease: Leasehold, asked_round: int) -> bool:
+def _is_granted(state: State, leader: Leader, lease: LeaderLease, asked_round: int) -> bool:
     """Whether a majority has responded to this round.
 
     A voter counts only if its log contains the configuration with the lease, because it must know about leases after a restart.

@@ -22,9 +22,9 @@ from .effects import (
     SendChunk,
     SnapshotDue,
     SnapshotRefused,
-    SnapshotStands,
+    SnapshotUpToDate,
 )
-from .events import ChunkAsked, SnapshotFetched, Snapshotted
+from .events import ChunkRequested, SnapshotFetched, Snapshotted
 from .messages import AppendAccepted, AppendRejected, InstallSnapshot
 from .progress import Progress
 from .roles import Leader
@@ -34,7 +34,7 @@ from .transitions import follow_leader, require_leader
 from .versions import require_known
 
 __all__ = [
-    "chunk_asked",
+    "chunk_requested",
     "offer_snapshot",
     "on_install_snapshot",
     "snapshot_fetched",
@@ -43,7 +43,7 @@ __all__ = [
     "snapshotted",
 ]
 
-PATIENCE_TIMEOUTS: Final = 10
+STALL_TIMEOUTS: Final = 10
 
 
 # -- of this server
@@ -78,7 +78,7 @@ def snapshot_requested(state: State, key: RequestKey) -> None:
     index = state.commit_index
     newest = state.snapshots[-1] if state.snapshots else None
     if newest is not None and newest.last_included_index >= index:
-        state.emit(SnapshotStands(key, newest))
+        state.emit(SnapshotUpToDate(key, newest))
     elif index == 0:
         state.emit(SnapshotRefused(key, "nothing is committed yet, as far as this node knows"))
     else:
@@ -101,7 +101,7 @@ def _compact(state: State) -> None:
         for peer, progress in role.progress.items():
             if peer not in state.linked:
                 continue
-            if progress.snapshot is not None and state.now - progress.progress_ns < _patience_ns(state):
+            if progress.snapshot is not None and state.now - progress.progress_ns < _stall_timeout_ns(state):
                 needed = min(needed, progress.snapshot.last_included_index)
             elif progress.match_index >= indexes[0]:
                 needed = min(needed, progress.match_index)
@@ -123,7 +123,7 @@ def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
     if (
         snapshot is None
         or snapshot.last_included_index < state.log.base_index
-        or state.now - progress.progress_ns >= _patience_ns(state)
+        or state.now - progress.progress_ns >= _stall_timeout_ns(state)
     ):
         if not state.snapshots or state.snapshots[-1].last_included_index < state.log.base_index:
             _await_snapshot(state, progress)
@@ -137,12 +137,12 @@ def offer_snapshot(state: State, peer: NodeId, progress: Progress) -> None:
 def _await_snapshot(state: State, progress: Progress) -> None:
     """Let a follower wait, because all usable files are lost. Their replacement may have failed, so it is requested again."""
     progress.await_snapshot()
-    if state.now - progress.progress_ns >= _patience_ns(state):
+    if state.now - progress.progress_ns >= _stall_timeout_ns(state):
         progress.progress_ns = state.now
         _take_snapshot(state)
 
 
-def chunk_asked(state: State, event: ChunkAsked) -> None:
+def chunk_requested(state: State, event: ChunkRequested) -> None:
     """Forward a peer's request for a part of a snapshot file. Any server that has the file responds, whatever its role is.
 
     A request for 0 bytes only tells the leader that the follower is still working on a file, for example verifying it.
@@ -156,9 +156,9 @@ def chunk_asked(state: State, event: ChunkAsked) -> None:
         state.emit(SendChunk(event.peer, event.call))
 
 
-def _patience_ns(state: State) -> int:
+def _stall_timeout_ns(state: State) -> int:
     """Return how long a follower may make no requests. Then another file may be offered, and the log is no longer kept for it."""
-    return PATIENCE_TIMEOUTS * state.settings.election_max_ns
+    return STALL_TIMEOUTS * state.settings.election_max_ns
 
 
 # -- following

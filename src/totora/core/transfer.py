@@ -26,7 +26,7 @@ __all__ = [
     "link_lost",
     "link_up",
     "prefer",
-    "remind",
+    "resend",
     "retire",
     "transfer_requested",
 ]
@@ -45,7 +45,7 @@ def transfer_requested(state: State, event: TransferRequested) -> None:
         state.emit(TransferRefused(event.key, f"node {state.id} does not lead"))
         return
     target = _best(state, leader) if event.target is None else event.target
-    under_way = leader.transfer
+    has_in_flight = leader.transfer
     if target is None:
         state.emit(TransferRefused(event.key, "no other voter can be reached"))
     elif target == state.id:
@@ -54,10 +54,10 @@ def transfer_requested(state: State, event: TransferRequested) -> None:
         state.emit(TransferRefused(event.key, f"node {target} is no voter"))
     elif target not in state.linked:
         state.emit(TransferRefused(event.key, f"node {target} cannot be reached"))
-    elif under_way is not None and under_way.target != target:
-        state.emit(TransferRefused(event.key, f"node {under_way.target} is taking over"))
-    elif under_way is not None:
-        under_way.keys.append(event.key)
+    elif has_in_flight is not None and has_in_flight.target != target:
+        state.emit(TransferRefused(event.key, f"node {has_in_flight.target} is taking over"))
+    elif has_in_flight is not None:
+        has_in_flight.keys.append(event.key)
     else:
         _begin(state, leader, Transfer(target, state.now + state.settings.election_min_ns, [event.key]))
 
@@ -129,7 +129,7 @@ def advance_transfer(state: State, leader: Leader, peer: NodeId) -> None:
             _ask(state, leader, transfer)
 
 
-def remind(state: State, leader: Leader) -> None:
+def resend(state: State, leader: Leader) -> None:
     """Send TimeoutNow again with each heartbeat, because the message may be lost."""
     transfer = leader.transfer
     if transfer is not None and transfer.asked:

@@ -106,10 +106,10 @@ class Etcd(ReadyMade[Store]):
             raise ConfigurationError(
                 f"the lifetime of tokens must be above 0 and at most {SECONDS_MAX:,.0f} s, not {token_ttl_s}"
             )
-        place = checked_listener(address, tls, "etcd", insecure_plaintext=insecure_plaintext)
+        endpoint = checked_listener(address, tls, "etcd", insecure_plaintext=insecure_plaintext)
         from .server.listener import serve
 
-        return serve(self.machine, place, tls, advertise, name, self._quota_bytes, token_ttl_s)
+        return serve(self.machine, endpoint, tls, advertise, name, self._quota_bytes, token_ttl_s)
 
     def _call(self, options: Options, method: str, message: Message) -> Awaitable[Answer]:
         if self._calls is None or self._calls.caller is not self.machine.caller:

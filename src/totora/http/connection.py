@@ -125,7 +125,7 @@ class Connection:
                 if type(event) is Started:  # Several times as fast as `match`.
                     self._owner.handler(exchange)
                     if "expect" in exchange.request.headers and self._http is not None:
-                        self._http.invite(exchange)
+                        self._http.send_continue(exchange)
                 elif type(event) is DataReceived:
                     exchange.on_data(event.data)
                 elif type(event) is Ended:

@@ -195,7 +195,7 @@ class Http1Connection(HttpConnection):
 
     # -- sending
 
-    def invite(self, exchange: Exchange) -> None:
+    def send_continue(self, exchange: Exchange) -> None:
         if self._h11.they_are_waiting_for_100_continue and exchange is self._exchange:
             self._send(h11.InformationalResponse(status_code=100, headers=[], reason=b"Continue"))
 

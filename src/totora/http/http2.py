@@ -32,7 +32,7 @@ from .frames import (
 )
 from .header_blocks import HeaderReader, HeadersTooLarge, InvalidBlock
 from .protocol import HEADERS_BYTES_MAX, Cancelled, DataReceived, Drained, Ended, HttpConnection, Started
-from .responses import WINDOW_BYTES, WINDOW_MAX, Responses, Stream
+from .responses import WINDOW_BYTES, WINDOW_MAX, Http2Stream, ResponseWriter
 
 __all__ = ["Http2Connection"]
 
@@ -83,7 +83,7 @@ class Http2Connection(HttpConnection):
         """peer: see `Request`."""
         super().__init__(wake, account)
         self._reader = HeaderReader(peer)
-        self._responses = Responses(wake, self.account)
+        self._responses = ResponseWriter(wake, self.account)
         self._responses.out.append(_HELLO)
         self._streams = self._responses.streams
         self._last_id = 0
@@ -193,7 +193,7 @@ class Http2Connection(HttpConnection):
         if request is None or (length and not (length.isdecimal() and len(length) < 20)):
             self._reset(id, ErrorCode.PROTOCOL_ERROR)
             return
-        stream = self._streams[id] = Stream(self._responses, id, request)
+        stream = self._streams[id] = Http2Stream(self._responses, id, request)
         if length:
             stream.missing = int(length)
         self._events.append(Started(stream))
@@ -248,7 +248,7 @@ class Http2Connection(HttpConnection):
         else:
             stream.update_window()
 
-    def _on_end(self, stream: Stream) -> None:
+    def _on_end(self, stream: Http2Stream) -> None:
         if stream.missing > 0:
             self._abandon(stream, ErrorCode.PROTOCOL_ERROR)
             return
@@ -317,7 +317,7 @@ class Http2Connection(HttpConnection):
         elif id > self._last_id and not self._is_ending:
             raise _Failed(ErrorCode.PROTOCOL_ERROR, "a WINDOW_UPDATE frame belongs to no request")
 
-    def _widen(self, stream: Stream, change: int) -> None:
+    def _widen(self, stream: Http2Stream, change: int) -> None:
         self._responses.widen(stream, change)
         if stream.window > WINDOW_MAX:
             raise _Failed(ErrorCode.FLOW_CONTROL_ERROR, "the window of a stream is too large")
@@ -360,7 +360,7 @@ class Http2Connection(HttpConnection):
         self._responses.reset(id, code)
         self._count_reset()
 
-    def _abandon(self, stream: Stream, code: ErrorCode) -> None:
+    def _abandon(self, stream: Http2Stream, code: ErrorCode) -> None:
         """End an invalid request."""
         self._responses.close(stream)
         self._events.append(Cancelled(stream))
@@ -394,7 +394,7 @@ class Http2Connection(HttpConnection):
         return any(each.is_received or each.is_begun or each.is_paused for each in self._streams.values())
 
     def fail(self, exchange: Exchange) -> None:
-        stream = cast(Stream, exchange)
+        stream = cast(Http2Stream, exchange)
         if stream.is_closed:
             return
         if stream.is_begun:
@@ -409,8 +409,8 @@ class Http2Connection(HttpConnection):
     def _send(self, kind: int, flags: int, id: int, data: bytes) -> None:
         self._responses.out.append(frame(kind, flags, id, data))
 
-    def invite(self, exchange: Exchange) -> None:
-        stream = cast(Stream, exchange)
+    def send_continue(self, exchange: Exchange) -> None:
+        stream = cast(Http2Stream, exchange)
         if not (stream.is_begun or stream.is_received or stream.is_closed):
             self._responses.send_fields(stream, 100, ())
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from importlib.util import find_spec
 
-from ..config import Settings, checked_place, require_safety
+from ..config import Settings, checked_host_port, require_safety
 from ..errors import ConfigurationError
 from ..types import Address
 
@@ -21,7 +21,7 @@ def checked_listener(
 
     Raises ConfigurationError if a package is missing, or if unencrypted traffic would leave this machine without permission.
     """
-    checked = checked_place(address)
+    checked = checked_host_port(address)
     require_safety([checked], Settings(), encrypted=tls is not None, allowed=insecure_plaintext)
     for package in ("h11", "hpack"):
         if find_spec(package) is None:

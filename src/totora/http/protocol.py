@@ -104,7 +104,7 @@ class HttpConnection(ABC):
         return events
 
     @abstractmethod
-    def invite(self, exchange: Exchange) -> None:
+    def send_continue(self, exchange: Exchange) -> None:
         """Ask for the body of a request with the header `Expect: 100-continue`, unless the response has begun."""
 
     @abstractmethod

@@ -23,7 +23,7 @@ from .frames import (
 from .header_blocks import NO_TABLE, Fields
 from .protocol import FULL_BYTES, OUTPUT_BYTES
 
-__all__ = ["WINDOW_BYTES", "WINDOW_MAX", "Responses", "Stream"]
+__all__ = ["WINDOW_BYTES", "WINDOW_MAX", "Http2Stream", "ResponseWriter"]
 
 WINDOW_MAX: Final = (1 << 31) - 1
 
@@ -36,14 +36,14 @@ If a connection did, all its requests could remain incomplete.
 """
 
 
-class Stream(Exchange):
+class Http2Stream(Exchange):
     """A request and its response.
 
     number: the ID of the stream, as frames contain it.
     window: how much data the client accepts.
     """
 
-    def __init__(self, responses: Responses, id: int, request: Request) -> None:
+    def __init__(self, responses: ResponseWriter, id: int, request: Request) -> None:
         Exchange.__init__(self, request, responses.account)
         self.responses = responses
         self.id = id
@@ -129,7 +129,7 @@ class Stream(Exchange):
             self.responses.wake()
 
 
-class Responses:
+class ResponseWriter:
     """What the server sends on one connection.
 
     out: the data to send next. Frames that are not part of a response can be appended.
@@ -142,23 +142,23 @@ class Responses:
     def __init__(self, wake: Callable[[], None], account: Account) -> None:
         self.wake, self.account = wake, account
         self.out: list[bytes | memoryview] = []
-        self.streams: dict[int, Stream] = {}
+        self.streams: dict[int, Http2Stream] = {}
         self.window = self.initial_window = FIRST_WINDOW_BYTES
         self.frame_bytes_max = FRAME_BYTES_MAX
-        self.drained: list[Stream] = []
+        self.drained: list[Http2Stream] = []
         self.has_sent = False
         self._room = OUTPUT_BYTES
         self._start = NO_TABLE
-        self._queue: OrderedDict[Stream, None] = OrderedDict()
+        self._queue: OrderedDict[Http2Stream, None] = OrderedDict()
 
-    def send_fields(self, stream: Stream, status: int, fields: Fields, flags: int = 0) -> None:
+    def send_fields(self, stream: Http2Stream, status: int, fields: Fields, flags: int = 0) -> None:
         """Send headers."""
         self.out.append(stream.number.join(header_frames(status, fields, flags, self._start)))
         self._start = b""
         if flags:
             self._finish(stream)
 
-    def send_data(self, stream: Stream, data: bytes, flags: int = 0) -> None:
+    def send_data(self, stream: Http2Stream, data: bytes, flags: int = 0) -> None:
         """Send data, or let it wait."""
         size = len(data)
         if (
@@ -179,14 +179,14 @@ class Responses:
                 stream.last = frame(DATA, flags, stream.id, b"")
             self._enqueue(stream)
 
-    def _send(self, stream: Stream, data: bytes | memoryview, size: int, flags: int) -> None:
+    def _send(self, stream: Http2Stream, data: bytes | memoryview, size: int, flags: int) -> None:
         stream.window -= size
         self.window -= size
         self._room -= size
         self.has_sent = stream.is_answered = True
         self.out += FRAME.pack(size >> 8, size & 255, DATA, flags, stream.id), data
 
-    def send_end(self, stream: Stream, trailers: Fields) -> None:
+    def send_end(self, stream: Http2Stream, trailers: Fields) -> None:
         """End a response after its data."""
         if trailers:
             stream.last = stream.number.join(header_frames(0, trailers, END_STREAM))
@@ -196,7 +196,7 @@ class Responses:
             self.out.append(stream.last)
             self._finish(stream)
 
-    def _finish(self, stream: Stream) -> None:
+    def _finish(self, stream: Http2Stream) -> None:
         """The response is complete."""
         if not stream.is_received:
             # The client need not send the rest of the request (section 8.1).
@@ -207,7 +207,7 @@ class Responses:
         """Tell the client that a request has ended."""
         self.out.append(frame(RST_STREAM, 0, id, code.to_bytes(4, "big")))
 
-    def close(self, stream: Stream) -> None:
+    def close(self, stream: Http2Stream) -> None:
         """Send nothing more of a response."""
         del self.streams[stream.id]
         stream.close()
@@ -217,12 +217,12 @@ class Responses:
 
     # -- flow control
 
-    def widen(self, stream: Stream, change: int) -> None:
+    def widen(self, stream: Http2Stream, change: int) -> None:
         """The window of a stream has changed."""
         stream.window += change
         self._enqueue(stream)
 
-    def _enqueue(self, stream: Stream) -> None:
+    def _enqueue(self, stream: Http2Stream) -> None:
         if stream.waiting and stream.window > 0:
             self._queue[stream] = None
 

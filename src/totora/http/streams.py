@@ -161,14 +161,14 @@ class TlsStream(Stream):
         self._transport.write(b"".join(parts))
 
     def end(self) -> None:
-        self._say_goodbye()
+        self._send_close_notify()
         self._transport.write_eof()
 
     def close(self) -> None:
-        self._say_goodbye()
+        self._send_close_notify()
         self._transport.close()
 
-    def _say_goodbye(self) -> None:
+    def _send_close_notify(self) -> None:
         """Tell the client that no data is missing."""
         if self._is_ready and not self._is_ended:
             self._is_ended = True

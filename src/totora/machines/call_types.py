@@ -22,7 +22,7 @@ from ..wire.types.schema_reader import schema_of
 from ..wire.types.translation import ToStored
 from ..wire.types.type_info import types_in
 from .encoding.generics import arguments, filled_in
-from .encoding.values import custom_types, may_change, refused, resolved, spelled
+from .encoding.values import custom_types, format_type, may_change, refused, resolved
 from .own import is_ready_made
 from .replicated import Method, Replicated
 from .running import running_here
@@ -84,7 +84,7 @@ class CallType:
         if names := [parameter.name for parameter in parameters if parameter.kind == parameter.KEYWORD_ONLY]:
             function = _with_names(function, names)
         if steps is None and may_change(self.returns):
-            function = _apart(function, self.returns, tag, changes=method.changes)
+            function = _copying_result(function, self.returns, tag, changes=method.changes)
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns)
         self.run = MethodType(function, replica)
@@ -126,14 +126,14 @@ def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]
     """Create the struct type for the calls of a method. It takes the same arguments as the method. Raises ConfigurationError if
     they cannot be encoded.
     """
-    places: list[Any] = []
+    positional: list[Any] = []
     named: list[Any] = []
     for parameter in parameters:
         field: tuple[Any, ...] = (parameter.name, hints[parameter.name])
         field = field if parameter.default is parameter.empty else (*field, parameter.default)
-        (named if parameter.kind == parameter.KEYWORD_ONLY else places).append(field)
+        (named if parameter.kind == parameter.KEYWORD_ONLY else positional).append(field)
     try:
-        first = msgspec.defstruct(tag, places, tag=tag, array_like=True, frozen=True)
+        first = msgspec.defstruct(tag, positional, tag=tag, array_like=True, frozen=True)
         return msgspec.defstruct(tag, named, bases=(first,), kw_only=True) if named else first
     except (TypeError, ValueError) as error:
         raise ConfigurationError(f"the arguments of {tag} cannot be encoded: {error}") from error
@@ -152,13 +152,15 @@ def _with_names(function: Callable[..., Any], names: Sequence[str]) -> Callable[
     """Wrap a function so that it gets its last arguments by name."""
 
     def run(replica: Replicated, *values: Any) -> Any:
-        places = len(values) - len(names)
-        return function(replica, *values[:places], **dict(zip(names, values[places:], strict=True)))
+        positional = len(values) - len(names)
+        return function(replica, *values[:positional], **dict(zip(names, values[positional:], strict=True)))
 
     return run
 
 
-def _apart(function: Callable[..., Any], returns: Any, name: str, *, changes: bool) -> Callable[..., Any]:
+def _copying_result(
+    function: Callable[..., Any], returns: Any, name: str, *, changes: bool
+) -> Callable[..., Any]:
     """Wrap a function so that it returns a copy of its result. The result may be a part of the state, and is kept by the caller
     and in the session.
 
@@ -180,7 +182,7 @@ def _apart(function: Callable[..., Any], returns: Any, name: str, *, changes: bo
             # Replicas compare this text. A different text needs a new number in `core.versions.RULES`.
             done = "took effect, but its result" if changes else "returned a value that"
             raise ConfigurationError(
-                f"{name} {done} is not of type {spelled(returns)}, as the method says: {error}"
+                f"{name} {done} is not of type {format_type(returns)}, as the method says: {error}"
             ) from error
 
     return run

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ..errors import NotYet
-from .own import Own
+from .own import Metadata
 from .waiters import Topic
 
 __all__ = ["IdlePrefixes"]
@@ -48,7 +48,7 @@ class _Prefix:
 class IdlePrefixes:
     """The revisions in which the watched prefixes of an object did not change. Create it in `prepare`."""
 
-    def __init__(self, own: Own) -> None:
+    def __init__(self, own: Metadata) -> None:
         self._own = own
         self._prefixes = OrderedDict[str, _Prefix]()
         self._size_bytes = self._revision = 0

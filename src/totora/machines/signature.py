@@ -29,7 +29,7 @@ class Signature(msgspec.Struct, frozen=True):
         `CommandFailed` or `QueryFailed`, and states have checksums.
     version: the latest version that it knows.
     since: the version that added a command, by type, if it is later than 1.
-    troubles: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
+    problems: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
     values: the encoded form of the values, by object, for objects that store values as bytes.
     classes: the classes whose code executes the commands.
     result_types: a fingerprint of the result type, by command. Results are comparable while none differs.
@@ -47,7 +47,7 @@ class Signature(msgspec.Struct, frozen=True):
     has_objects: bool = False
     version: int = 1
     since: Mapping[type, int] = {}
-    troubles: Sequence[str] = ()
+    problems: Sequence[str] = ()
     values: Mapping[str, Form] = {}
     result_types: Mapping[str, int] = {}
     classes: Sequence[type] = ()
@@ -99,8 +99,8 @@ def versions_of(command: Any, name: str) -> dict[type, int]:
 
     name: the name of the class variable.
     """
-    said = {kind: getattr(kind, name, 1) for kind in get_args(command) or (command,)}
-    return {kind: version for kind, version in said.items() if isinstance(version, int) and version > 1}
+    declared = {kind: getattr(kind, name, 1) for kind in get_args(command) or (command,)}
+    return {kind: version for kind, version in declared.items() if isinstance(version, int) and version > 1}
 
 
 def _annotated(kind: type, name: str) -> tuple[Any, Any]:

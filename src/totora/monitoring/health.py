@@ -11,7 +11,7 @@ from ..types import LogIndex
 
 __all__ = ["Readiness"]
 
-LOOK_S: Final = 0.01
+POLL_INTERVAL_S: Final = 0.01
 
 ASK_S: Final = 0.5
 """How long the leader may take to answer. Without an answer, the previous one counts."""
@@ -39,13 +39,13 @@ class Readiness:
             if self._index is None:
                 return f"no leader has answered since the start: {error}"
         assert self._index is not None
-        for _ in range(round(ASK_S / LOOK_S)):  # An idle follower executes entries a little later.
-            if self._obstacle() is None:
+        for _ in range(round(ASK_S / POLL_INTERVAL_S)):  # An idle follower executes entries a little later.
+            if self._problem() is None:
                 return None
-            await asyncio.sleep(LOOK_S)
-        return self._obstacle()
+            await asyncio.sleep(POLL_INTERVAL_S)
+        return self._problem()
 
-    def _obstacle(self) -> str | None:
+    def _problem(self) -> str | None:
         status = self._node.status()
         if status.quarantined or status.verifying:
             return status.diverged or "the state is being compared with that of the other members"

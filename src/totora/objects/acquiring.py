@@ -13,7 +13,7 @@ from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ..machines.replicated import Call
 from ..ports import Clock
 from ..types import FAR_NS
-from .holding import OUTAGE_S, PAUSE_NS, Held, Keeper, alarm, pause
+from .holding import OUTAGE_S, PAUSE_NS, Held, LeaseKeeper, alarm, pause
 
 __all__ = ["Acquisition"]
 
@@ -37,7 +37,7 @@ class Acquisition:
     is_reversible: whether the end of the lease undoes the request. Then the request may outlive its caller.
     """
 
-    keeper: Keeper
+    keeper: LeaseKeeper
     what: str
     ttl_ns: int
     request: Callable[[float], Awaitable[tuple[int, Any]]]

@@ -6,7 +6,7 @@ from typing import Final
 
 from ..machines.builtin.barriers import Barriers as Machine
 from .acquiring import Acquisition
-from .holding import TTL_S, Keeper, ttl_ns_of
+from .holding import TTL_S, LeaseKeeper, ttl_ns_of
 from .requests import Options, ReadyMade, waits
 
 __all__ = ["Barriers"]
@@ -17,7 +17,7 @@ class Barriers(ReadyMade[Machine]):
 
     def __init__(self, name: str | None = None) -> None:
         super().__init__(Machine(name))
-        self._keeper: Final = Keeper(self.machine)
+        self._keeper: Final = LeaseKeeper(self.machine)
 
     @waits
     async def wait(
@@ -36,7 +36,7 @@ class Barriers(ReadyMade[Machine]):
             await barriers.wait("loaded", 1)    # 1 process: it continues at once
         """
         ttl_ns = ttl_ns_of(ttl_s)
-        got = await Acquisition(
+        acquired = await Acquisition(
             keeper=self._keeper,
             what=f"the place at barrier {name!r}",
             ttl_ns=ttl_ns,
@@ -45,5 +45,5 @@ class Barriers(ReadyMade[Machine]):
             retries=False,
             is_reversible=False,  # A late arrival could open the barrier.
         ).run(options.get("timeout_s") if timeout_s is None else timeout_s)
-        assert got is not None, "it was waited for"
-        await got[0].release()
+        assert acquired is not None, "it was waited for"
+        await acquired[0].release()

@@ -20,11 +20,11 @@ from ..config import checked_nodes
 from ..core.configuration import MEMBERS_MAX, Member
 from ..errors import ConfigurationError
 from ..types import Address, NodeId, format_address
-from ..wire.presence import Present, acquaintance, digest_of
+from ..wire.presence import Present, digest_of, match_member
 
-__all__ = ["PLACES_MAX", "Begin", "Bootstrap", "Join", "Promise", "Step", "Wait"]
+__all__ = ["ADDRESSES_MAX", "Begin", "Bootstrap", "Join", "Promise", "Step", "Wait"]
 
-PLACES_MAX: Final = 2 * MEMBERS_MAX
+ADDRESSES_MAX: Final = 2 * MEMBERS_MAX
 """Addresses that a name may stand for: each member may have one of each family."""
 
 
@@ -70,44 +70,44 @@ class Bootstrap:
         self.me = me
         self.expect = expect
         self.promised = promised
-        self._places: dict[Address, Present | str] = {}
+        self._answers: dict[Address, Present | str] = {}
         self._unresolved: dict[str, str] = {}
         self._promises: dict[bytes, bytes] = {}
 
     # -- what happened
 
-    def look_at(self, places: Iterable[Address], unresolved: Mapping[str, str]) -> None:
+    def set_addresses(self, addresses: Iterable[Address], unresolved: Mapping[str, str]) -> None:
         """The current addresses of possible nodes, and the names that could not be resolved, with the reasons."""
-        found = dict.fromkeys(places)
-        if len(found) > PLACES_MAX:
+        found = dict.fromkeys(addresses)
+        if len(found) > ADDRESSES_MAX:
             raise ConfigurationError(
-                f"the name for the discovery has {len(found)} addresses, more than {PLACES_MAX}: use a name that resolves to "
+                f"the name for the discovery has {len(found)} addresses, more than {ADDRESSES_MAX}: use a name that resolves to "
                 "these nodes only"
             )
-        self._places = {place: self._places.get(place, "no answer yet") for place in found}
+        self._answers = {address: self._answers.get(address, "no answer yet") for address in found}
         self._unresolved = dict(unresolved)
 
-    def heard(self, place: Address, present: Present) -> None:
+    def heard(self, address: Address, present: Present) -> None:
         """The node at this address answered. It was asked after this node was started."""
-        if place in self._places:
-            self._places[place] = present
+        if address in self._answers:
+            self._answers[address] = present
         self._note(present)
 
-    def missed(self, place: Address, why: str) -> None:
+    def missed(self, address: Address, why: str) -> None:
         """No node answered at this address."""
-        if place in self._places:
-            self._places[place] = why
+        if address in self._answers:
+            self._answers[address] = why
 
     def promised_durably(self, members: tuple[Member, ...]) -> None:
         assert not self.promised, "a directory promises once"
         self.promised = members
-        for told in self._places.values():
-            if isinstance(told, Present):
-                self._note(told)
+        for answer in self._answers.values():
+            if isinstance(answer, Present):
+                self._note(answer)
 
     def _note(self, present: Present) -> None:
         """Votes of other nodes for this list never change, so an old answer counts too."""
-        if present.promised and acquaintance(self.promised, present.node_id, present.store_id) == "same":
+        if present.promised and match_member(self.promised, present.node_id, present.store_id) == "same":
             self._promises[present.store_id] = present.promised
 
     # -- what is said
@@ -122,9 +122,9 @@ class Bootstrap:
             self.me.host,
             self.me.port,
             self.expect,
-            digest_of(self._all()) if not self.promised and self._obstacle() is None else b"",
+            digest_of(self._all()) if not self.promised and self._blocker() is None else b"",
             digest_of(self.promised) if self.promised else b"",
-            you=acquaintance(self.promised, id, store_id),
+            you=match_member(self.promised, id, store_id),
         )
 
     # -- what follows
@@ -132,32 +132,34 @@ class Bootstrap:
     def step(self) -> Step:
         """What to do next. Raises ConfigurationError for errors that a person must correct."""
         others = self._others()
-        known = [(place, other) for place, other in others if other.has_cluster]
-        return self._meet(known) or (self._keep(others) if self.promised else self._agree(others))
+        known = [(address, other) for address, other in others if other.has_cluster]
+        return self._join_existing(known) or (
+            self._await_votes(others) if self.promised else self._vote(others)
+        )
 
-    def _meet(self, known: list[tuple[Address, Present]]) -> Begin | Join | None:
+    def _join_existing(self, known: list[tuple[Address, Present]]) -> Begin | Join | None:
         """Some nodes know a cluster."""
         if not known:
             return None
         mine = digest_of(self.promised) if self.promised else None
         if any(other.founders == mine for _, other in known):
             return Begin(self.promised)
-        for place, other in known:
+        for address, other in known:
             if other.you == "another":
                 raise ConfigurationError(
-                    f"node {self.me.id} of the cluster that {_spelled(place, other)} belongs to had another data directory: "
+                    f"node {self.me.id} of the cluster that {_node_at(address, other)} belongs to had another data directory: "
                     "restore that, or remove the member and add it again (totora members)"
                 )
-        place, other = next(((p, o) for p, o in known if o.you == "same"), known[0])
+        address, other = next(((p, o) for p, o in known if o.you == "same"), known[0])
         if self.promised and other.you != "same":
             raise ConfigurationError(
                 f"this data directory has agreed to start a cluster with nodes {_ids(self.promised)}, but "
-                f"{_spelled(place, other)} belongs to another one: correct the name for the discovery or, if the first one "
+                f"{_node_at(address, other)} belongs to another one: correct the name for the discovery or, if the first one "
                 "never started, use an empty data_dir"
             )
-        return Join(f"{_spelled(place, other)} belongs to a cluster")
+        return Join(f"{_node_at(address, other)} belongs to a cluster")
 
-    def _keep(self, others: list[tuple[Address, Present]]) -> Step:
+    def _await_votes(self, others: list[tuple[Address, Present]]) -> Step:
         """This node has voted. It starts when all others have voted too."""
         mine = digest_of(self.promised)
         missing = [
@@ -167,72 +169,78 @@ class Bootstrap:
         ]
         if not missing:
             return Begin(self.promised)
-        for place, other in others:
-            if acquaintance(self.promised, other.node_id, other.store_id) == "another":
+        for address, other in others:
+            if match_member(self.promised, other.node_id, other.store_id) == "another":
                 return Wait(
-                    f"{_spelled(place, other)} has another data directory than the one that was agreed on: restore that; or, "
+                    f"{_node_at(address, other)} has another data directory than the one that was agreed on: restore that; or, "
                     f"if none of nodes {_ids(self.promised)} has begun, start them all with empty directories"
                 )
-        whom = [member for member in self.promised if member not in missing]
-        return Wait(f"{len(whom)} of {len(self.promised)} nodes are known to have promised ({_ids(whom)})")
+        awaited = [member for member in self.promised if member not in missing]
+        return Wait(
+            f"{len(awaited)} of {len(self.promised)} nodes are known to have promised ({_ids(awaited)})"
+        )
 
-    def _agree(self, others: list[tuple[Address, Present]]) -> Step:
+    def _vote(self, others: list[tuple[Address, Present]]) -> Step:
         """Vote for the list that all others see too."""
-        self._require_sense(others)
-        obstacle = self._obstacle()
-        if obstacle is not None:
-            return Wait(obstacle)
+        self._check_consistency(others)
+        blocker = self._blocker()
+        if blocker is not None:
+            return Wait(blocker)
         everyone = self._all()
         mine = digest_of(everyone)
-        for place, other in others:
+        for address, other in others:
             if other.promised and other.promised != mine:
                 return Wait(
-                    f"{_spelled(place, other)} has agreed to start a cluster with other nodes or directories: restore those or, "
+                    f"{_node_at(address, other)} has agreed to start a cluster with other nodes or directories: "
+                    "restore those or, "
                     "if it never started, start all nodes with empty directories"
                 )
         if all(mine in (other.seen, other.promised) for _, other in others):
             return Promise(everyone)
         return Wait(f"nodes {_ids(everyone)} are here and compare what they see")
 
-    def _require_sense(self, others: list[tuple[Address, Present]]) -> None:
+    def _check_consistency(self, others: list[tuple[Address, Present]]) -> None:
         """Raise ConfigurationError for errors that waiting does not correct."""
-        for place, other in others:
+        for address, other in others:
             if other.node_id == self.me.id:
                 _fail(
-                    f"{format_address(place)} has the id {self.me.id} too, and another data directory: give every node its own id"
+                    f"{format_address(address)} has the id {self.me.id} too, and another data directory: "
+                    "give every node its own id"
                 )
             if other.expect not in (0, self.expect):
                 _fail(
-                    f"{_spelled(place, other)} expects {other.expect} nodes, this one {self.expect}: give all the same number"
+                    f"{_node_at(address, other)} expects {other.expect} nodes, this one {self.expect}: give all the same number"
                 )
-        beginners = {other.node_id for _, other in others if other.expect} | {self.me.id}
-        if len(beginners) > self.expect:
-            listed = ", ".join(map(str, sorted(beginners)))
+        bootstrapping = {other.node_id for _, other in others if other.expect} | {self.me.id}
+        if len(bootstrapping) > self.expect:
+            listed = ", ".join(map(str, sorted(bootstrapping)))
             _fail(
                 f"found nodes {listed}, but the new cluster starts with {self.expect}: start only these, "
                 "and the others when the cluster runs"
             )
 
-    def _obstacle(self) -> str | None:
+    def _blocker(self) -> str | None:
         """Why this node does not see exactly the nodes that it expects."""
         others = self._others()
-        here = {other.node_id: (place, other) for place, other in others}
+        here = {other.node_id: (address, other) for address, other in others}
         if len(here) < len(others):
-            place, other = next((p, o) for p, o in others if here[o.node_id][1] is not o)
-            first, second = format_address(place), format_address(here[other.node_id][0])
+            address, other = next((p, o) for p, o in others if here[o.node_id][1] is not o)
+            first, second = format_address(address), format_address(here[other.node_id][0])
             return f"two nodes have the id {other.node_id}, at {first} and {second}: give each its own"
-        for place, other in others:
+        for address, other in others:
             if not other.expect:
                 has = "belongs to a cluster" if other.has_cluster else "waits to be added to a cluster"
-                return f"{_spelled(place, other)} {has}"
+                return f"{_node_at(address, other)} {has}"
         silent = [*self._unresolved.items()]
         silent += [
-            (format_address(place), told) for place, told in self._places.items() if isinstance(told, str)
+            (format_address(address), answer)
+            for address, answer in self._answers.items()
+            if isinstance(answer, str)
         ]
         if len(others) + 1 != self.expect or silent:
-            whom = f"{len(others) + 1} of {self.expect} nodes are here ({_ids(self._all())})"
-            trouble = "; ".join(f"{where}: {why}" for where, why in silent[:3])
-            return f"{whom}; {trouble}" if trouble else whom
+            awaited = f"{len(others) + 1} of {self.expect} nodes are here ({_ids(self._all())})"
+            problem = "; ".join(f"{where}: {why}" for where, why in silent[:3])
+            return f"{awaited}; {problem}" if problem else awaited
         try:
             checked_nodes((member.id, member.address) for member in self._all())
         except ConfigurationError as error:
@@ -242,9 +250,9 @@ class Bootstrap:
     def _others(self) -> list[tuple[Address, Present]]:
         """The other nodes that answer, each once, because a node may have several addresses."""
         known: dict[bytes, tuple[Address, Present]] = {}
-        for place, told in self._places.items():
-            if isinstance(told, Present) and told.store_id != self.me.store_id:
-                known.setdefault(told.store_id, (place, told))
+        for address, answer in self._answers.items():
+            if isinstance(answer, Present) and answer.store_id != self.me.store_id:
+                known.setdefault(answer.store_id, (address, answer))
         return list(known.values())
 
     def _all(self) -> tuple[Member, ...]:
@@ -256,8 +264,8 @@ def _fail(why: str) -> NoReturn:
     raise ConfigurationError(why)
 
 
-def _spelled(place: Address, other: Present) -> str:
-    return f"node {other.node_id} at {format_address(place)}"
+def _node_at(address: Address, other: Present) -> str:
+    return f"node {other.node_id} at {format_address(address)}"
 
 
 def _ids(members: Iterable[Member]) -> str:

@@ -52,8 +52,8 @@ class Channel(Generic[Req, Resp]):
         self._queued: deque[Req] = deque()
         self._tickets: deque[Ticket[Resp]] = deque()
         self._ready: deque[Resp] = deque()
-        self._reads_under_way = 0
-        self._appends_under_way = 0
+        self._reads_in_flight = 0
+        self._appends_in_flight = 0
         self._closed = False
         self._discard = False
 
@@ -89,12 +89,12 @@ class Channel(Generic[Req, Resp]):
         if not self._queued:
             return None
         is_read = self._is_read(self._queued[0])
-        if self._appends_under_way if is_read else self._reads_under_way:
+        if self._appends_in_flight if is_read else self._reads_in_flight:
             return None
         if is_read:
-            self._reads_under_way += 1
+            self._reads_in_flight += 1
         else:
-            self._appends_under_way += 1
+            self._appends_in_flight += 1
         ticket: Ticket[Resp] = Ticket(is_read)
         self._tickets.append(ticket)
         return ticket, self._queued.popleft()
@@ -103,9 +103,9 @@ class Channel(Generic[Req, Resp]):
         """The response to a request. Returns whether there are new responses to read."""
         ticket.response = response
         if ticket.is_read:
-            self._reads_under_way -= 1
+            self._reads_in_flight -= 1
         else:
-            self._appends_under_way -= 1
+            self._appends_in_flight -= 1
         return self._release()
 
     def _release(self) -> bool:

@@ -12,12 +12,12 @@ from ..core.messages import HealthReport, Message, StateReport
 from ..core.summary import Snapshot
 from ..types import LogIndex, NodeId, RoleName, Term
 from .forwarded import ClientKey
-from .snapshots import SnapshotOutlet
+from .snapshots import SnapshotHandler
 
 __all__ = ["EffectHandler"]
 
 
-class EffectHandler(SnapshotOutlet, Protocol):
+class EffectHandler(SnapshotHandler, Protocol):
     """Carries out the effects of the engine. Its methods must not call back into the engine."""
 
     def send_client(self, client: ClientKey, message: Message) -> None: ...

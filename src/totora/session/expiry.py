@@ -9,19 +9,19 @@ from typing import Final
 
 from ..types import FAR_NS
 
-__all__ = ["LOOK_NS", "next_look_ns"]
+__all__ = ["SCAN_NS", "next_scan_ns"]
 
 FEW: Final = 64
-LOOK_NS: Final = 2_000
+SCAN_NS: Final = 2_000
 """The minimum time between two searches for each pending request. It is many times what the search takes, so that an overloaded
 node, where many requests are late, spends little of its time on them."""
 
 
-def next_look_ns(deadlines: Sequence[int], now: int) -> int:
+def next_scan_ns(deadlines: Sequence[int], now: int) -> int:
     """The time of the next search, after one at `now` that left these deadlines: the earliest deadline, or a little later if
     there are many.
     """
     if not deadlines:
         return FAR_NS
     earliest_ns = min(deadlines)
-    return earliest_ns if len(deadlines) <= FEW else max(earliest_ns, now + LOOK_NS * len(deadlines))
+    return earliest_ns if len(deadlines) <= FEW else max(earliest_ns, now + SCAN_NS * len(deadlines))

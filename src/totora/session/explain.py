@@ -59,7 +59,9 @@ def _explain_cluster(raft: Raft, linked: AbstractSet[NodeId], now: int) -> str |
         case Leader(transfer=transfer) if transfer is not None:
             return f"node {raft.id} is handing over to node {transfer.target}"
         case Leader() as leader:
-            held_up = list(_held_up(raft, leader, now)) if raft.commit_index < raft.log.last_index else []
+            held_up = (
+                list(_commit_blockers(raft, leader, now)) if raft.commit_index < raft.log.last_index else []
+            )
             return f"commit waits at {raft.commit_index}: {', '.join(held_up)}" if held_up else None
         case PreCandidate() | Candidate():
             return f"no leader: node {raft.id} is asking for votes in term {raft.current_term}"
@@ -77,13 +79,15 @@ def explain_version(raft: Raft) -> str:
     missing = [id for id in ids if id not in raft.machine_versions]
     known = {id: raft.machine_versions[id] or 1 for id in ids if id not in missing}
     latest = max(known.values(), default=1)
-    told = [f"node {id} knows version {version}" for id, version in known.items() if version < latest]
-    told = told or [f"node {id} runs an older totora" for id in known if raft.rules_known[id] < raft.rules]
-    told += [f"node {id} cannot be reached" for id in missing]
-    return ", ".join(told) or f"all members know version {latest}"
+    reasons = [f"node {id} knows version {version}" for id, version in known.items() if version < latest]
+    reasons = reasons or [
+        f"node {id} runs an older totora" for id in known if raft.rules_known[id] < raft.rules
+    ]
+    reasons += [f"node {id} cannot be reached" for id in missing]
+    return ", ".join(reasons) or f"all members know version {latest}"
 
 
-def _held_up(raft: Raft, leader: Leader, now: int) -> Iterator[str]:
+def _commit_blockers(raft: Raft, leader: Leader, now: int) -> Iterator[str]:
     """Why no majority has the entries of the leader."""
     if disk := _stalled_disk(raft, now):
         yield disk

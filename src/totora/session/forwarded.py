@@ -15,9 +15,9 @@ from ..types import FAR_NS, NUMBER_MAX, NodeId
 
 __all__ = [
     "FORWARDED_MAX",
-    "FORWARDED_PATIENCE_NS",
-    "Client",
+    "FORWARD_TIMEOUT_NS",
     "ClientKey",
+    "ClientRef",
     "ForwardedRequest",
     "ForwardedRequests",
     "check_shape",
@@ -25,14 +25,14 @@ __all__ = [
 
 FORWARDED_MAX: Final = 65_536
 
-FORWARDED_PATIENCE_NS: Final = 1_000_000_000
+FORWARD_TIMEOUT_NS: Final = 1_000_000_000
 """Over a transport that may lose messages, a forwarded request counts as lost after this time. The client then sends it again."""
 
 ClientKey: TypeAlias = object
 """Identifies a connected client process. The owner of the engine chooses it."""
 
 
-class Client:
+class ClientRef:
     """Wraps the key of a client, so that it cannot be confused with the ID of a node."""
 
     __slots__ = ("key",)
@@ -56,30 +56,30 @@ class ForwardedRequests:
     may_duplicate: the network may deliver a message twice.
     """
 
-    def __init__(self, next_request_id: Callable[[], int], patience_ns: int, *, may_duplicate: bool) -> None:
+    def __init__(self, next_request_id: Callable[[], int], timeout_ns: int, *, may_duplicate: bool) -> None:
         self._next_request_id = next_request_id
-        self._patience_ns = patience_ns
+        self._timeout_ns = timeout_ns
         self._may_duplicate = may_duplicate
-        self.under_way: dict[int, ForwardedRequest] = {}
+        self.in_flight: dict[int, ForwardedRequest] = {}
 
     @property
     def full(self) -> bool:
-        return len(self.under_way) >= FORWARDED_MAX
+        return len(self.in_flight) >= FORWARDED_MAX
 
     def __len__(self) -> int:
-        return len(self.under_way)
+        return len(self.in_flight)
 
     def add(self, client: ClientKey, call: Propose, now: int) -> Propose:
         """Return the message for the leader, which has a request ID of this node."""
         request_id = self._next_request_id()
-        self.under_way[request_id] = ForwardedRequest(client, call.request_id, now + self._patience_ns)
+        self.in_flight[request_id] = ForwardedRequest(client, call.request_id, now + self._timeout_ns)
         return msgspec.structs.replace(call, request_id=request_id)
 
     def answered(
         self, answer: ProposeAccepted | ProposeRejected
     ) -> tuple[ClientKey, ProposeAccepted | ProposeRejected] | None:
         """Return the client and the response for it. None: the response is not for a client, or is no longer waited for."""
-        request = self.under_way.pop(answer.request_id, None)
+        request = self.in_flight.pop(answer.request_id, None)
         if request is None:
             return None
         answer = msgspec.structs.replace(answer, request_id=request.request_id)
@@ -90,25 +90,25 @@ class ForwardedRequests:
 
     def deadline(self) -> int:
         """When the oldest one counts as lost."""
-        if not self.under_way:
+        if not self.in_flight:
             return FAR_NS
-        return next(iter(self.under_way.values())).deadline_ns
+        return next(iter(self.in_flight.values())).deadline_ns
 
     def expired(self, now: int) -> list[ForwardedRequest]:
         """Remove and return those that count as lost."""
         lost = []
-        while self.under_way:
-            passed_on_as, relay = next(iter(self.under_way.items()))
+        while self.in_flight:
+            passed_on_as, relay = next(iter(self.in_flight.items()))
             if relay.deadline_ns > now:
                 break
-            del self.under_way[passed_on_as]
+            del self.in_flight[passed_on_as]
             lost.append(relay)
         return lost
 
     def take_all(self) -> list[ForwardedRequest]:
         """Remove and return all, because their leader can no longer be reached."""
-        taken = list(self.under_way.values())
-        self.under_way.clear()
+        taken = list(self.in_flight.values())
+        self.in_flight.clear()
         return taken
 
 

@@ -97,11 +97,11 @@ class RequestGroup(Request):
 class Proposal(msgspec.Struct):
     """Requests that are sent together and become one batch of the log.
 
-    number: its position in the session. patience_ns: the latest deadline of its requests.
+    number: its position in the session. timeout_ns: the latest deadline of its requests.
     request_id: of the latest attempt; 0: that was answered or given up, and the next one gets a new ID.
     given_up: request IDs of attempts that were not answered before the next one.
     unanswered: attempts that may have had an effect. refusal: the latest rejection.
-    handed: it was sent to the current leader at `handed_ns`, and not answered yet.
+    is_sent: it was sent to the current leader at `last_sent_ns`, and not answered yet.
     """
 
     number: int
@@ -112,22 +112,22 @@ class Proposal(msgspec.Struct):
     body: bytes
     condition: tuple[LogIndex, Term] | None
     requests: list[Request] = []
-    patience_ns: int = 0
+    timeout_ns: int = 0
     request_id: int = 0
     given_up: tuple[int, ...] = ()
     unanswered: int = 0
     refusal: ProposeRejected | None = None
-    handed: bool = False
-    handed_ns: int = 0
+    is_sent: bool = False
+    last_sent_ns: int = 0
 
-    def hand_over_again(self) -> None:
+    def mark_for_resend(self) -> None:
         """The latest attempt may be lost, or was rejected. Send it again with a new request ID."""
         if self.request_id:
             self.given_up = (*self.given_up[1 - GIVEN_UP_MAX :], self.request_id)
-        self.handed, self.request_id = False, 0
+        self.is_sent, self.request_id = False, 0
 
     @property
-    def is_refuted_before(self) -> bool:
+    def had_no_effect_before(self) -> bool:
         """Whether all attempts before the current one had no effect."""
         return self.unanswered == (self.request_id != 0)
 

@@ -27,7 +27,7 @@ from ..errors import (
 )
 from ..types import FAR_NS, LogIndex, NodeId, Term
 
-__all__ = ["PENDING_MAX", "Change", "Changes", "SnapshotRequests", "Transfers"]
+__all__ = ["PENDING_MAX", "Change", "ChangeRequests", "SnapshotRequests", "TransferRequests"]
 
 PENDING_MAX: Final = 64
 """Limit for each kind of request."""
@@ -51,42 +51,42 @@ class PendingRequests(Generic[Q]):
     what: str
 
     def __init__(self) -> None:
-        self.under_way: dict[int, Q] = {}
+        self.in_flight: dict[int, Q] = {}
 
     def add(self, request_id: int, request: Q) -> None:
         """Raises Overloaded."""
-        if len(self.under_way) >= PENDING_MAX:
+        if len(self.in_flight) >= PENDING_MAX:
             raise Overloaded(PENDING_MAX, self.what)
-        self.under_way[request_id] = request
+        self.in_flight[request_id] = request
 
     def end(self, request_id: int, outcome: object) -> None:
         """Give a request its outcome. Does nothing if it has one already."""
-        request = self.under_way.pop(request_id, None)
+        request = self.in_flight.pop(request_id, None)
         if request is not None:
             request.resolve(outcome)
 
     def deadline(self) -> int:
         """When to call `expire` next; FAR_NS: no request is pending."""
-        return min((request.deadline_ns for request in self.under_way.values()), default=FAR_NS)
+        return min((request.deadline_ns for request in self.in_flight.values()), default=FAR_NS)
 
     def expire(self, now: int, why: Callable[[], str]) -> None:
         """End requests whose deadline has passed. why: returns the reason why there is no answer."""
-        for request_id, request in list(self.under_way.items()):
+        for request_id, request in list(self.in_flight.items()):
             if now >= request.deadline_ns:
-                self.end(request_id, self._late(request, why))
+                self.end(request_id, self._timeout_error(request, why))
 
-    def _late(self, request: Q, why: Callable[[], str]) -> RaftError:
+    def _timeout_error(self, request: Q, why: Callable[[], str]) -> RaftError:
         """The outcome of a request whose deadline has passed."""
         raise NotImplementedError
 
     def stop(self, cause: BaseException | None) -> None:
         """End all requests, because the node stops."""
-        for request_id in list(self.under_way):
+        for request_id in list(self.in_flight):
             self.end(request_id, NodeStopped(cause))
 
 
 @dataclass(slots=True, kw_only=True)
-class Transfer(_Pending):
+class TransferRequest(_Pending):
     """A request to the leader `leader_id` of `term`. The outcome is the ID of the new leader."""
 
     target: NodeId | None
@@ -94,39 +94,39 @@ class Transfer(_Pending):
     term: Term
 
 
-class Transfers(PendingRequests[Transfer]):
+class TransferRequests(PendingRequests[TransferRequest]):
     """Leadership transfers that were requested on this node."""
 
     what = "transfers"
 
     def led(self, leader_id: NodeId, term: Term) -> None:
         """This node has learned that `leader_id` leads in `term`."""
-        for request_id, asked in list(self.under_way.items()):
-            if term > asked.term:
+        for request_id, request in list(self.in_flight.items()):
+            if term > request.term:
                 outcome: NodeId | RaftError = leader_id
-                if leader_id == asked.leader_id or asked.target not in (None, leader_id):
-                    again = "again" if leader_id == asked.leader_id else "instead"
+                if leader_id == request.leader_id or request.target not in (None, leader_id):
+                    again = "again" if leader_id == request.leader_id else "instead"
                     outcome = TransferFailed(f"node {leader_id} leads {again}, in term {term}")
                 self.end(request_id, outcome)
 
-    def _late(self, request: Transfer, why: Callable[[], str]) -> RaftError:
+    def _timeout_error(self, request: TransferRequest, why: Callable[[], str]) -> RaftError:
         return TransferFailed(f"node {request.leader_id} still leads, as far as this node knows")
 
 
 @dataclass(slots=True, kw_only=True)
-class Changing(_Pending):
-    """handed: it was sent to a leader. again_ns: when to send it (again); FAR_NS: when the leader changes.
+class ChangeRequest(_Pending):
+    """was_sent: it was sent to a leader. again_ns: when to send it (again); FAR_NS: when the leader changes.
 
     index: of the entry with the new members, which is not committed on this node yet.
     """
 
     change: Change
-    handed: bool = False
+    was_sent: bool = False
     again_ns: int = 0
     index: LogIndex | None = None
 
 
-class Changes(PendingRequests[Changing]):
+class ChangeRequests(PendingRequests[ChangeRequest]):
     """Membership changes. A change names the version of the configuration that it applies to, so sending it again is safe.
 
     retransmit_ns: a request is sent again after this time, on networks that lose messages; 0: the network loses none.
@@ -141,51 +141,51 @@ class Changes(PendingRequests[Changing]):
     def outgoing(self, now: int) -> list[tuple[int, Change]]:
         """Changes to send to the leader now."""
         due = []
-        for request_id, asked in self.under_way.items():
-            if asked.index is None and now >= asked.again_ns:
-                asked.handed = True
-                asked.again_ns = now + self._retransmit_ns if self._retransmit_ns else FAR_NS
-                due.append((request_id, asked.change))
+        for request_id, request in self.in_flight.items():
+            if request.index is None and now >= request.again_ns:
+                request.was_sent = True
+                request.again_ns = now + self._retransmit_ns if self._retransmit_ns else FAR_NS
+                due.append((request_id, request.change))
         return due
 
     def leader_changed(self) -> None:
         """The former leader may never answer: send all requests to the new one."""
-        for asked in self.under_way.values():
-            asked.again_ns = 0
+        for request in self.in_flight.values():
+            request.again_ns = 0
 
     def accepted(self, request_id: int, index: LogIndex, commit_index: LogIndex) -> None:
         """The leader has made the change. The request ends when this node has committed it."""
-        if (asked := self.under_way.get(request_id)) is not None:
-            asked.index = index
+        if (request := self.in_flight.get(request_id)) is not None:
+            request.index = index
             self.committed(commit_index)
 
     def committed(self, commit_index: LogIndex) -> None:
-        for request_id, asked in list(self.under_way.items()):
-            if asked.index is not None and asked.index <= commit_index:
-                self.end(request_id, asked.index)
+        for request_id, request in list(self.in_flight.items()):
+            if request.index is not None and request.index <= commit_index:
+                self.end(request_id, request.index)
 
     def refused(self, request_id: int, why: str, *, again: bool, now: int) -> None:
         """The leader rejects the change. again: it cannot decide yet."""
-        asked = self.under_way.get(request_id)
-        if asked is None or asked.index is not None:
+        request = self.in_flight.get(request_id)
+        if request is None or request.index is not None:
             return
         if again:
-            asked.again_ns = now + RETRY_NS
+            request.again_ns = now + RETRY_NS
         else:
             self.end(request_id, ChangeFailed(why))
 
     def deadline(self) -> int:
-        again = (asked.again_ns or FAR_NS for asked in self.under_way.values())
+        again = (request.again_ns or FAR_NS for request in self.in_flight.values())
         return min(super().deadline(), min(again, default=FAR_NS))
 
     def expire(self, now: int, why: Callable[[], str]) -> None:
-        for asked in self.under_way.values():
-            if now >= asked.again_ns:
-                asked.again_ns = 0  # Send it as soon as there is a leader.
+        for request in self.in_flight.values():
+            if now >= request.again_ns:
+                request.again_ns = 0  # Send it as soon as there is a leader.
         super().expire(now, why)
 
-    def _late(self, request: Changing, why: Callable[[], str]) -> RaftError:
-        if request.handed:
+    def _timeout_error(self, request: ChangeRequest, why: Callable[[], str]) -> RaftError:
+        if request.was_sent:
             return OutcomeUnknown("the members may still change: list them before you try again")
         return Unavailable(why())
 
@@ -204,15 +204,15 @@ class SnapshotRequests(PendingRequests[SnapshotRequest]):
 
     def taken(self, snapshot: Snapshot) -> list[int]:
         """There is a new snapshot. Returns the requests that need a later one."""
-        for request_id, asked in list(self.under_way.items()):
-            if asked.index <= snapshot.last_included_index:
+        for request_id, request in list(self.in_flight.items()):
+            if request.index <= snapshot.last_included_index:
                 self.end(request_id, snapshot)
-        return list(self.under_way)
+        return list(self.in_flight)
 
     def failed(self, why: str) -> None:
         """The current snapshot has failed."""
-        for request_id in list(self.under_way):
+        for request_id in list(self.in_flight):
             self.end(request_id, SnapshotFailed(why))
 
-    def _late(self, request: SnapshotRequest, why: Callable[[], str]) -> RaftError:
+    def _timeout_error(self, request: SnapshotRequest, why: Callable[[], str]) -> RaftError:
         return SnapshotFailed("it is not complete in time, and continues")

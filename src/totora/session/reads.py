@@ -17,7 +17,7 @@ from typing import Final, TypeAlias
 from ..core.messages import RequestRead
 from ..errors import NodeStopped, Overloaded, RaftError, Unavailable
 from ..types import FAR_NS, LogIndex
-from .expiry import next_look_ns
+from .expiry import next_scan_ns
 
 __all__ = ["PENDING_READS_MAX", "ReadIndexes"]
 
@@ -210,7 +210,7 @@ class ReadIndexes:
         for request in self._asked.values():
             request.reads = keep(request.reads)
         self._asked = {request_id: request for request_id, request in self._asked.items() if request.reads}
-        self._earliest_ns = next_look_ns([read.deadline_ns for read in remaining], now)
+        self._earliest_ns = next_scan_ns([read.deadline_ns for read in remaining], now)
         for read in late:
             self._finish(read, Unavailable(why()))
 

@@ -1,4 +1,4 @@
-"""`Responses`: what this node answers to the requests that it has received as leader.
+"""`Responder`: what this node answers to the requests that it has received as leader.
 
 A request has a key: its origin, which is a node or a client process, and the number that the origin gave it. A response to this
 node itself takes no detour over the network.
@@ -15,15 +15,15 @@ from ..core.effects import RequestKey
 from ..core.state import State
 from ..types import LogIndex, NodeId, Term
 from .effect_handler import EffectHandler
-from .forwarded import Client, ForwardedRequest
+from .forwarded import ClientRef, ForwardedRequest
 
-__all__ = ["Answer", "Responses"]
+__all__ = ["Answer", "Responder"]
 
 Answer: TypeAlias = fx.ReadReady | fx.ReadRefused | fx.TransferRefused | fx.Changed | fx.ChangeRefused
 """The effects that only tell the origin of a request something."""
 
 
-class Responses:
+class Responder:
     """Sends responses to nodes and clients.
 
     send: sends a message to any member, also to this node itself.
@@ -65,9 +65,9 @@ class Responses:
     def give_up(self, relays: Iterable[ForwardedRequest]) -> None:
         """Let clients send these requests again. Their sessions make that safe."""
         for relay in relays:
-            self.refuse((Client(relay.client), relay.request_id), "not_leader", appended=True)
+            self.refuse((ClientRef(relay.client), relay.request_id), "not_leader", appended=True)
 
-    def tell(self, effect: Answer) -> None:
+    def respond_to(self, effect: Answer) -> None:
         key = effect.key
         signed = self._signed(key)
         match effect:
@@ -91,5 +91,5 @@ class Responses:
         origin = key[0]
         if isinstance(origin, int):
             self._send(origin, answer)
-        elif isinstance(origin, Client):
+        elif isinstance(origin, ClientRef):
             self._handler.send_client(origin.key, answer)

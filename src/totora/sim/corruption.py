@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from ..errors import StorageError
 from ..storage.identity import read_identity
-from ..storage.recovery import sound_records
+from ..storage.recovery import valid_records
 from ..storage.segment import FIRST_RECORD, read_header
 from .env.disk import MemoryDisk
 from .env.sampling import between
@@ -73,5 +73,5 @@ def synced_size(disk: MemoryDisk, name: str) -> int:
         header = read_header(copy, name, file, bytes.fromhex(identity.store_id))
     except StorageError:
         return 0  # The header is damaged already.
-    records, _ = sound_records(data[FIRST_RECORD:], header)
+    records, _ = valid_records(data[FIRST_RECORD:], header)
     return max((record.synced for record, _ in records), default=0)

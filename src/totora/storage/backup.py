@@ -26,7 +26,7 @@ from .backup_format import (
     END_BYTES,
     HEADER_BYTES,
     MAGIC,
-    Account,
+    BackupContents,
     Details,
     encode_end,
     encode_header,
@@ -34,9 +34,9 @@ from .backup_format import (
     require_end,
 )
 from .segment import opened
-from .snapshot_format import Damage, Newer, decode_summary, parts_of, read_header
+from .snapshot_format import Damage, NewerFormat, decode_summary, parts_of, read_header
 
-__all__ = ["Account", "Backup", "BackupWriter", "Details", "open_backup"]
+__all__ = ["Backup", "BackupContents", "BackupWriter", "Details", "open_backup"]
 
 BATCH_BYTES_MAX: Final = 64 << 20
 """An upper limit for the size of a batch. A larger size is treated as damage."""
@@ -106,12 +106,12 @@ class Backup:
             yield
         except Damage as error:
             raise StorageError(self.path, base + error.offset, f"{error}: {ANOTHER}") from error
-        except Newer as error:
+        except NewerFormat as error:
             raise ConfigurationError(f"{self.path} {error}") from error
         except OSError as error:
             raise StorageError(self.path, None, error.strerror or str(error)) from error
 
-    def verify(self) -> Account:
+    def verify(self) -> BackupContents:
         """Read the whole backup, and check that every part is valid and fits the other parts."""
         details = self.details
         summary = self._verify_snapshot()
@@ -134,7 +134,7 @@ class Backup:
                 raise Damage(self._end, "the end does not match the data before it")
             if summary.cluster_id != details.cluster_id:
                 raise Damage(HEADER_BYTES, "it names another cluster than the log")
-        return Account(details, batches, entries, size_bytes, summary)
+        return BackupContents(details, batches, entries, size_bytes, summary)
 
     def _verify_snapshot(self) -> LogSummary:
         if self.details.snapshot is None:
@@ -303,7 +303,7 @@ class BackupWriter:
             self._file.pwrite(pieces, self._end)
             self._end += sum(map(len, pieces))
 
-    def finish(self) -> Account:
+    def finish(self) -> BackupContents:
         """Complete the file, make it durable, verify it, and give it its final name. If this fails, the file is removed."""
         file = self._file
         assert file is not None, "a file is finished once"

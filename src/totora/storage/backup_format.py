@@ -37,14 +37,14 @@ import msgspec
 from ..core.summary import LogSummary, Snapshot
 from ..ports import File
 from ..types import LogIndex, NodeId, Term
-from .snapshot_format import Damage, Newer
+from .snapshot_format import Damage, NewerFormat
 
 __all__ = [
     "DIGEST_BYTES",
     "END_BYTES",
     "HEADER_BYTES",
     "MAGIC",
-    "Account",
+    "BackupContents",
     "Details",
     "encode_end",
     "encode_header",
@@ -93,7 +93,7 @@ class Details(msgspec.Struct, frozen=True, array_like=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Account:
+class BackupContents:
     """The content of a verified backup.
 
     entries: the number of entries of users after the snapshot.
@@ -132,7 +132,7 @@ def read_details(file: File) -> tuple[Details, int]:
         raise Damage(len(data), "the file is cut off here")
     _, version, size = _HEADER.unpack_from(data)
     if version > FORMAT_VERSION:
-        raise Newer(f"has format version {version}, this totora knows {FORMAT_VERSION}: upgrade it")
+        raise NewerFormat(f"has format version {version}, this totora knows {FORMAT_VERSION}: upgrade it")
     end = HEADER_BYTES + size
     encoded = data[HEADER_BYTES:end]
     checksum = zlib.crc32(encoded, zlib.crc32(data[: _HEADER.size]))

@@ -19,7 +19,7 @@ from ..errors import ConfigurationError, StorageError
 from ..ports import Disk, Lock
 from ..types import LogIndex, Random
 from .checkpoints import CheckpointFiles, state_of
-from .identity import IDENTITY, LOCK, Identity, read_identity, strangers_in
+from .identity import IDENTITY, LOCK, Identity, foreign_files, read_identity
 from .segment import named
 from .snapshots import SnapshotFiles
 from .wal import WriteAheadLog
@@ -99,7 +99,7 @@ def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
     with _locked(disk):
         with named(disk, IDENTITY):
             names = disk.list()
-            if LOCK in names and not strangers_in(names):
+            if LOCK in names and not foreign_files(names):
                 raise ConfigurationError(
                     f"{disk.path} holds nothing yet: its node has never finished a start"
                 )
@@ -107,9 +107,9 @@ def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
                 raise ConfigurationError(f"{disk.path} is no data directory: it has no {IDENTITY}")
             identity = read_identity(disk)
         files = SnapshotFiles(disk)
-        files.look()
+        files.inspect()
         checkpoints = CheckpointFiles(disk)
-        checkpoints.look()
+        checkpoints.inspect()
         damages = [*files.damaged, *checkpoints.damaged]
         kept = files.newest(damages.append)
         log = WriteAheadLog(
@@ -121,7 +121,7 @@ def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
             may_create=identity.incarnation == 0,
         )
         try:
-            yield Frozen(identity, log.look(kept), files, damages, log, checkpoints)
+            yield Frozen(identity, log.inspect(kept), files, damages, log, checkpoints)
         finally:
             log.close()
 

@@ -13,7 +13,7 @@ from ..errors import ProtocolError, StorageError
 from ..ports import Disk, File
 from ..types import LogIndex
 from .record import RECORD_HEADER_BYTES, RecordType, read_record
-from .recovery import Extent, sound_records
+from .recovery import Extent, valid_records
 from .segment import FIRST_RECORD, REPLACE_NODE, RESTORE_FILE, named, opened, read_footer
 
 __all__ = ["Segments", "batches_of", "damage", "find_damage"]
@@ -164,9 +164,9 @@ def find_damage(disk: Disk, extent: Extent, *, needs_footer: bool) -> StorageErr
             if file.pread(FIRST_RECORD, 0) != extent.header.encode():
                 return damage(disk, extent, 0, has_successor=needs_footer)
             data = file.pread(end - FIRST_RECORD, FIRST_RECORD)
-            _, sound_end = sound_records(data, extent.header)
-            if sound_end < end or (needs_footer and read_footer(file, extent.header) is None):
-                return damage(disk, extent, sound_end, has_successor=needs_footer)
+            _, valid_end = valid_records(data, extent.header)
+            if valid_end < end or (needs_footer and read_footer(file, extent.header) is None):
+                return damage(disk, extent, valid_end, has_successor=needs_footer)
     except StorageError as error:
         return error
     return None

@@ -41,8 +41,8 @@ __all__ = [
 ]
 
 _HEADER: Final = struct.Struct("<IIIIQB7x")
-_PLACE: Final = struct.Struct("<QQ")
-_PLACE_AND_REST: Final = struct.Struct("<QQIIQB7x")
+_POSITION: Final = struct.Struct("<QQ")
+_POSITION_AND_REST: Final = struct.Struct("<QQIIQB7x")
 _HARD_STATE: Final = struct.Struct("<QQ")
 _INDEX: Final = struct.Struct("<Q")
 RECORD_HEADER_BYTES: Final = _HEADER.size
@@ -107,7 +107,7 @@ def encode_record(
     """Return the header of a record. The payload follows it unchanged."""
     length = len(payload)
     protected = payload[:BATCH_HEADER_BYTES] if kind == RecordType.BATCH else payload
-    seed = zlib.crc32(_PLACE_AND_REST.pack(segment, offset, length, synced, commit_index, kind))
+    seed = zlib.crc32(_POSITION_AND_REST.pack(segment, offset, length, synced, commit_index, kind))
     checksum = zlib.crc32(protected, seed)
     return _HEADER.pack(salt, checksum, length, synced, commit_index, kind)
 
@@ -127,7 +127,7 @@ def read_record(data: memoryview, at: int, salt: int, segment: int, offset: int)
     payload = data[start:end]
     protected = payload[:BATCH_HEADER_BYTES] if kind == RecordType.BATCH else payload
     # Use the stored header, including the reserved bytes.
-    seed = zlib.crc32(data[at + 8 : start], zlib.crc32(_PLACE.pack(segment, offset)))
+    seed = zlib.crc32(data[at + 8 : start], zlib.crc32(_POSITION.pack(segment, offset)))
     if zlib.crc32(protected, seed) != checksum:
         return None
     known = _TYPES.get(kind)

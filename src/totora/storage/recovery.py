@@ -43,7 +43,7 @@ from .segment import (
 )
 from .snapshots import index_of, snapshot_name
 
-__all__ = ["Extent", "Found", "Kept", "Tail", "recover", "sound_records", "term_at"]
+__all__ = ["Extent", "Kept", "LogContents", "Tail", "recover", "term_at", "valid_records"]
 
 _ZEROS: Final = bytes(64 << 10)
 _SALT_BYTES: Final = 4
@@ -127,7 +127,7 @@ class Tail:
 
 
 @dataclass(slots=True)
-class Found:
+class LogContents:
     """The content of a log. `extents` are in ascending order, and the log continues in the last one.
 
     marked_index: the commit index in the mark at the end of the newest segment. 0 if the segment has no records; None if it
@@ -198,7 +198,7 @@ def recover(
     configuration: Configuration,
     kept: Kept | None = None,
     threshold: Threshold = default_threshold,
-) -> Found | None:
+) -> LogContents | None:
     """Read the log on `disk` and change nothing. Returns None if there are no segments.
 
     Raises StorageError, ConfigurationError.
@@ -209,7 +209,7 @@ def recover(
     if not numbers:
         return None
     reach = kept[0].last_included_index if kept else 0
-    extents = _begun(disk, names, _chain(disk, store_id, set(numbers)), reach)
+    extents = _needed_segments(disk, names, _chain(disk, store_id, set(numbers)), reach)
     used = {extent.header.number for extent in extents}
     unused = [name_of(number) for number in numbers if number not in used]
     for name in unused:
@@ -223,13 +223,13 @@ def recover(
     return found
 
 
-def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[Found, LogIndex] | None:
+def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[LogContents, LogIndex] | None:
     """Like `_read`, from the description of a clean stop (`closing`). None: it does not apply."""
     *older, extent = extents
     if not all(each.sealed for each in older) or (read := read_closed(disk, extent.header)) is None:
         return None
     closed, start, data = read
-    footer, (records, end) = closed.footer, sound_records(data, extent.header, start)
+    footer, (records, end) = closed.footer, valid_records(data, extent.header, start)
     batches = [batch for _, batch in records if batch is not None]
     is_truncated = any(record.type == RecordType.TRUNCATION for record, _ in records)
     if end != closed.end or is_truncated or reach > footer.commit_index:
@@ -246,12 +246,12 @@ def _as_closed(disk: Disk, extents: list[Extent], reach: LogIndex) -> tuple[Foun
         footer.largest_batch_bytes,
     )
     extent.runs, extent.sparse = footer.runs, footer.sparse
-    return Found(extents, closed.hard_state, index, summary, batches, Tail(end), index, None, []), index
+    return LogContents(extents, closed.hard_state, index, summary, batches, Tail(end), index, None, []), index
 
 
 def _read(
     disk: Disk, extents: list[Extent], configuration: Configuration, kept: Kept | None, threshold: Threshold
-) -> tuple[Found, LogIndex]:
+) -> tuple[LogContents, LogIndex]:
     """Read the records that no footer describes. Also returns the commit index that the log itself contains."""
     reach = kept[0].last_included_index if kept else 0
     newest, tail = _scan_newest(disk, extents[-1])
@@ -284,7 +284,7 @@ def _commit_index(extents: list[Extent], scans: dict[int, Scan]) -> LogIndex:
     return max(known)
 
 
-def _compare(disk: Disk, found: Found, kept: Kept, commit_index: LogIndex) -> None:
+def _compare(disk: Disk, found: LogContents, kept: Kept, commit_index: LogIndex) -> None:
     """Decide whether the log continues after the snapshot, or must begin again there. The result is in `found.base`.
 
     Raises StorageError if the log contains a different committed entry at the end of the snapshot.
@@ -341,7 +341,7 @@ def _chain(disk: Disk, store_id: bytes, numbers: set[int]) -> list[Extent]:
     return extents
 
 
-def _begun(disk: Disk, names: list[str], extents: list[Extent], reach: LogIndex) -> list[Extent]:
+def _needed_segments(disk: Disk, names: list[str], extents: list[Extent], reach: LogIndex) -> list[Extent]:
     """Return the segments of the log, from the first one before which no needed entry is missing.
 
     names: the names of all files in the directory.
@@ -434,7 +434,7 @@ def _start_of_fold(
 # -- reading records
 
 
-def sound_records(data: bytes, header: SegmentHeader, start: int = FIRST_RECORD) -> tuple[Scan, int]:
+def valid_records(data: bytes, header: SegmentHeader, start: int = FIRST_RECORD) -> tuple[Scan, int]:
     """The valid records from the beginning, and the offset at which the next one should begin. Batches are verified and decoded.
 
     data: the content of the segment, from the record at `start` on.
@@ -464,7 +464,7 @@ def _scan(disk: Disk, extent: Extent) -> tuple[bytes, Scan, int]:
     Raises StorageError, ConfigurationError.
     """
     data, header = _read_records(disk, extent), extent.header
-    records, end = sound_records(data, header)
+    records, end = valid_records(data, header)
     if is_of_later_version(data, end - FIRST_RECORD, header.salt, header.number, end):
         raise ConfigurationError(
             f"{disk.path}/{extent.name} at offset {end:,} holds what a later version of totora wrote: upgrade this one"
@@ -488,13 +488,13 @@ def _scan_newest(disk: Disk, extent: Extent) -> tuple[Scan, Tail]:
         start = behind.offset + 1 - FIRST_RECORD
         behind = find_record(data, start, header.salt, header.number, FIRST_RECORD, filled)
     extent.end = end
-    vouched = max((record.synced for record, _ in records), default=FIRST_RECORD)
-    believed = data[vouched - FIRST_RECORD : end - FIRST_RECORD]
-    torn_bytes = max(0, _last_trace(data, header, filled) + FIRST_RECORD - end)
-    return records, Tail(vouched, believed, torn_bytes)
+    synced_end = max((record.synced for record, _ in records), default=FIRST_RECORD)
+    unsynced = data[synced_end - FIRST_RECORD : end - FIRST_RECORD]
+    torn_bytes = max(0, _last_salt_end(data, header, filled) + FIRST_RECORD - end)
+    return records, Tail(synced_end, unsynced, torn_bytes)
 
 
-def _last_trace(data: bytes, header: SegmentHeader, filled: int) -> int:
+def _last_salt_end(data: bytes, header: SegmentHeader, filled: int) -> int:
     """The position after the last occurrence of the segment's salt, with which each record begins, valid or not."""
     salt = header.salt.to_bytes(_SALT_BYTES, "little")
     at = data.rfind(salt, 0, filled)
@@ -530,7 +530,7 @@ def _fold(
     scans: dict[int, Scan],
     commit_index: LogIndex,
     threshold: Threshold,
-) -> Found:
+) -> LogContents:
     sparse_bytes, settle_batches = threshold(SPARSE_BYTES), threshold(SETTLE_BATCHES)
     folded = begin.summary
     hard_state = HardState()
@@ -568,7 +568,7 @@ def _fold(
             extent.sparse = None
     marked_index = _marked_index(scans[len(extents) - 1])
     batches = _newest(batches, threshold(TAIL_BYTES_MAX))
-    return Found(extents, hard_state, commit_index, folded, batches, Tail(), marked_index, unsealed, [])
+    return LogContents(extents, hard_state, commit_index, folded, batches, Tail(), marked_index, unsealed, [])
 
 
 def _marked_index(newest: Scan) -> LogIndex | None:

@@ -22,15 +22,15 @@ from ..types import LogIndex, NodeId, Random, Term
 from .frozen import frozen
 from .identity import LOCK, Identity, read_identity
 from .recovery import Kept
-from .restoring import beginning
+from .restoring import initial_batches
 from .snapshots import SnapshotFiles
 from .wal import WriteAheadLog
 
-__all__ = ["Survivor", "look", "rescue"]
+__all__ = ["RecoveryReport", "inspect", "rescue"]
 
 
 @dataclass(frozen=True, slots=True)
-class Survivor:
+class RecoveryReport:
     """The data that a directory would bring into a new cluster.
 
     others: the other voters, which will no longer be members.
@@ -47,15 +47,15 @@ class Survivor:
     commit_index: LogIndex
 
 
-def look(disk: Disk, random: Random) -> Survivor:
+def inspect(disk: Disk, random: Random) -> RecoveryReport:
     """Return the data with which `rescue` would begin. Nothing is changed. Raises ConfigurationError, StorageError, OSError."""
     with frozen(disk, random) as found:
         if found.identity.incarnation == 0:
             raise ConfigurationError(f"{disk.path} holds no log yet: its node has never finished a start")
-        return _survivor(disk, found.identity, found.recovered)
+        return _report(disk, found.identity, found.recovered)
 
 
-def rescue(disk: Disk, random: Random, segment_bytes: int, now_ns: int) -> Survivor:
+def rescue(disk: Disk, random: Random, segment_bytes: int, now_ns: int) -> RecoveryReport:
     """Make the node of this directory the only member of a new cluster with its log. Returns the data from before.
 
     The node must not be running, and no other node of the cluster may be rescued. The log continues at an index that the old
@@ -63,7 +63,7 @@ def rescue(disk: Disk, random: Random, segment_bytes: int, now_ns: int) -> Survi
 
     now_ns: the time since 1970. Raises ConfigurationError, StorageError, OSError.
     """
-    survivor = look(disk, random)
+    report = inspect(disk, random)
     try:
         lock = disk.lock(LOCK, directory=True)
     except BlockingIOError:
@@ -85,17 +85,17 @@ def rescue(disk: Disk, random: Random, segment_bytes: int, now_ns: int) -> Survi
             log.close()
     finally:
         lock.release()
-    return survivor
+    return report
 
 
 def _snapshot(disk: Disk) -> Kept | None:
     """The newest valid snapshot. Damaged ones are ignored here: the next start of the node and `verify` report them."""
     files = SnapshotFiles(disk)
-    files.look()
+    files.inspect()
     return files.newest(lambda damage: None)
 
 
-def _survivor(disk: Disk, identity: Identity, recovered: Recovered) -> Survivor:
+def _report(disk: Disk, identity: Identity, recovered: Recovered) -> RecoveryReport:
     configuration = recovered.summary.configuration
     member = configuration.member(identity.node_id)
     if member is None or member.store_id not in (None, bytes.fromhex(identity.store_id)):
@@ -104,7 +104,7 @@ def _survivor(disk: Disk, identity: Identity, recovered: Recovered) -> Survivor:
         )
     voters = configuration.voters | configuration.voters_old
     runs = recovered.runs
-    return Survivor(
+    return RecoveryReport(
         node_id=identity.node_id,
         cluster_id=configuration.cluster_id,
         others=tuple(sorted(voters - {identity.node_id})),
@@ -123,13 +123,13 @@ def _write(
     term = max(recovered.hard_state.current_term, last_term) + 1
     summary = recovered.summary
     configuration = summary.configuration.with_stores({identity.node_id: bytes.fromhex(identity.store_id)})
-    alone = _alone(configuration, identity.node_id, cluster_id)
-    begun = beginning(alone, term, recovered.last_index, summary, now_ns)
+    single_member = _single_member(configuration, identity.node_id, cluster_id)
+    first_batches = initial_batches(single_member, term, recovered.last_index, summary, now_ns)
     hard_state = HardState(term, identity.node_id)
-    log.write([Persist(1, None, hard_state, begun, recovered.commit_index)])
+    log.write([Persist(1, None, hard_state, first_batches, recovered.commit_index)])
 
 
-def _alone(configuration: Configuration, id: NodeId, cluster_id: bytes) -> Configuration:
+def _single_member(configuration: Configuration, id: NodeId, cluster_id: bytes) -> Configuration:
     """The configuration after the immediate removal of all other members."""
     others = frozenset(member.id for member in configuration.members) - {id}
     return msgspec.structs.replace(

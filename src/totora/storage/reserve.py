@@ -43,7 +43,7 @@ class Reserve:
         self.ready = False
 
     @property
-    def lacking_bytes(self) -> int:
+    def missing_bytes(self) -> int:
         """The disk space that must still be allocated for the next segment, and for files that grow."""
         return SPARE_BYTES + (0 if self.ready or self._filling is not None else self._segment_bytes)
 

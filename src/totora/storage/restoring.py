@@ -23,29 +23,29 @@ from ..core.summary import LogSummary
 from ..errors import ConfigurationError
 from ..ports import Disk
 from ..types import Address, LogIndex, NodeId, Random, Term
-from .backup import Account, Backup
+from .backup import Backup, BackupContents
 from .checkpoints import CheckpointFiles
 from .identity import FORMAT_VERSION, IDENTITY, LOCK, Identity, _Member, _write
 from .segment import named
 from .snapshots import SnapshotFiles
 from .wal import WriteAheadLog
 
-__all__ = ["Plan", "beginning", "plan", "restore"]
+__all__ = ["RestorePlan", "initial_batches", "plan", "restore"]
 
 GROUP_BYTES: Final = 4 << 20
 """Batches are written and synced in groups of about this size."""
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class RestorePlan:
     """The planned restore of a backup: node `node_id` at `address` becomes the only member of a new cluster."""
 
-    account: Account
+    account: BackupContents
     node_id: NodeId
     address: Address
 
 
-def plan(backup: Backup, node_id: NodeId, address: Address | None = None) -> Plan:
+def plan(backup: Backup, node_id: NodeId, address: Address | None = None) -> RestorePlan:
     """Verify the backup and return what `restore` would do. Nothing is changed.
 
     address: the address of the node. Default: its address in the backup.
@@ -62,11 +62,11 @@ def plan(backup: Backup, node_id: NodeId, address: Address | None = None) -> Pla
     if address is None:
         assert member is not None, "who is known has an address"
         address = member.address
-    return Plan(account, node_id, address)
+    return RestorePlan(account, node_id, address)
 
 
 def restore(
-    backup: Backup, wanted: Plan, disk: Disk, random: Random, segment_bytes: int, now_ns: int
+    backup: Backup, wanted: RestorePlan, disk: Disk, random: Random, segment_bytes: int, now_ns: int
 ) -> None:
     """Create the data directory from a verified backup. It must be empty or missing. If this fails, it is empty again.
 
@@ -93,12 +93,14 @@ def restore(
         lock.release()
 
 
-def _fill(backup: Backup, wanted: Plan, disk: Disk, random: Random, segment_bytes: int, now_ns: int) -> None:
+def _fill(
+    backup: Backup, wanted: RestorePlan, disk: Disk, random: Random, segment_bytes: int, now_ns: int
+) -> None:
     details, (host, port) = wanted.account.details, wanted.address
     store_id, cluster_id = (random.getrandbits(128).to_bytes(16, "big") for _ in range(2))
     member = Member(wanted.node_id, host, port, store_id)
-    alone = _alone(wanted.account.summary.configuration, member, cluster_id)
-    base = _keep_snapshot(backup, disk, alone)
+    single_member = _single_member(wanted.account.summary.configuration, member, cluster_id)
+    base = _keep_snapshot(backup, disk, single_member)
     if details.checkpoint is not None:
         CheckpointFiles(disk).copy(details.checkpoint, backup.checkpoint())
     log = WriteAheadLog(
@@ -111,11 +113,13 @@ def _fill(backup: Backup, wanted: Plan, disk: Disk, random: Random, segment_byte
     )
     try:
         log.recover()
-        _write_log(log, backup, base, alone)
-        begun = beginning(alone, details.term + 1, details.index, wanted.account.summary, now_ns)
+        _write_log(log, backup, base, single_member)
+        first_batches = initial_batches(
+            single_member, details.term + 1, details.index, wanted.account.summary, now_ns
+        )
         # The entries are durable on the only voter, so they are committed.
         hard_state = HardState(details.term + 1, wanted.node_id)
-        log.write([Persist(1, None, hard_state, begun, begun[-1].last_index)])
+        log.write([Persist(1, None, hard_state, first_batches, first_batches[-1].last_index)])
     finally:
         log.close()
     identity = Identity(
@@ -131,13 +135,13 @@ def _fill(backup: Backup, wanted: Plan, disk: Disk, random: Random, segment_byte
         _write(disk, identity)
 
 
-def _alone(configuration: Configuration, alone: Member, cluster_id: bytes) -> Configuration:
+def _single_member(configuration: Configuration, single_member: Member, cluster_id: bytes) -> Configuration:
     """The configuration of the new cluster. All other members are listed as removed."""
-    others = sorted(member.id for member in configuration.members if member.id != alone.id)
-    gone = [id for id in (*configuration.removed, *others) if id != alone.id]
+    others = sorted(member.id for member in configuration.members if member.id != single_member.id)
+    gone = [id for id in (*configuration.removed, *others) if id != single_member.id]
     return Configuration(
-        (alone,),
-        frozenset((alone.id,)),
+        (single_member,),
+        frozenset((single_member.id,)),
         cluster_id=cluster_id,
         version=configuration.version + 1,
         removed=tuple(gone[-REMOVED_MAX:]),
@@ -145,8 +149,8 @@ def _alone(configuration: Configuration, alone: Member, cluster_id: bytes) -> Co
     )
 
 
-def beginning(
-    alone: Configuration, term: Term, last_index: LogIndex, summary: LogSummary, now_ns: int
+def initial_batches(
+    single_member: Configuration, term: Term, last_index: LogIndex, summary: LogSummary, now_ns: int
 ) -> tuple[Batch, ...]:
     """The batches after the last entry of the copy: the configuration of the new cluster, then the skipped indexes.
 
@@ -154,7 +158,7 @@ def beginning(
 
     If a crash leaves only some of them, the configuration is the first, so the log belongs to the new cluster.
     """
-    version, rules, body = summary.machine_version, summary.rules, join_payloads([alone.encode()])
+    version, rules, body = summary.machine_version, summary.rules, join_payloads([single_member.encode()])
     first = Batch.build(
         Kind.CONFIGURATION, term, last_index + 1, 1, body, machine_version=version, rules=rules
     )
@@ -162,15 +166,15 @@ def beginning(
     return first, *skip(term, first.last_index + 1, end, version, rules)
 
 
-def _keep_snapshot(backup: Backup, disk: Disk, alone: Configuration) -> Base | None:
+def _keep_snapshot(backup: Backup, disk: Disk, single_member: Configuration) -> Base | None:
     """Write the state of the backup to a snapshot with the ID of the new cluster. Nodes that join receive this snapshot."""
     snapshot = backup.details.snapshot
     if snapshot is None:
         return None
     index, term = snapshot.last_included_index, snapshot.last_included_term
     summary, parts = backup.snapshot()
-    summary.configurations = [(place, alone) for place, _ in summary.configurations[-1:]]
-    summary.configuration = alone
+    summary.configurations = [(entry_index, single_member) for entry_index, _ in summary.configurations[-1:]]
+    summary.configuration = single_member
     writer = SnapshotFiles(disk).begin(index, term, summary.encode())
     try:
         for part in parts:
@@ -181,7 +185,7 @@ def _keep_snapshot(backup: Backup, disk: Disk, alone: Configuration) -> Base | N
     return Base(index, term, summary)
 
 
-def _write_log(log: WriteAheadLog, backup: Backup, base: Base | None, alone: Configuration) -> None:
+def _write_log(log: WriteAheadLog, backup: Backup, base: Base | None, single_member: Configuration) -> None:
     """Write the entries of the users unchanged. Each configuration of the old cluster is replaced by that of the new one."""
     if base is not None:
         log.write([Persist(1, None, None, (), base.index, base)])
@@ -189,7 +193,7 @@ def _write_log(log: WriteAheadLog, backup: Backup, base: Base | None, alone: Con
     size_bytes = 0
     for batch in backup.batches():
         if batch.kind == Kind.CONFIGURATION:
-            batch = batch.with_payloads([alone.encode()])
+            batch = batch.with_payloads([single_member.encode()])
         group.append(batch)
         size_bytes += len(batch.data)
         if size_bytes >= GROUP_BYTES:

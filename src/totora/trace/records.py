@@ -209,7 +209,7 @@ EVENTS: Final = frozenset(
         "snapshotted",
         "snapshot_lost",
         "snapshot_fetched",
-        "chunk_asked",
+        "chunk_requested",
         "link_up",
         "link_lost",
         "priority_changed",

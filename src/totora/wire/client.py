@@ -34,7 +34,7 @@ __all__ = [
     "PIECE_BYTES_MAX",
     "AskMachine",
     "AwaitCommit",
-    "BackupBegun",
+    "BackupStarted",
     "BeginBackup",
     "ChangeMembers",
     "ClientMessage",
@@ -55,8 +55,8 @@ __all__ = [
     "RequestStatus",
     "SnapshotReport",
     "StatusReport",
+    "SubscribeResults",
     "TakeSnapshot",
-    "TellResults",
     "VersionAnswer",
     "error_of",
     "failure",
@@ -86,13 +86,13 @@ FailureKind: TypeAlias = Literal[
 class ReadRanges(msgspec.Struct, frozen=True, array_like=True, tag=32):
     """Read ranges of the log, all at the same point in time. The read is linearizable by default.
 
-    places: the first and the last index of each range, in one sequence; empty: the client only asks for the commit index.
+    bounds: the first and the last index of each range, in one sequence; empty: the client only asks for the commit index.
     max_age_ns: the maximum age of the data; 0: linearizable. leased: allow a read that relies on the leader's lease.
     """
 
     request_id: int
     remaining_ns: int
-    places: tuple[LogIndex, ...]
+    bounds: tuple[LogIndex, ...]
     max_age_ns: Number = 0
     leased: bool = False
 
@@ -189,7 +189,7 @@ class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
     salvage: bool = False
 
 
-class BackupBegun(msgspec.Struct, frozen=True, array_like=True, tag=46):
+class BackupStarted(msgspec.Struct, frozen=True, array_like=True, tag=46):
     """The contents of a backup: the file of `snapshot`, and the log entries after it up to `index`.
 
     fingerprint: the fingerprint of the entry type. snapshot: None: there is none, so the log contains all entries.
@@ -238,7 +238,7 @@ class CommitReached(msgspec.Struct, frozen=True, array_like=True, tag=50):
     commit_index: LogIndex
 
 
-class TellResults(msgspec.Struct, frozen=True, array_like=True, tag=51):
+class SubscribeResults(msgspec.Struct, frozen=True, array_like=True, tag=51):
     """From now on, answer appends of this client with `CommandsDone`, after the state machine of this node has applied them."""
 
     request_id: int
@@ -315,10 +315,10 @@ ClientMessage: TypeAlias = (
     | RepairState
     | RepairReport
     | BeginBackup
-    | BackupBegun
+    | BackupStarted
     | ReadPiece
     | PieceRead
-    | TellResults
+    | SubscribeResults
     | CommandsDone
     | AskMachine
     | MachineAnswered

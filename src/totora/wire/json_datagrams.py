@@ -24,7 +24,7 @@ from ..core.messages import AppendEntries, Message
 from ..errors import ProtocolError
 from ..types import Address, NodeId, Number
 from .handshake import MAGIC, Hello, Refusal, RefusalCode
-from .types.entry_types import Summary
+from .types.entry_types import CommandDigests
 
 __all__ = ["DATAGRAM_BYTES_MAX", "Datagram", "decode_datagram", "encode_datagram"]
 
@@ -59,7 +59,7 @@ class _Envelope(msgspec.Struct, frozen=True):
     priority: Number = 0
     machine_version: Number = 0
     rules: Number = 0
-    commands: Summary | None = None
+    commands: CommandDigests | None = None
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -119,24 +119,24 @@ class Datagram:
 
     def hello(self, source: Address) -> Hello:
         """The `Hello` that the sender would send on a TCP connection. source: the address of the sender."""
-        said = self.envelope
+        envelope = self.envelope
         return Hello(
             MAGIC,
-            *said.totora,
+            *envelope.totora,
             "control",
-            said.cluster,
-            said.list,
-            said.sender,
-            said.store,
-            said.incarnation,
-            said.entry_type,
+            envelope.cluster,
+            envelope.list,
+            envelope.sender,
+            envelope.store,
+            envelope.incarnation,
+            envelope.entry_type,
             *source,
-            said.to,
-            said.membership,
-            said.priority,
-            said.machine_version,
-            said.rules,
-            said.commands,
+            envelope.to,
+            envelope.membership,
+            envelope.priority,
+            envelope.machine_version,
+            envelope.rules,
+            envelope.commands,
         )
 
     def message(self) -> Message | None:

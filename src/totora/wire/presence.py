@@ -33,18 +33,18 @@ from .handshake import (
 from .types.entry_types import NodeTypes
 
 __all__ = [
-    "Acquaintance",
+    "MemberMatch",
     "Present",
-    "acquaintance",
+    "check_discovery_hello",
     "decode_presence",
     "digest_of",
+    "discovery_hello",
     "encode_presence",
-    "judge_seeker",
+    "match_member",
     "present_of",
-    "seeking",
 ]
 
-Acquaintance: TypeAlias = Literal["absent", "unmet", "same", "another"]
+MemberMatch: TypeAlias = Literal["absent", "unmet", "same", "another"]
 """How a member list contains the node that asks.
 
 absent: the list does not contain its ID. unmet: the list contains the ID without a data directory. same: the list contains the ID
@@ -73,7 +73,7 @@ class Present(msgspec.Struct, frozen=True, array_like=True, tag=67):
     promised: Name = b""
     founders: Name = b""
     cluster_id: Name | None = None
-    you: Acquaintance = "absent"
+    you: MemberMatch = "absent"
 
     @property
     def member(self) -> Member:
@@ -90,7 +90,7 @@ def digest_of(members: Iterable[Member]) -> bytes:
     return hashlib.sha256(msgspec.msgpack.encode(listed)).digest()[:16]
 
 
-def acquaintance(members: Iterable[Member], id: NodeId, store_id: bytes) -> Acquaintance:
+def match_member(members: Iterable[Member], id: NodeId, store_id: bytes) -> MemberMatch:
     """Return how a member list contains the node `id` with this data directory."""
     member = next((member for member in members if member.id == id), None)
     if member is None:
@@ -100,7 +100,7 @@ def acquaintance(members: Iterable[Member], id: NodeId, store_id: bytes) -> Acqu
     return "same" if member.store_id == store_id else "another"
 
 
-def seeking(me: Member, types: NodeTypes) -> Hello:
+def discovery_hello(me: Member, types: NodeTypes) -> Hello:
     """Create the `Hello` of a node that searches for other nodes."""
     assert me.store_id is not None, "a node has a directory before it speaks"
     return Hello(
@@ -109,7 +109,7 @@ def seeking(me: Member, types: NodeTypes) -> Hello:
     )  # fmt: skip
 
 
-def judge_seeker(
+def check_discovery_hello(
     hello: Hello, node_id: NodeId, types: NodeTypes, certified: frozenset[str] | None
 ) -> Refusal | None:
     """Decide whether node `node_id` answers a node that searches for others. Returns why not; None: it answers."""
@@ -122,7 +122,7 @@ def judge_seeker(
 
 def present_of(local: Local, hello: Hello, certified: frozenset[str] | None) -> Present | Refusal:
     """Create the answer of a running node."""
-    refusal = judge_seeker(hello, local.node_id, local.types, certified)
+    refusal = check_discovery_hello(hello, local.node_id, local.types, certified)
     if refusal is not None:
         return refusal
     return Present(
@@ -132,7 +132,7 @@ def present_of(local: Local, hello: Hello, certified: frozenset[str] | None) -> 
         *local.address,
         founders=local.founders,
         cluster_id=local.cluster_id,
-        you=acquaintance(local.configuration.members, hello.node_id, hello.store_id),
+        you=match_member(local.configuration.members, hello.node_id, hello.store_id),
     )
 
 

@@ -213,8 +213,8 @@ BUGS: Final = (
         [
             (
                 election.election_timeout,
-                "if not state.may_stand:",
-                "if not state.may_stand or not isinstance(role, Follower):",
+                "if not state.may_campaign:",
+                "if not state.may_campaign or not isinstance(role, Follower):",
             )
         ],
         violates=["not within N virtual seconds"],

@@ -11,7 +11,7 @@ from totora.machines.builtin.leases import Leases
 from totora.machines.builtin.locks import Locks
 from totora.machines.builtin.queues import Queue
 from totora.objects.acquiring import Acquisition
-from totora.objects.holding import Held, Keeper
+from totora.objects.holding import Held, LeaseKeeper
 
 __all__ = ["BUGS"]
 
@@ -47,7 +47,7 @@ BUGS: Final = (
         "Gray and Cheriton 1989",
         [
             (Acquisition._attempt, "since_ns, self.what)", "clock.now_ns(), self.what)"),
-            (Keeper._renew, "held.renewed(now_ns)", "held.renewed(held._clock.now_ns())"),
+            (LeaseKeeper._renew, "held.renewed(now_ns)", "held.renewed(held._clock.now_ns())"),
         ],
         tests=["test_lease_counts_from_the_request"],
         workload="holding",
@@ -80,7 +80,7 @@ BUGS: Final = (
         "job_given_to_all_who_wait",
         "A job is given to one worker at a time.",
         "design/holding.md",
-        [(Queue._deal, "jobs.popleft()", "next(iter(jobs._items.items()))")],
+        [(Queue._assign_jobs, "jobs.popleft()", "next(iter(jobs._items.items()))")],
         tests=["test_jobs_and_workers_are_fifo"],
         workload="holding",
     ),

@@ -75,7 +75,7 @@ BUGS: Final = (
         "lease_of_an_entry_that_is_not_committed",
         "Leases are used only after the entry that enables them is committed.",
         "paper 6",
-        [(leases._leasehold, "min(", "max(")],
+        [(leases._current_lease, "min(", "max(")],
         tests=["test_6_4_1_lease_applies_once_committed"],
         unlikely="A voter must restart between its consent and the commit.",
     ),

@@ -104,7 +104,7 @@ BUGS: Final = (
         "learners_stand_for_election",
         "Learners and removed servers do not start elections.",
         "thesis 4.2.1",
-        [(election.election_timeout, "if not state.may_stand:", "if False:")],
+        [(election.election_timeout, "if not state.may_campaign:", "if False:")],
         violates=["Timeout"],
         tests=["test_6_learner_never_campaigns"],
         unlikely="It needs a rare sequence of faults.",
@@ -150,7 +150,7 @@ BUGS: Final = (
         "removed_leader_stays",
         "A leader that removed itself steps down once the change is committed.",
         "thesis 4.2.2",
-        [(membership._settle, "transfer.retire(state, leader)", "pass")],
+        [(membership._complete, "transfer.retire(state, leader)", "pass")],
         violates=["node N stopped by itself"],
         tests=["test_6_removed_leader_transfers_after_commit"],
         unlikely="It needs a rare sequence of faults.",
@@ -177,8 +177,8 @@ BUGS: Final = (
         "thesis 4.1",
         [
             (
-                handshake._judge_peer,
-                "if _knows_more(hello.membership, hello.cluster_id, local):",
+                handshake._check_peer,
+                "if _has_newer_configuration(hello.membership, hello.cluster_id, local):",
                 "if False:",
             )
         ],

@@ -40,7 +40,7 @@ BUGS: Final = (
         "late_copy_of_an_earlier_session_taken",
         "After a client has appended in a new session, its earlier sessions are closed.",
         "thesis 6.3",
-        [(Proposals._form, "if not self._holder or self._epoch == EPOCHS_MAX:", "if True:")],
+        [(Proposals._build_proposal, "if not self._holder or self._epoch == EPOCHS_MAX:", "if True:")],
         tests=["test_8_overtaken_proposal_is_refused"],
         unlikely="A copy must be delayed until its sender has abandoned it and continued, and a leader must then accept it.",
     ),
@@ -48,7 +48,7 @@ BUGS: Final = (
         "session_table_not_rolled_back",
         "If entries are truncated, their requests count as not appended.",
         "thesis 6.3",
-        [(SessionTable._take_back_run, "known.runs.pop()", "return")],
+        [(SessionTable._undo_run, "known.runs.pop()", "return")],
         tests=["test_table_is_rolled_back_with_the_log"],
         unlikely="The outcome of a request is unknown without need, but no answer is wrong.",
     ),
@@ -84,7 +84,7 @@ BUGS: Final = (
                 "self._paused_until_ns = 0",
                 (
                     "self._paused_until_ns, self._renew = 0, True\n"
-                    "    self._take_back(self.in_flight)\n"
+                    "    self._requeue(self.in_flight)\n"
                     "    self.in_flight.clear()"
                 ),
             )
@@ -98,7 +98,7 @@ BUGS: Final = (
         "Jepsen, etcd#14890",
         [
             (
-                Proposals._is_refuted,
+                Proposals._has_no_effect,
                 "return not (waited_for or proposal.unanswered or self._retransmit_ns)",
                 "return not waited_for and proposal.refusal is not None",
             )
@@ -121,7 +121,7 @@ BUGS: Final = (
         "paper 8",
         [
             (
-                Engine._became,
+                Engine._role_changed,
                 'self._responses.refuse(key, "not_leader", appended=True)',
                 'self._responses.refuse(key, "not_leader")',
             )
@@ -136,8 +136,8 @@ BUGS: Final = (
         "paper 8",
         [
             (Engine._committed, "if self._state.log.term_at(last_index) == term:", "if True:"),
-            (Engine._became, "if not isinstance(self.raft.role, Leader):", "if False:"),
-            (Proposal.hand_over_again, "self.handed, self.request_id = False, 0", "self.handed = False"),
+            (Engine._role_changed, "if not isinstance(self.raft.role, Leader):", "if False:"),
+            (Proposal.mark_for_resend, "self.is_sent, self.request_id = False, 0", "self.is_sent = False"),
         ],
         violates=["a response contains an uncommitted entry"],
         tests=["test_lost_leadership_gives_unknown_outcome"],

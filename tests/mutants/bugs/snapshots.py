@@ -13,7 +13,7 @@ from totora.core.state import State
 from totora.core.summary import LogSummary, SessionTable
 from totora.machines.containers.buckets import Buckets
 from totora.session.engine import Engine
-from totora.session.snapshots import Fetching
+from totora.session.snapshots import Download
 from totora.storage.snapshots import _Unfinished
 from totora.storage.wal import WriteAheadLog
 
@@ -105,7 +105,7 @@ BUGS: Final = (
         "summary_of_the_whole_log",
         "A snapshot contains no configuration or session of an uncommitted entry.",
         "canonical/raft#250",
-        [(LogSummary.upto, "twin.truncate_after(index)", "pass")],
+        [(LogSummary.upto, "copied.truncate_after(index)", "pass")],
         tests=["test_7_snapshot_excludes_uncommitted_configuration"],
         unlikely="Such a configuration is nearly always committed in the end.",
     ),
@@ -150,7 +150,7 @@ BUGS: Final = (
         "paper 7",
         [
             (
-                Fetching.outgoing,
+                Download.outgoing,
                 "for offset in range(self.kept_bytes, end, self._chunk_bytes):",
                 "for offset in range(0, end, self._chunk_bytes):",
             )

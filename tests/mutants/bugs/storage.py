@@ -155,7 +155,7 @@ BUGS: Final = (
         "etcd#14140",
         [
             (
-                WriteAheadLog._settle,
+                WriteAheadLog._repair_tail,
                 "self._writable.pwrite([tail.data, bytes(tail.torn_bytes)], tail.start)\n    self._writable.sync()",
                 "pass",
             )
@@ -170,7 +170,7 @@ BUGS: Final = (
         "fsyncgate",
         [
             (
-                WriteAheadLog._settle,
+                WriteAheadLog._repair_tail,
                 "self._writable.pwrite([tail.data, bytes(tail.torn_bytes)], tail.start)",
                 "pass",
             )
@@ -184,7 +184,7 @@ BUGS: Final = (
         "etcd#14140",
         [
             (
-                WriteAheadLog._settle,
+                WriteAheadLog._repair_tail,
                 "self._writable.pwrite([tail.data, bytes(tail.torn_bytes)], tail.start)",
                 "self._writable.pwrite([tail.data], tail.start)",
             )
@@ -240,7 +240,7 @@ BUGS: Final = (
         [
             (WriteAheadLog._begin_segment, "self._random.getrandbits(32) | 1", "1"),
             (record.encode_record, ".pack(segment, offset, length,", ".pack(0, offset, length,"),
-            (record.read_record, "_PLACE.pack(segment, offset)", "_PLACE.pack(0, offset)"),
+            (record.read_record, "_POSITION.pack(segment, offset)", "_POSITION.pack(0, offset)"),
         ],
         tests=["test_records_of_an_earlier_use_are_never_read_as_new"],
         unlikely="New files contain only zeros. Only the reserve file of an older release can contain old records.",
@@ -251,12 +251,12 @@ BUGS: Final = (
         "etcd#3504, hashicorp#643",
         [
             (
-                handshake._judge_peer,
+                handshake._check_peer,
                 "if member.store_id is not None and member.store_id != hello.store_id:",
                 "if False:",
             ),
             (
-                handshake.judge_welcome,
+                handshake.check_welcome,
                 "and member.store_id not in (None, welcome.store_id)",
                 "and False",
             ),
@@ -337,7 +337,7 @@ BUGS: Final = (
         "footer_only_synced_again",
         "After a failed sync the footer is written again.",
         "totora 0.2.0",
-        [(WriteAheadLog._go_on, "self._write_footer(full, file, sealed[0])", "file.sync()")],
+        [(WriteAheadLog._resume, "self._write_footer(full, file, sealed[0])", "file.sync()")],
         tests=["test_derived_values_equal_recomputation"],
         unlikely="It needs a rare sequence of faults.",
     ),
@@ -355,7 +355,7 @@ BUGS: Final = (
         "totora 0.2.0",
         [
             (Batch.with_payloads, "rules=self.rules", "rules=0"),
-            (restoring.beginning, "rules=rules", "rules=0"),
+            (restoring.initial_batches, "rules=rules", "rules=0"),
             (skipping.skip, "rules=rules", "rules=0"),
         ],
         violates=["Restored State"],

@@ -57,7 +57,7 @@ BUGS: Final = (
         "thesis 4.2.3",
         [
             (
-                PreCandidate.stand,
+                PreCandidate.campaign,
                 "Candidate(deadline_ns=deadline_ns)",
                 "Candidate(deadline_ns=deadline_ns, transfer=True)",
             )

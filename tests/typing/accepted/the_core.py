@@ -8,9 +8,9 @@ from totora.core.roles import Candidate, Follower, Leader, PreCandidate, Role
 
 
 def follower_to_leader(follower: Follower) -> Leader:
-    pre_candidate = follower.stand(1)
+    pre_candidate = follower.campaign(1)
     assert_type(pre_candidate, PreCandidate)
-    candidate = pre_candidate.stand(2)
+    candidate = pre_candidate.campaign(2)
     assert_type(candidate, Candidate)
     return candidate.lead(1, [2, 3], 1, 0, 1, 1)
 

@@ -14,15 +14,15 @@ def skips_the_vote(role: PreCandidate) -> Leader:
 
 
 def skips_the_pre_vote(follower: Follower) -> Candidate:
-    return follower.stand(1)  # E: standing makes a pre-candidate
+    return follower.campaign(1)  # E: standing makes a pre-candidate
 
 
 def stands_against_itself(leader: Leader) -> PreCandidate:
-    return leader.stand(1)  # E: a leader gives way before it stands again
+    return leader.campaign(1)  # E: a leader gives way before it stands again
 
 
 def stands_twice(candidate: Candidate) -> PreCandidate:
-    return candidate.stand(1)  # E: a candidate gives way before it stands again
+    return candidate.campaign(1)  # E: a candidate gives way before it stands again
 
 
 def leader_to_candidate(leader: Leader) -> Candidate:

@@ -14,7 +14,7 @@ from ...ports import Clock
 from ...session.groups import Appended, RequestGroup, ResolvePart
 from ...session.requests import LINEARIZABLE, Level
 from ...types import LogIndex, Membership, NodeId, Term
-from .ranges import Ranges, ResolveRanges
+from .ranges import RangeGroup, ResolveRanges
 
 __all__ = ["Backend", "Deliver", "timeout_ns_of"]
 
@@ -59,7 +59,7 @@ class Backend(Protocol):
 
     def open_reads(
         self, timeout_s: float | None, resolve: ResolveRanges, level: Level = LINEARIZABLE
-    ) -> Ranges:
+    ) -> RangeGroup:
         """A group for ranges to read, likewise. The outcome is the committed batches that contain the range."""
         ...
 

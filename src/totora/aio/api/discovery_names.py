@@ -22,9 +22,9 @@ Resolve: TypeAlias = Callable[[Address], Awaitable[Sequence[Address]]]
 """All addresses that a name and a port stand for. Raises OSError."""
 
 
-async def _ask_the_system(name: Address) -> Sequence[Address]:
+async def _system_resolver(name: Address) -> Sequence[Address]:
     found = await look_up(name, socket.SOCK_STREAM)
-    return [(str(place[0]), int(place[1])) for *_, place in found]
+    return [(str(sockaddr[0]), int(sockaddr[1])) for *_, sockaddr in found]
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ class Discovery:
     names: Sequence[Address]
     expect: int
     address: Address | None = None
-    resolve: Resolve = _ask_the_system
+    resolve: Resolve = _system_resolver
 
     def __post_init__(self) -> None:
         names = tuple((host, port) for host, port in _listed(self.names))

@@ -17,7 +17,7 @@ from ...session.requests import LINEARIZABLE, Level
 from ...types import Entry, LogIndex
 from ...wire.entries import EntryCodec
 
-__all__ = ["RANGES_MAX", "Ranges", "Readers", "ResolveRanges", "entries_of"]
+__all__ = ["RANGES_MAX", "RangeGroup", "Readers", "ResolveRanges", "entries_of"]
 
 T = TypeVar("T")
 
@@ -33,20 +33,20 @@ ResolveRanges: TypeAlias = Callable[[int, int, Sequence[Batch] | RaftError], Non
 entries."""
 
 
-class Ranges:
+class RangeGroup:
     """A group of ranges with one deadline.
 
-    places: the first and the last index of each range, one after the other. room: how many more fit; 0: it is closed.
+    bounds: the first and the last index of each range, one after the other. room: how many more fit; 0: it is closed.
     resolved: the number of ranges with an outcome. level: the consistency of the read.
     """
 
-    __slots__ = ("deadline_ns", "level", "places", "resolve", "resolved", "room")
+    __slots__ = ("bounds", "deadline_ns", "level", "resolve", "resolved", "room")
 
     def __init__(
         self, deadline_ns: int, room: int, resolve: ResolveRanges, level: Level = LINEARIZABLE
     ) -> None:
         self.level = level
-        self.places: list[LogIndex] = []
+        self.bounds: list[LogIndex] = []
         self.deadline_ns = deadline_ns
         self.room = room
         self.resolve = resolve
@@ -54,17 +54,17 @@ class Ranges:
 
     def add(self, start: LogIndex, end: LogIndex, *, alone: bool) -> None:
         """Add a range. alone: close the group after it."""
-        self.places += (start, end)
+        self.bounds += (start, end)
         self.room = 0 if alone else self.room - 1
 
     @property
     def count(self) -> int:
         """The number of ranges without an outcome."""
-        return len(self.places) // 2 - self.resolved
+        return len(self.bounds) // 2 - self.resolved
 
     @property
     def unresolved(self) -> Sequence[LogIndex]:
-        return self.places[2 * self.resolved :] if self.resolved else self.places
+        return self.bounds[2 * self.resolved :] if self.resolved else self.bounds
 
     def answered(self, count: int, outcome: Sequence[Batch] | RaftError) -> None:
         """The next `count` ranges have this outcome."""
@@ -96,10 +96,10 @@ def entries_of(
 class Readers(Generic[T]):
     """The callers of one group of ranges."""
 
-    __slots__ = ("_codec", "answers", "group", "places")
+    __slots__ = ("_codec", "answers", "bounds", "group")
 
-    group: Ranges
-    places: list[LogIndex]
+    group: RangeGroup
+    bounds: list[LogIndex]
 
     def __init__(self, codec: EntryCodec[T]) -> None:
         self._codec = codec
@@ -119,9 +119,9 @@ class Readers(Generic[T]):
                 answer(outcome)
             return
         starts = [batch.first_index for batch in outcome]
-        places = self.places
+        bounds = self.bounds
         for at, answer in enumerate(answers, start):
-            first, last = places[2 * at], places[2 * at + 1]
+            first, last = bounds[2 * at], bounds[2 * at + 1]
             holding = outcome[max(0, bisect_right(starts, first) - 1) : bisect_right(starts, last)]
             try:
                 if holding and holding[0].kind == Kind.NOOP:

@@ -13,10 +13,10 @@ from ...wire.client import ClientMessage
 from ...wire.handshake import Hello, Local, Refusal, Welcome
 from .streams import Accepted, StreamEnd
 
-__all__ = ["Client", "Counters", "Observer", "PeerLinks"]
+__all__ = ["Client", "Counters", "LinkObserver", "PeerLinks"]
 
 Client = Accepted
-"""A connected client process, as `Observer.client_received` names it."""
+"""A connected client process, as `LinkObserver.client_received` names it."""
 
 
 @dataclass(slots=True)
@@ -34,16 +34,16 @@ class Counters:
         return {field.name: getattr(self, field.name) for field in fields(self)}
 
 
-class Observer(Protocol):
+class LinkObserver(Protocol):
     """The node, as its links see it. They call it on the event loop, never during a call to the links."""
 
     def local(self) -> Local: ...
 
-    def let_in(self, hello: Hello) -> None:
+    def admitted(self, hello: Hello) -> None:
         """A peer may send messages to this node from now on."""
         ...
 
-    def link_up(self, peer: NodeId, said: Hello | Welcome) -> None: ...
+    def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None: ...
 
     def link_lost(self, peer: NodeId) -> None: ...
 

@@ -213,14 +213,14 @@ class Accepted(StreamEnd):
         owner: StreamOwner,
         clock: Clock,
         handshake_timeout_ns: int,
-        greeted: Callable[[Accepted, Hello], None],
+        on_hello: Callable[[Accepted, Hello], None],
         delivered: Callable[[Accepted, codec.WireMessage], None],
     ) -> None:
         super().__init__(owner, clock, handshake_timeout_ns)
         self.hello: Hello | None = None
         self.wants_results = False
         self._out_bytes = 0
-        self._greeted = greeted
+        self._on_hello = on_hello
         self.delivered = delivered
         self.on_traffic: Callable[[int], None] | None = None
 
@@ -238,7 +238,7 @@ class Accepted(StreamEnd):
     def frame(self, header: memoryview, blob: memoryview) -> None:
         if self.hello is None:
             self.hello = decode_hello(header)
-            self._greeted(self, self.hello)
+            self._on_hello(self, self.hello)
         elif self._deadline is not None:
             raise ProtocolError("handshake", "sent a message before it was accepted")
         else:

@@ -21,17 +21,17 @@ from ...wire.handshake import (
     Hello,
     Refusal,
     Welcome,
+    check_hello,
+    check_welcome,
     duplicate_refusal,
     encode_handshake,
     is_same_process,
-    judge,
-    judge_welcome,
 )
 from ...wire.presence import encode_presence, present_of
 from ..system.rate_limit import RateLimiter
 from ..system.tls import TlsFailed
 from .client_buffers import ClientBuffers
-from .interface import Client, Counters, Observer
+from .interface import Client, Counters, LinkObserver
 from .probe import Probe
 from .streams import Accepted, Dialled, StreamEnd
 
@@ -51,7 +51,7 @@ BACKOFF_MAX_NS: Final = 1_000_000_000
 UNANSWERED_MAX: Final = 4
 """After this many connections in a row were lost without an answer, the problem is logged. A stopping peer causes fewer."""
 
-COMPLAIN_EVERY_NS: Final = 60_000_000_000
+WARN_EVERY_NS: Final = 60_000_000_000
 
 
 class _Peer:
@@ -59,19 +59,19 @@ class _Peer:
 
     listed: its address in the list of members.
     address: the address for the next attempt: the listed one, or the one that the peer has announced.
-    guest: it is not in the list, and knows later members. The link to it lasts as long as its own connection.
+    is_unlisted: it is not in the list, and knows later members. The link to it lasts as long as its own connection.
     hello: its latest introduction.
     """
 
-    def __init__(self, id: NodeId, address: Address, *, guest: bool = False) -> None:
+    def __init__(self, id: NodeId, address: Address, *, is_unlisted: bool = False) -> None:
         self.id = id
         self.listed = self.address = address
-        self.guest = guest
+        self.is_unlisted = is_unlisted
         self.control: Dialled | None = None
         self.bulk: Dialled | None = None
         self.welcome: Welcome | None = None
         self.hello: Hello | None = None
-        self.deaf = False
+        self.inbound_lost = False
         self.up = False
         self.unanswered = 0
         self.backoff_ns = 0
@@ -89,7 +89,7 @@ class _Peer:
 
     def attempt_failed(self, address: Address) -> None:
         """Try the listed and the announced address in turn, while the peer is connected to this node."""
-        if address == self.listed and self.hello is not None and not self.deaf:
+        if address == self.listed and self.hello is not None and not self.inbound_lost:
             self.address = self.hello.host, self.hello.port
         else:
             self.address = self.listed
@@ -98,7 +98,7 @@ class _Peer:
 class Links:
     """The links of one node over TCP."""
 
-    def __init__(self, ports: Ports, settings: Settings, observer: Observer) -> None:
+    def __init__(self, ports: Ports, settings: Settings, observer: LinkObserver) -> None:
         self._network: Network = ports.network
         self._clock: Clock = ports.clock
         self._random = ports.random
@@ -119,7 +119,7 @@ class Links:
         self.holding = False
         self._encoded: tuple[Message | None, list[bytes]] = None, []
         """The last message that was sent, and its parts: several peers may get the same one."""
-        self._logged = RateLimiter(COMPLAIN_EVERY_NS)
+        self._logged = RateLimiter(WARN_EVERY_NS)
         self._closed = False
         self.counters = Counters()
 
@@ -130,7 +130,7 @@ class Links:
 
     def set_peers(self, addresses: Mapping[NodeId, Address]) -> None:
         """The members to connect to, and their latest known addresses."""
-        for id in [id for id, peer in self._peers.items() if id not in addresses and not peer.guest]:
+        for id in [id for id, peer in self._peers.items() if id not in addresses and not peer.is_unlisted]:
             self._forget(id)
         for id, address in addresses.items():
             known = self._peers.get(id)
@@ -138,7 +138,7 @@ class Links:
                 self._peers[id] = peer = _Peer(id, address)
                 self._dial(peer)
                 continue
-            known.guest = False
+            known.is_unlisted = False
             if known.listed != address:
                 known.listed = known.address = address
                 self._dial_soon(known)
@@ -174,14 +174,14 @@ class Links:
         """The members have changed. Close the streams of former members."""
         local = self._observer.local()
         for end, hello in list(self._accepted.items()):
-            if hello.role != "client" and isinstance(judge(hello, local, end.peer_names), Refusal):
+            if hello.role != "client" and isinstance(check_hello(hello, local, end.peer_names), Refusal):
                 end.abort()
         for peer in self._peers.values():
             if peer.up and peer.welcome is not None and peer.control is not None:
-                refusal = judge_welcome(peer.welcome, peer.id, local, peer.control.peer_names)
+                refusal = check_welcome(peer.welcome, peer.id, local, peer.control.peer_names)
                 if refusal is not None:
                     self._drop(peer)
-                    self._shown(peer, refusal)
+                    self._report_refusal(peer, refusal)
                     self._dial_soon(peer)
 
     def close(self) -> None:
@@ -244,15 +244,15 @@ class Links:
             peer.backoff_ns = BACKOFF_MAX_NS
             end.abort()
             return
-        refusal = judge_welcome(answer, peer.id, self._observer.local(), end.peer_names)
+        refusal = check_welcome(answer, peer.id, self._observer.local(), end.peer_names)
         if refusal is not None:
-            self._shown(peer, refusal)
+            self._report_refusal(peer, refusal)
             end.abort()
             return
         peer.welcome = answer
         self._update(peer)
 
-    def _shown(self, peer: _Peer, refusal: Refusal, cause: str | None = None) -> None:
+    def _report_refusal(self, peer: _Peer, refusal: Refusal, cause: str | None = None) -> None:
         """There will be no link until an operator corrects something. Report the reason, and try less often."""
         self._observer.refused(peer.id, refusal)
         self._log_limited((cause or refusal.code, peer.id), f"node {peer.id}", refusal.text)
@@ -260,7 +260,7 @@ class Links:
 
     def _update(self, peer: _Peer) -> None:
         """Tell the node if the link was established or broken."""
-        up = peer.reachable and not peer.deaf
+        up = peer.reachable and not peer.inbound_lost
         if up and not peer.up and peer.welcome is not None:
             peer.up, peer.backoff_ns = True, 0
             self._observer.link_up(peer.id, peer.welcome)
@@ -293,7 +293,7 @@ class Links:
 
     def _accept(self) -> StreamHandler:
         end = Accepted(
-            self, self._clock, self._settings.handshake_timeout_ns, self._greeted, self._client_sent
+            self, self._clock, self._settings.handshake_timeout_ns, self._on_hello, self._client_sent
         )
         if self._closed:
             end.abort()  # It was on its way when the listener was closed.
@@ -305,14 +305,14 @@ class Links:
             oldest.abort()
         return end
 
-    def _greeted(self, end: Accepted, hello: Hello) -> None:
+    def _on_hello(self, end: Accepted, hello: Hello) -> None:
         self._unidentified.pop(end, None)
         local = self._observer.local()
         if hello.role == "discover":
             end.write(encode_presence(present_of(local, hello, end.peer_names)))
             end.close()
             return
-        answer = judge(hello, local, end.peer_names)
+        answer = check_hello(hello, local, end.peer_names)
         if isinstance(answer, Welcome) and hello.role == "client":
             clients = sum(known.role == "client" for known in self._accepted.values())
             if (why := self._observer.client_refusal(end)) is not None:
@@ -327,7 +327,7 @@ class Links:
                     f"node {local.node_id} has no file descriptors for more clients: ask another, or allow it more open "
                     "files (ulimit -n)",
                 )
-        elif isinstance(answer, Welcome) and self._has_twin(hello):
+        elif isinstance(answer, Welcome) and self._has_duplicate(hello):
             answer = Refusal(
                 "store", f"a second node uses the id {hello.node_id}: give every node its own id"
             )
@@ -344,7 +344,7 @@ class Links:
             self._client_buffers.add(end)
             return
         end.delivered = self._peer_sent
-        self._observer.let_in(hello)
+        self._observer.admitted(hello)
         if hello.role == "control":
             self._connect_back(hello)
 
@@ -361,13 +361,13 @@ class Links:
         announced = hello.host, hello.port
         peer = self._peers.get(hello.node_id)
         if peer is None:
-            peer = self._peers[hello.node_id] = _Peer(hello.node_id, announced, guest=True)
+            peer = self._peers[hello.node_id] = _Peer(hello.node_id, announced, is_unlisted=True)
         if peer.is_outdated_by(hello):
             self._drop(peer)
         if peer.hello is not None and _repeats_start(peer.hello, hello):
             why = f"start {hello.incarnation} of the directory follows start {peer.hello.incarnation}"
             self._observer.rolled_back(peer.id, why)
-        peer.hello, peer.deaf = hello, False
+        peer.hello, peer.inbound_lost = hello, False
         if peer.reachable:
             self._update(peer)
             return
@@ -401,7 +401,7 @@ class Links:
                 if is_same_process(known, other):
                     self.lost(stale)
                     stale.abort()
-            self._greeted(end, hello)
+            self._on_hello(end, hello)
 
         peer = self._peers.get(other.node_id)
         control = peer.control if peer is not None and peer.reachable else None
@@ -413,7 +413,7 @@ class Links:
         self._unidentified[end] = None
         self._probes[end] = Probe(self._network, self._clock, address, own, timeout_ns, probed)
 
-    def _has_twin(self, hello: Hello) -> bool:
+    def _has_duplicate(self, hello: Hello) -> bool:
         """Whether another data directory is connected as the same node."""
         return any(known.store_id != hello.store_id for known in self._streams_of(hello.node_id).values())
 
@@ -449,7 +449,7 @@ class Links:
     def failed(self, end: StreamEnd, error: ProtocolError) -> None:
         self.counters.garbage += 1
         if isinstance(end, Dialled) and not end.welcomed and (peer := self._peers.get(end.peer)) is not None:
-            self._shown(
+            self._report_refusal(
                 peer, Refusal("address", f"node {peer.id} does not answer as a node: {error}"), "garbage"
             )
             return
@@ -487,11 +487,11 @@ class Links:
         if not end.welcomed:
             peer.attempt_failed(end.address)
         if isinstance(end.error, TlsFailed) and not end.welcomed:
-            self._shown(peer, Refusal("certificate", f"node {peer.id} {end.error}"))
+            self._report_refusal(peer, Refusal("certificate", f"node {peer.id} {end.error}"))
         elif end.opened and not end.answered:
             peer.unanswered += 1
             if peer.unanswered >= UNANSWERED_MAX:
-                self._shown(
+                self._report_refusal(
                     peer,
                     Refusal(
                         "address",
@@ -508,9 +508,9 @@ class Links:
         self._received_bytes[hello.node_id] += end.received_bytes
         peer = self._peers.get(hello.node_id)
         if hello.role == "control" and peer is not None and self._control_of(hello.node_id) is None:
-            peer.deaf = True
+            peer.inbound_lost = True
             self._update(peer)
-            if peer.guest:
+            if peer.is_unlisted:
                 self._forget(peer.id)
 
     def received_bytes(self) -> dict[NodeId, int]:

@@ -18,11 +18,11 @@ from ...errors import ProtocolError
 from ...ports import Datagrams, Ports, Timer
 from ...types import Address, NodeId, format_address
 from ...wire.codec import WireMessage
-from ...wire.handshake import Hello, Local, Refusal, Welcome, encode_handshake, judge
+from ...wire.handshake import Hello, Local, Refusal, Welcome, check_hello, encode_handshake
 from ...wire.json_datagrams import DATAGRAM_BYTES_MAX, Datagram, decode_datagram, encode_datagram
 from ..system.rate_limit import RateLimiter
 from ..system.resolving import is_name
-from .interface import Observer
+from .interface import LinkObserver
 from .streams import Accepted
 from .tcp import Links
 
@@ -42,13 +42,13 @@ class _Member:
 
     known_ns: since when the address is known.
     heard_ns: the time of the latest datagram; None: there was none, or none since the link was closed.
-    store_id, incarnation: the values in that datagram. guest: as with streams.
+    store_id, incarnation: the values in that datagram. is_unlisted: as with streams.
     """
 
-    def __init__(self, id: NodeId, address: Address, now: int, *, guest: bool = False) -> None:
+    def __init__(self, id: NodeId, address: Address, now: int, *, is_unlisted: bool = False) -> None:
         self.id = id
         self.address = address
-        self.guest = guest
+        self.is_unlisted = is_unlisted
         self.known_ns = now
         self.heard_ns: int | None = None
         self.sent_ns = 0
@@ -78,7 +78,7 @@ def _is_replaying(local: Local, hello: Hello) -> bool:
 class UdpLinks(Links):
     """The links of one node over UDP. It uses `Links` for the streams of client processes."""
 
-    def __init__(self, ports: Ports, settings: Settings, observer: Observer) -> None:
+    def __init__(self, ports: Ports, settings: Settings, observer: LinkObserver) -> None:
         super().__init__(ports, settings, observer)
         self._datagrams: Datagrams | None = None
         self._members: dict[NodeId, _Member] = {}
@@ -91,18 +91,20 @@ class UdpLinks(Links):
         """Listen for clients over TCP and for peers over UDP, on one port. Raises OSError."""
         address = await super().start(bind)
         self._datagrams = await self._network.datagrams((bind[0], address[1]), self._arrived)
-        self._beat_soon()
+        self._schedule_heartbeat()
         return address
 
     def set_peers(self, addresses: Mapping[NodeId, Address]) -> None:
-        for id in [id for id, member in self._members.items() if id not in addresses and not member.guest]:
-            self._fell_silent(self._members.pop(id))
+        for id in [
+            id for id, member in self._members.items() if id not in addresses and not member.is_unlisted
+        ]:
+            self._timed_out(self._members.pop(id))
         for id, address in addresses.items():
             known = self._members.get(id)
             if known is None:
                 known = self._members[id] = _Member(id, address, self._clock.now_ns())
-            known.address, known.guest = address, False
-            self._greet(known)
+            known.address, known.is_unlisted = address, False
+            self._send_hello(known)
 
     def send(self, peer: NodeId, message: Message) -> bool:
         """Send to a peer. False: it does not hear this node, or the message is too large, and the message is dropped."""
@@ -118,15 +120,15 @@ class UdpLinks(Links):
         local = self._observer.local()
         for member in self._members.values():
             listed = local.member(member.id)
-            if not member.guest and (listed is None or listed.store_id not in (None, member.store_id)):
-                self._fell_silent(member)
+            if not member.is_unlisted and (listed is None or listed.store_id not in (None, member.store_id)):
+                self._timed_out(member)
 
     def disconnect(self) -> None:
         for member in self._members.values():
             # Tell the peers that this node no longer receives, so that its followers need not wait for a timeout.
             member.heard_ns = None
             if member.up:
-                self._greet(member)
+                self._send_hello(member)
         self._members.clear()
         super().disconnect()
 
@@ -152,14 +154,14 @@ class UdpLinks(Links):
         self._datagrams.send(member.address, data)
         return True
 
-    def _greet(self, member: _Member) -> None:
+    def _send_hello(self, member: _Member) -> None:
         self._send(member, None)
 
-    def _beat_soon(self) -> None:
+    def _schedule_heartbeat(self) -> None:
         self._beat_ns = self._clock.now_ns() + self._settings.heartbeat_ns
-        self._beat_timer = self._clock.call_at(self._beat_ns, self._beat)
+        self._beat_timer = self._clock.call_at(self._beat_ns, self._heartbeat)
 
-    def _beat(self) -> None:
+    def _heartbeat(self) -> None:
         """Greet peers that heard nothing for a heartbeat, and close links that were silent for longer than an election takes."""
         now = self._clock.now_ns()
         late_ns = now - self._beat_ns
@@ -168,19 +170,19 @@ class UdpLinks(Links):
                 if late_ns > self._silence_ns // 2:
                     member.heard_ns = now  # This process was held up, and so was its hearing.
                 elif now - member.heard_ns > self._silence_ns:
-                    self._fell_silent(member)
-                    if member.guest:
+                    self._timed_out(member)
+                    if member.is_unlisted:
                         del self._members[member.id]
                         continue
             if now - member.sent_ns >= self._settings.heartbeat_ns:
-                self._greet(member)
-        self._beat_soon()
+                self._send_hello(member)
+        self._schedule_heartbeat()
 
-    def _fell_silent(self, member: _Member) -> None:
+    def _timed_out(self, member: _Member) -> None:
         member.heard_ns = None
-        self._lower(member)
+        self._mark_down(member)
 
-    def _lower(self, member: _Member) -> None:
+    def _mark_down(self, member: _Member) -> None:
         if member.up:
             member.up = False
             self._observer.link_lost(member.id)
@@ -196,24 +198,24 @@ class UdpLinks(Links):
             if refusal is not None:
                 self._refused(_plain(source), datagram, refusal)
             else:
-                self._judged(_plain(source), datagram)
+                self._check_datagram(_plain(source), datagram)
         except ProtocolError as error:
             self.counters.garbage += 1
             # The text may be anything, so limit the log to one line per host.
             who = source[0] if isinstance(error.peer, str) else f"node {error.peer} at {source[0]}"
             self._log_limited(("garbage", who), who, f"sent an invalid message: {error}")
 
-    def _judged(self, source: Address, datagram: Datagram) -> None:
+    def _check_datagram(self, source: Address, datagram: Datagram) -> None:
         hello, local = datagram.hello(source), self._observer.local()
-        answer = judge(hello, local, None)
+        answer = check_hello(hello, local, None)
         member = self._members.get(hello.node_id)
         if member is None and isinstance(answer, Welcome):
             # The peer was accepted, so it knows a later list of members than this node.
-            member = _Member(hello.node_id, source, self._clock.now_ns(), guest=True)
+            member = _Member(hello.node_id, source, self._clock.now_ns(), is_unlisted=True)
             self._members[hello.node_id] = member
         elif member is not None and isinstance(answer, Welcome) and _is_replaying(local, hello):
             member.address = source
-        refusal = answer if isinstance(answer, Refusal) else self._judge_source(source, hello, member, local)
+        refusal = answer if isinstance(answer, Refusal) else self._check_source(source, hello, member, local)
         if refusal is not None and refusal is not answer and self._may_be_looked_up(member):
             self.counters.refused += 1
             return
@@ -221,7 +223,7 @@ class UdpLinks(Links):
             self._refuse(source, hello, refusal or Refusal("member", "is not a peer of this node"), local)
             return
         message = datagram.message()
-        self._observer.let_in(hello)
+        self._observer.admitted(hello)
         self.counters.received += 1
         self._heard(member, hello, datagram.hears)
         if message is not None:
@@ -235,7 +237,7 @@ class UdpLinks(Links):
             and self._clock.now_ns() < member.known_ns + LOOK_UP_NS
         )
 
-    def _judge_source(
+    def _check_source(
         self, source: Address, hello: Hello, member: _Member | None, local: Local
     ) -> Refusal | None:
         """Without connections, two senders cannot be told apart. So the address must be that of the member, and only one data
@@ -257,15 +259,15 @@ class UdpLinks(Links):
         news = member.heard_ns is None
         member.heard_ns = self._clock.now_ns()
         if member.up and hello.incarnation != member.incarnation:
-            self._lower(member)  # The peer was restarted, so messages to it are lost.
+            self._mark_down(member)  # The peer was restarted, so messages to it are lost.
         member.store_id, member.incarnation = hello.store_id, hello.incarnation
         if not hears:
-            self._lower(member)
+            self._mark_down(member)
         elif not member.up:
             member.up = True
             self._observer.link_up(member.id, hello)
         if news or not hears:
-            self._greet(member)
+            self._send_hello(member)
 
     # -- refusing and being refused
 
@@ -291,12 +293,12 @@ class UdpLinks(Links):
                 (refusal.code, member.id), f"node {member.id}", f"refused this node: {refusal.text}"
             )
 
-    def _greeted(self, end: Accepted, hello: Hello) -> None:
+    def _on_hello(self, end: Accepted, hello: Hello) -> None:
         """Only streams of clients are accepted."""
         local = self._observer.local()
-        refusal = judge(hello, local, end.peer_names)
+        refusal = check_hello(hello, local, end.peer_names)
         if hello.role == "client" or isinstance(refusal, Refusal):
-            super()._greeted(end, hello)
+            super()._on_hello(end, hello)
             return
         self._unidentified.pop(end, None)
         self.counters.refused += 1

@@ -28,10 +28,10 @@ from ...errors import (
     Unavailable,
 )
 from ...ports import Ports
-from ...storage.backup import Account, BackupWriter, Details
+from ...storage.backup import BackupContents, BackupWriter, Details
 from ...types import Address, LogIndex, format_address
 from ...wire.client import (
-    BackupBegun,
+    BackupStarted,
     BeginBackup,
     ClientMessage,
     PieceRead,
@@ -40,7 +40,7 @@ from ...wire.client import (
     ReadRanges,
 )
 from ..system.worker import on_worker
-from .client_stream import Dialogue, Greeting
+from .client_stream import ClientIdentity, NodeConnection
 
 __all__ = ["back_up"]
 
@@ -64,7 +64,7 @@ async def back_up(
     timeout_s: float,
     *,
     salvage: bool = False,
-) -> Account:
+) -> BackupContents:
     """Copy from the first node that allows it. Returns a description of the backup, which was read back and checked.
 
     ports: Network, Clock, Random and the writer, which runs `begin` and all writes, and is closed at the end. timeout_s: of each
@@ -88,9 +88,9 @@ async def back_up(
     raise why
 
 
-async def _to_its_end(tidying: Awaitable[None]) -> None:
+async def _run_shielded(cleanup: Awaitable[None]) -> None:
     """Finish this even if the caller is cancelled, so that no file remains."""
-    task = asyncio.ensure_future(tidying)
+    task = asyncio.ensure_future(cleanup)
     while not task.done():
         with suppress(asyncio.CancelledError):
             await asyncio.shield(task)
@@ -120,13 +120,13 @@ class _Copy:
         self._begin = begin
         self._salvage = salvage
         self._timeout_ns = timeout_ns
-        self._dialogue = Dialogue(ports, address, Greeting(b""))
+        self._connection = NodeConnection(ports, address, ClientIdentity(b""))
         self._page_entries = PAGE_ENTRIES
         self._request_id = ports.random.getrandbits(48)
 
-    async def carry_out(self) -> Account:
+    async def carry_out(self) -> BackupContents:
         try:
-            await self._dialogue.open(self._timeout_ns)
+            await self._connection.open(self._timeout_ns)
             why = ""
             for _ in range(RESTARTS_MAX):
                 try:
@@ -135,30 +135,32 @@ class _Copy:
                     why = str(error)  # The snapshot was replaced by a newer one.
             raise Unavailable(f"replaces its snapshots faster than they are copied: {why}")
         finally:
-            await self._dialogue.close()
+            await self._connection.close()
 
-    async def _attempt(self) -> Account:
+    async def _attempt(self) -> BackupContents:
         writer_of = self._ports.writer
-        begun = await self._ask(BackupBegun, BeginBackup(self._next(), self._patience_ns, self._salvage))
+        started = await self._ask(
+            BackupStarted, BeginBackup(self._next(), self._node_timeout_ns, self._salvage)
+        )
         details = Details(
-            begun.node_id,
-            begun.cluster_id,
-            begun.fingerprint,
-            begun.index,
-            begun.term,
-            begun.snapshot,
+            started.node_id,
+            started.cluster_id,
+            started.fingerprint,
+            started.index,
+            started.term,
+            started.snapshot,
             self._ports.clock.wall_ns(),
-            begun.schemas,
-            checkpoint=begun.checkpoint,
+            started.schemas,
+            checkpoint=started.checkpoint,
         )
         writer = await on_worker(writer_of, lambda: self._begin(details))
         try:
-            for file in filter(None, (begun.snapshot, begun.checkpoint)):
+            for file in filter(None, (started.snapshot, started.checkpoint)):
                 await self._copy_snapshot(file, writer)
-            await self._copy_log(details.first_index, begun.index, writer)
+            await self._copy_log(details.first_index, started.index, writer)
             return await on_worker(writer_of, writer.finish)
         except BaseException:
-            await _to_its_end(on_worker(writer_of, writer.abandon))
+            await _run_shielded(on_worker(writer_of, writer.abandon))
             raise
 
     async def _copy_snapshot(self, snapshot: Snapshot, writer: BackupWriter) -> None:
@@ -174,7 +176,7 @@ class _Copy:
     async def _copy_log(self, start: LogIndex, end: LogIndex, writer: BackupWriter) -> None:
         while start <= end:
             last = min(end, start + self._page_entries - 1)
-            question = ReadRanges(self._next(), self._patience_ns, (start, last), _AGE_NS)
+            question = ReadRanges(self._next(), self._node_timeout_ns, (start, last), _AGE_NS)
             try:
                 answer = await self._ask(RangesRead, question)
             except RangeTooLarge as error:
@@ -198,13 +200,13 @@ class _Copy:
             start = batches[-1].last_index + 1
 
     async def _ask(self, kind: type[AnswerT], question: ClientMessage) -> AnswerT:
-        answer = await self._dialogue.ask(question, self._timeout_ns)
+        answer = await self._connection.ask(question, self._timeout_ns)
         if not isinstance(answer, kind):
             raise ProtocolError(format_address(self._address), f"answers with {type(answer).__name__}")
         return answer
 
     @property
-    def _patience_ns(self) -> int:
+    def _node_timeout_ns(self) -> int:
         """The timeout for the node. It must give up first, because it knows why."""
         return self._timeout_ns - self._timeout_ns // 20
 

@@ -12,12 +12,12 @@ from ...errors import NotYet, OutcomeUnknown, ProtocolError, RaftError, Unavaila
 from ...machines.containers.deadlines import Deadlines
 from ...types import FAR_NS
 from ...wire.client import ClientMessage
-from ..api.ranges import Ranges
+from ..api.ranges import RangeGroup
 
-__all__ = ["Pending", "Request"]
+__all__ = ["PendingRequest", "RequestQueue"]
 
 
-class Request(Struct):
+class PendingRequest(Struct):
     """A request without an outcome.
 
     message: makes the message from a request ID and the remaining time in nanoseconds.
@@ -29,7 +29,7 @@ class Request(Struct):
 
     message: Callable[[int, int], ClientMessage]
     respond: Callable[[int, Any], None]
-    ranges: Ranges | None = None
+    ranges: RangeGroup | None = None
     changes: bool = False
     was_sent: bool = False
     refusal: NotYet | None = None
@@ -40,17 +40,17 @@ class Request(Struct):
         return 1 if self.ranges is None else self.ranges.count
 
 
-class Pending:
+class RequestQueue:
     """Requests of one kind, by their IDs. They are sent in order."""
 
     def __init__(self, next_request_id: Callable[[], int], in_flight_max: int) -> None:
         self._next_request_id, self._in_flight_max = next_request_id, in_flight_max
-        self.requests: Final[dict[int, Request]] = {}
-        self._unsent: OrderedDict[int, Request] = OrderedDict()
+        self.requests: Final[dict[int, PendingRequest]] = {}
+        self._unsent: OrderedDict[int, PendingRequest] = OrderedDict()
         self._deadlines_ns: Final[dict[int, int]] = {}
         self._by_deadline: Final = Deadlines(self._deadlines_ns)
 
-    def add(self, request: Request, deadline_ns: int) -> None:
+    def add(self, request: PendingRequest, deadline_ns: int) -> None:
         request_id = self._next_request_id()
         self.requests[request_id] = self._unsent[request_id] = request
         self._by_deadline.put(request_id, deadline_ns)

@@ -17,7 +17,7 @@ from ...wire.client import RangesRead, ReadRanges, RequestFailed, error_of
 from ...wire.entries import EntryCodec
 from ...wire.handshake import Refusal
 
-__all__ = ["Sample"]
+__all__ = ["EntrySample"]
 
 ENTRIES_MAX: Final = 64
 """How many of the latest entries are looked at."""
@@ -26,32 +26,32 @@ _AGE_NS: Final = int(SECONDS_MAX * 1e9)
 """Committed entries stay committed, so the node need not ask its leader."""
 
 
-class Sample:
+class EntrySample:
     """The latest entries of one node. Send `question`, and pass the answer to `answered`.
 
     commit_index: of the node.
     """
 
     def __init__(
-        self, entries: EntryCodec[Any], request_id: int, commit_index: LogIndex, patience_ns: int
+        self, entries: EntryCodec[Any], request_id: int, commit_index: LogIndex, timeout_ns: int
     ) -> None:
         self._entries = entries
         self._request_id = request_id
         self._first, self._last = max(1, commit_index - ENTRIES_MAX + 1), commit_index
-        self._patience_ns = patience_ns
+        self._node_timeout_ns = timeout_ns
 
     @property
     def question(self) -> ReadRanges | None:
         """The next request; None: there is nothing more to check."""
         if self._first > self._last:
             return None
-        return ReadRanges(self._request_id, self._patience_ns, (self._first, self._last), _AGE_NS)
+        return ReadRanges(self._request_id, self._node_timeout_ns, (self._first, self._last), _AGE_NS)
 
     def answered(self, message: codec.WireMessage) -> Refusal | Unavailable | None:
         """Why the client does not use this node; None: it does, once there is no further `question`."""
         if isinstance(message, RangesRead):
             self._first = self._last + 1
-            return self._judge(message)
+            return self._check_entries(message)
         if not isinstance(message, RequestFailed):
             return None
         match error_of(message):
@@ -65,7 +65,7 @@ class Sample:
                 return Unavailable(str(error))
         return None
 
-    def _judge(self, answer: RangesRead) -> Refusal | None:
+    def _check_entries(self, answer: RangesRead) -> Refusal | None:
         for batch in answer.batches:
             for payload in batch.each_payload() if batch.kind == Kind.ENTRIES else ():
                 problem = self._entries.contradiction(payload)

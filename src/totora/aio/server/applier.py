@@ -41,7 +41,7 @@ from ...types import LogIndex
 from ...wire.entries import EntryCodec
 from ...wire.results import encode_with_digests
 from ..api.backend import Deliver
-from ..api.execution import Run, marked
+from ..api.execution import Execution, marked
 from ..system.completeness import is_saved_completely
 from ..system.program import LIBRARY_ONLY, fingerprint_of
 from ..system.rate_limit import RateLimiter
@@ -82,12 +82,12 @@ CHUNK_BYTES: Final = 256 << 10
 _BETWEEN: Final = b""
 """The part of a snapshot between the kept results and the parts of the state machine. The first part of all is the time."""
 
-COMPLAIN_EVERY_NS: Final = 60_000_000_000
+WARN_EVERY_NS: Final = 60_000_000_000
 
 T = TypeVar("T")
 
 
-class Listener(Protocol):
+class ApplyObserver(Protocol):
     """Checks what the applier executes."""
 
     def is_old(self, batch: Batch) -> bool:
@@ -155,7 +155,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.batch_count = self.state_bytes = 0
         self.chunk: Sequence[Batch] = ()
         self.refusal: str | None = None
-        self.listener: Listener | None = None
+        self.listener: ApplyObserver | None = None
         self._is_replaying = True
         self._pauses = 0
         self._is_held = self._is_in_batch = False
@@ -178,15 +178,15 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._suspended = 0
         """The number of snapshots that another thread has yet to restore."""
         self._due: list[tuple[LogIndex, Callable[[], None]]] = []
-        self._logged = RateLimiter(COMPLAIN_EVERY_NS)
+        self._logged = RateLimiter(WARN_EVERY_NS)
         self._reader: LogReader
-        self._run: Run
-        self._asking: Run
+        self._run: Execution
+        self._asking: Execution
         """The same for queries, which are not in the log."""
         self._clock: Clock
         self._turn: Callable[[], None]
         self._settle: Callable[[Batch], None]
-        self._rested: Callable[[LogIndex], None]
+        self._on_idle: Callable[[LogIndex], None]
         self._log: Callable[..., None]
 
     def start(
@@ -195,19 +195,19 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         clock: Clock,
         guard: Callable[[Callable[[], None]], None],
         settle: Callable[[Batch], None],
-        rested: Callable[[LogIndex], None],
+        on_idle: Callable[[LogIndex], None],
         log: Callable[..., None],
         applied_index: LogIndex = 0,
     ) -> None:
         """The log is open, and the state contains the entries up to `applied_index`.
 
         guard: runs a slice of work, unless the node has stopped. settle: called with each batch before it is executed.
-        rested: called with the last index whenever everything is executed.
+        on_idle: called with the last index whenever everything is executed.
         """
         self._reader, self._clock, self._settle = reader, clock, settle
         self._turn = partial(guard, self._slice)
-        self._rested, self._log = rested, log
-        self._run, self._asking = Run(self._warn), Run()
+        self._on_idle, self._log = on_idle, log
+        self._run, self._asking = Execution(self._warn), Execution()
         self.time.start(clock, log, self._run if self.signature.has_objects else None)
         self._know_version()
         self._first_index, self.restored_index = applied_index + 1, applied_index
@@ -239,10 +239,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
         is_new: the directory has no entries. Then this raises ConfigurationError instead.
         """
-        for trouble in self.signature.troubles:
+        for problem in self.signature.problems:
             if is_new:
-                raise ConfigurationError(trouble)
-            log("warning", "not_restorable", cause=trouble)
+                raise ConfigurationError(problem)
+            log("warning", "not_restorable", cause=problem)
 
     def at(self, index: LogIndex, begin: Callable[[], None]) -> None:
         """Call `begin` between two batches, as soon as the entries up to `index` are executed."""
@@ -366,7 +366,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if not is_idle or self._has_queries:
             self.wake()
         if is_idle and not self._pauses:
-            self._rested(self.applied_index)
+            self._on_idle(self.applied_index)
 
     @property
     def _has_queries(self) -> bool:
@@ -419,7 +419,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._pauses or not (self.upcoming or self._refill()):
             return 0
         batch = self.upcoming.popleft()
-        self._advance(self._begin_commands(batch) if batch.kind == Kind.ENTRIES else self._pass_own(batch))
+        self._advance(
+            self._begin_commands(batch) if batch.kind == Kind.ENTRIES else self._pass_internal(batch)
+        )
         return 1
 
     def _advance(self, steps: Steps[None]) -> None:
@@ -458,7 +460,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 self.replayed_index = batch.last_index
                 self.listener.replaying()
 
-    def _pass_own(self, batch: Batch) -> Steps[None]:
+    def _pass_internal(self, batch: Batch) -> Steps[None]:
         """Pass a batch of a leader. It has no commands, but something may expire, and a query may wait for it."""
         deadline_ns = self.time.next_deadline()
         yield from self._enter(batch)
@@ -670,7 +672,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             deliver(self._remembered(index, count))
         else:
             self.calls.await_results(index, count, deadline_ns, deliver)
-            self._hurry(index)
+            self._expedite(index)
 
     def _remembered(self, index: LogIndex, count: int) -> Sequence[object] | RaftError:
         found = self._kept.find(index, count, self.signature.packages)
@@ -696,7 +698,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._ask_soon(Query(index, 0, deadline_ns, ask, respond))
         else:
             self.calls.await_index(index, deadline_ns, ask, respond)
-            self._hurry(index)
+            self._expedite(index)
 
     def _ask_soon(self, query: Query) -> None:
         """Ask at once, unless the state machine is busy, or queries have used the time of a slice."""
@@ -727,7 +729,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             if (duration_ns := self._clock.now_ns() - began_ns) >= SLOW_NS:
                 self.on_slow(type(query).__name__, duration_ns)
 
-    def _hurry(self, index: LogIndex) -> None:
+    def _expedite(self, index: LogIndex) -> None:
         """A caller waits for this entry, so do not wait for more entries to execute together."""
         if self._portion is not None and index <= self._commit_index:
             self.wake()

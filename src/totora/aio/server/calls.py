@@ -17,7 +17,7 @@ import msgspec
 from ...errors import NodeStopped, NotYet, OutcomeUnknown, QueryFailed, RaftError, Unavailable
 from ...machines.steps import Unfinished
 from ...machines.waiters import topic_of
-from ...session.expiry import next_look_ns
+from ...session.expiry import next_scan_ns
 from ...types import FAR_NS, LogIndex
 from ...wire.results import Results, decode_results
 from ..api.backend import Deliver
@@ -246,7 +246,7 @@ class Calls:
             else:
                 call.respond(Unavailable(f"{behind}, and the query has to see {call.index}"))
         waiting: list[_Range | Query] = [*self._ranges, *self._queries, *self.ready]
-        self._earliest_ns = next_look_ns([call.deadline_ns for call in waiting], now)
+        self._earliest_ns = next_scan_ns([call.deadline_ns for call in waiting], now)
 
     def stop(self, cause: BaseException | None) -> None:
         """The node stops. Committed commands take effect on the other nodes, and here after a restart."""

@@ -19,7 +19,7 @@ from ..system.rate_limit import RateLimiter
 from .context import Context
 from .opening import Opened
 from .restoring import index_of
-from .taking import Job, ignore
+from .taking import SaveJob, ignore
 
 __all__ = ["Checkpoints"]
 
@@ -42,7 +42,7 @@ REQUESTS_MAX: Final = 16
 PIN_NS: Final = 60_000_000_000
 """A checkpoint is kept for this time after a peer or a client has asked for it."""
 
-COMPLAIN_EVERY_NS: Final = 600_000_000_000
+WARN_EVERY_NS: Final = 600_000_000_000
 
 
 class Checkpoints:
@@ -59,7 +59,7 @@ class Checkpoints:
         self.may_save: Callable[[], bool] = lambda: True
         label = opened.origin.label or Label(context.program)
         self.quarantine = label.quarantine
-        self.mismatch = label.mismatch if context.raft.neighbours else None
+        self.mismatch = label.mismatch if context.raft.link_peers else None
         is_inherited = label.program != context.program
         self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
         self._saved_label = self._label
@@ -72,7 +72,7 @@ class Checkpoints:
         self._batches = 0
         self._version = program_of(context.applier.time.version)
         self._is_waiting = False
-        self._complained = RateLimiter(COMPLAIN_EVERY_NS)
+        self._warning_limit = RateLimiter(WARN_EVERY_NS)
         self._lossy_index: LogIndex = 0
         """The state after this entry could not be saved exactly, so it is not tried again."""
 
@@ -122,18 +122,18 @@ class Checkpoints:
 
     def _take_due(self) -> None:
         self._is_waiting = False
-        if self.may_save() and not self._context.taker.is_busy:
+        if self.may_save() and not self._context.saver.is_busy:
             self.take(lambda job: None)
 
-    def take(self, done: Callable[[Job], None]) -> None:
+    def take(self, done: Callable[[SaveJob], None]) -> None:
         """Compute the checksums of the state, and save it if that is allowed. Call this between two batches."""
         context, applier = self._context, self._applier
         index = applier.applied_index
         if not (self.may_save() and (self.is_enabled or self._requests)):
-            context.taker.start(Job(None, done))
+            context.saver.start(SaveJob(None, done))
             return
 
-        def taken(job: Job) -> None:
+        def taken(job: SaveJob) -> None:
             if not job.is_cancelled:
                 self._saved_label = label
                 self._taken(index, job)
@@ -143,16 +143,16 @@ class Checkpoints:
         self._version = program_of(applier.time.version)
         label = self._label
         create = partial(self.files.create, index, applier.time.term, label)
-        context.taker.start(Job(create, taken, must_be_exact=True, results_after=self._recent_indexes[0]))
+        context.saver.start(SaveJob(create, taken, must_be_exact=True, results_after=self._recent_indexes[0]))
 
-    def _taken(self, index: LogIndex, job: Job) -> None:
+    def _taken(self, index: LogIndex, job: SaveJob) -> None:
         if job.snapshot is not None:
             self.newest = job.snapshot
             self._recent_indexes.append(index)
             self._remove_older(job.snapshot)
         elif job.failure is None:
             self._lossy_index = index
-        elif self._complained.allows("failed", self._context.clock.now_ns()):
+        elif self._warning_limit.allows("failed", self._context.clock.now_ns()):
             self._context.log("warning", "checkpoint_failed", index=index, cause=job.failure)
         while self._requests and self._requests[0][0] <= index:
             self._requests.popleft()[1](job.snapshot and self.pin(job.snapshot))
@@ -174,12 +174,12 @@ class Checkpoints:
         """Save the state of a node that has stopped between two batches."""
         if self.has_changes and self.may_save():
             await self._context.wait(self.take, STOP_NS)
-            if self._context.taker.is_busy:
+            if self._context.saver.is_busy:
                 cause = f"it took more than {STOP_NS / 1e9:.0f} s while the node was stopping"
                 self._context.log(
                     "warning", "checkpoint_failed", index=self._applier.applied_index, cause=cause
                 )
-                self._context.taker.cancel()
+                self._context.saver.cancel()
 
     # -- for backups and repairs
 

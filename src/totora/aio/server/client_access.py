@@ -17,7 +17,7 @@ from ...machines.objects import Objects
 from ...ports import Clock
 from ...session.requests import LINEARIZABLE, Level
 from ...types import LogIndex
-from ...wire.client import AskMachine, ReadRanges, RepairState, RequestStatus, TellResults, failure
+from ...wire.client import AskMachine, ReadRanges, RepairState, RequestStatus, SubscribeResults, failure
 from ...wire.codec import WireMessage
 from ..links.interface import Client
 from .applier import Applier
@@ -82,7 +82,7 @@ class ClientAccess:
     def _needs_no_read(self, message: WireMessage) -> bool:
         if isinstance(message, RepairState):  # A quarantined node refuses reads until it is repaired.
             return self._applier is not None and self._applier.refusal is not None
-        return isinstance(message, RequestStatus | TellResults)
+        return isinstance(message, RequestStatus | SubscribeResults)
 
     def _serve(self, client: Client, message: WireMessage) -> None:
         if self.refusal(client) is None:

@@ -12,7 +12,7 @@ from ...types import LogIndex
 from .checkpoints import Checkpoints
 from .context import Context
 from .notes import Note, differing_names, note_in, pack
-from .taking import Job
+from .taking import SaveJob
 
 __all__ = ["Comparer", "Finding"]
 
@@ -98,11 +98,11 @@ class Comparer:
         self.mark_index, self.checksums, self._recorded = index, {}, None
         is_outdated = any(note.mark_index > index for note in filter(None, map(note_in, applier.upcoming)))
         is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
-        is_occupied = self._context.taker.is_busy and not is_urgent
+        is_occupied = self._context.saver.is_busy and not is_urgent
         if is_outdated or is_occupied or not applier.takes_snapshots:
             return
 
-        def taken(job: Job) -> None:
+        def taken(job: SaveJob) -> None:
             if must_wait:
                 applier.resume()
             if self.mark_index == index:
@@ -112,7 +112,7 @@ class Comparer:
 
         if must_wait:  # The result of a replay is neither read nor saved before this comparison.
             applier.pause()
-            self._context.taker.start(Job(None, taken))
+            self._context.saver.start(SaveJob(None, taken))
         else:
             self._checkpoints.take(taken)
 

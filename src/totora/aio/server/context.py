@@ -11,7 +11,7 @@ from ...core.raft import Raft
 from ...ports import Clock, Worker
 from ...session.engine import Engine
 from .applier import AnyApplier
-from .taking import Taker
+from .taking import StateSaver
 
 __all__ = ["Context"]
 
@@ -26,7 +26,7 @@ class Context:
 
     engine: Engine
     applier: AnyApplier
-    taker: Taker
+    saver: StateSaver
     program: int
     settings: Settings
     clock: Clock

@@ -82,7 +82,7 @@ class Delays:
             self._timer.cancel()
 
     @property
-    def lasting_ns(self) -> int:
+    def sustained_ns(self) -> int:
         """The delay that occurred in each of the last seconds. 0: the node was not slow in all of them."""
         delay_ns = max(map(min, self._recent.values()))
         return delay_ns if delay_ns >= SLOW_NS else 0

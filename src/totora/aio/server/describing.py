@@ -31,7 +31,7 @@ def describe(
     role = raft.role
     peers = []
     configuration = raft.configuration
-    for member in raft.neighbours:
+    for member in raft.link_peers:
         progress = role.progress.get(member.id) if isinstance(role, Leader) else None
         peers.append(
             PeerStatus(
@@ -80,7 +80,7 @@ def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
         status,
         applied_index=replica.context.applier.applied_index,
         snapshot_index=replica.checkpoints.index,
-        why=auditor.diverged or status.why or replica.context.taker.loss,
+        why=auditor.diverged or status.why or replica.context.saver.loss,
         diverged=auditor.diverged,
         quarantined=auditor.quarantine is not None,
         verifying=auditor.is_verifying,

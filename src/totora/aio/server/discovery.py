@@ -21,13 +21,13 @@ from ...session.bootstrap import Begin, Bootstrap, Join, Promise, Wait
 from ...storage.identity import DataDirectory, open_directory
 from ...types import Address, NodeId, format_address
 from ...wire import codec
-from ...wire.client import BackupBegun, BeginBackup
+from ...wire.client import BackupStarted, BeginBackup
 from ...wire.handshake import VERSION_MAX, Hello, Refusal, certificate_refusal, encode_handshake
-from ...wire.presence import Present, decode_presence, encode_presence, judge_seeker, seeking
+from ...wire.presence import Present, check_discovery_hello, decode_presence, discovery_hello, encode_presence
 from ...wire.types.entry_types import EntryTypes, NodeTypes
 from ..api.discovery_names import Discovery
 from ..links.streams import Accepted, StreamEnd
-from ..remote.client_stream import Greeting, probe
+from ..remote.client_stream import ClientIdentity, probe
 from ..system.worker import on_worker
 from .opening import cannot_listen
 
@@ -50,7 +50,7 @@ WHY_CHARS_MAX: Final = 200
 T = TypeVar("T")
 
 
-class _Asking(StreamEnd):
+class _Inquiry(StreamEnd):
     """Asks one address which node is there."""
 
     def __init__(
@@ -59,12 +59,12 @@ class _Asking(StreamEnd):
         clock: Clock,
         timeout_ns: int,
         hello: Hello,
-        answered: Callable[[_Asking, Present | Refusal], None],
+        answered: Callable[[_Inquiry, Present | Refusal], None],
     ) -> None:
         super().__init__(owner, clock, timeout_ns)
         self._hello = hello
         self._answered = answered
-        self.told: str | None = None
+        self.failure: str | None = None
 
     def connected(self, stream: Any) -> None:
         super().connected(stream)
@@ -105,11 +105,11 @@ class BootstrapRunner:
         self._address = discovery.own_address()
         self._directory: DataDirectory | None = None
         self._listener: Listener | None = None
-        self._founding: Bootstrap
+        self._bootstrap: Bootstrap
         self._me: Member
         self._hello: Hello
-        self._asked: dict[_Asking, Address] = {}
-        self._asking: dict[Address, _Asking] = {}
+        self._asked: dict[_Inquiry, Address] = {}
+        self._asking: dict[Address, _Inquiry] = {}
         self._accepted: dict[Accepted, None] = {}
         self._round: asyncio.Future[None] | None = None
         self.why_waiting = "it looks for the others"
@@ -128,8 +128,8 @@ class BootstrapRunner:
         if not directory.identity.may_begin:
             return
         self._me = Member(self._id, *self._address, directory.store_id)
-        self._hello = seeking(self._me, self._node_types)
-        self._founding = Bootstrap(self._me, self._discovery.expect, directory.identity.promise)
+        self._hello = discovery_hello(self._me, self._node_types)
+        self._bootstrap = Bootstrap(self._me, self._discovery.expect, directory.identity.promise)
         try:
             self._listener = await ports.network.listen(self._bind, self._accept)
         except OSError as error:
@@ -144,11 +144,11 @@ class BootstrapRunner:
         )
         pause_ns = PAUSE_MIN_NS
         while True:
-            await self._look()
-            match self._founding.step():
+            await self._poll()
+            match self._bootstrap.step():
                 case Promise(members):
                     await on_worker(ports.writer, lambda: directory.promise(members))
-                    self._founding.promised_durably(members)
+                    self._bootstrap.promised_durably(members)
                     self._log("info", "promised", nodes=[member.id for member in members])
                     pause_ns = PAUSE_MIN_NS
                 case Begin(members):
@@ -159,7 +159,7 @@ class BootstrapRunner:
                     self._log("info", "joining", why=why)
                     return
                 case Wait(why):
-                    pause_ns = PAUSE_MIN_NS if self._tell(why) else min(2 * pause_ns, PAUSE_MAX_NS)
+                    pause_ns = PAUSE_MIN_NS if self._log_if_changed(why) else min(2 * pause_ns, PAUSE_MAX_NS)
             # A random pause, so that nodes that started at the same time do not ask at the same time.
             await self._sleep(int(pause_ns * (0.5 + ports.random.random() / 2)))
 
@@ -170,8 +170,8 @@ class BootstrapRunner:
             raise ConfigurationError(
                 "a node with discovery needs a data_dir, to keep its agreement about the new cluster"
             )
-        nobody = Configuration.unknown()
-        self._directory = open_directory(disk, self._ports.random, self._id, nobody, self._types)
+        no_members = Configuration.unknown()
+        self._directory = open_directory(disk, self._ports.random, self._id, no_members, self._types)
         return self._directory
 
     def _release(self) -> None:
@@ -191,7 +191,7 @@ class BootstrapRunner:
     def _log(self, level: str, event: str, **fields: object) -> None:
         self._ports.log(level, event, {"node": self._id, **fields})
 
-    def _tell(self, why: str) -> bool:
+    def _log_if_changed(self, why: str) -> bool:
         """Log the state if it has changed. Returns whether it has."""
         if why == self.why_waiting:
             return False
@@ -228,20 +228,20 @@ class BootstrapRunner:
 
     # -- asking
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         """One round: resolve the names, and ask all addresses."""
-        places: dict[Address, None] = {}
+        addresses: dict[Address, None] = {}
         unresolved: dict[str, str] = {}
         for name in self._discovery.names:
             try:
-                places |= dict.fromkeys(await self._within(self._discovery.resolve(name), RESOLVE_NS))
+                addresses |= dict.fromkeys(await self._within(self._discovery.resolve(name), RESOLVE_NS))
             except (OSError, UnicodeError) as error:
                 unresolved[name[0]] = _why(error)
-        self._founding.look_at(places, unresolved)
+        self._bootstrap.set_addresses(addresses, unresolved)
         self._of_another_type = None
-        for place in places:
-            if place not in self._asking:
-                self._ask(place)
+        for address in addresses:
+            if address not in self._asking:
+                self._ask(address)
         if self._asking:
             self._round = asyncio.get_running_loop().create_future()
             try:
@@ -253,39 +253,39 @@ class BootstrapRunner:
         if self._of_another_type is not None and self._node_types.takes_fingerprint:
             await self._take_fingerprint(self._of_another_type)
 
-    async def _take_fingerprint(self, place: Address) -> None:
+    async def _take_fingerprint(self, address: Address) -> None:
         """A node of the first release rejects others with another fingerprint, so ask for its own (`NodeTypes`)."""
         directory = self._directory
         assert directory is not None, "a node has a directory before it asks"
         question = BeginBackup(1, ROUND_NS * 7 // 8)
-        answer = await probe(self._ports, ROUND_NS, place, Greeting(b""), question)
-        if isinstance(answer, BackupBegun) and self._types.may_have(answer.fingerprint):
+        answer = await probe(self._ports, ROUND_NS, address, ClientIdentity(b""), question)
+        if isinstance(answer, BackupStarted) and self._types.may_have(answer.fingerprint):
             taken = partial(directory.take_fingerprint, answer.fingerprint)
             await on_worker(self._ports.writer, taken)
             self._node_types = directory.node_types
-            self._hello = seeking(self._me, self._node_types)
+            self._hello = discovery_hello(self._me, self._node_types)
 
-    def _ask(self, place: Address) -> None:
-        end = _Asking(self, self._clock, self._settings.handshake_timeout_ns, self._hello, self._answered)
-        self._asking[place] = end
-        self._asked[end] = place
-        self._ports.network.connect(place, end)
+    def _ask(self, address: Address) -> None:
+        end = _Inquiry(self, self._clock, self._settings.handshake_timeout_ns, self._hello, self._answered)
+        self._asking[address] = end
+        self._asked[end] = address
+        self._ports.network.connect(address, end)
 
-    def _answered(self, end: _Asking, answer: Present | Refusal) -> None:
+    def _answered(self, end: _Inquiry, answer: Present | Refusal) -> None:
         if isinstance(answer, Refusal):
-            end.told = f"refuses this node: {answer.text}"
+            end.failure = f"refuses this node: {answer.text}"
             if answer.code == "entry_type":
                 self._of_another_type = self._asked[end]
         elif (refusal := certificate_refusal(answer.node_id, end.peer_names)) is not None:
-            end.told = refusal.text
+            end.failure = refusal.text
         else:
-            self._founding.heard(self._asked[end], answer)
-            end.told = ""
+            self._bootstrap.heard(self._asked[end], answer)
+            end.failure = ""
 
     # -- being asked
 
     def _accept(self) -> StreamHandler:
-        end = Accepted(self, self._clock, self._settings.handshake_timeout_ns, self._greeted, _unexpected)
+        end = Accepted(self, self._clock, self._settings.handshake_timeout_ns, self._on_hello, _unexpected)
         if self._closed:
             end.abort()  # It was on its way when the listener was closed.
             return end
@@ -296,13 +296,13 @@ class BootstrapRunner:
             oldest.abort()
         return end
 
-    def _greeted(self, end: Accepted, hello: Hello) -> None:
+    def _on_hello(self, end: Accepted, hello: Hello) -> None:
         if hello.role == "discover":
             types = NodeTypes(self._node_types.fingerprint, self._types)
-            refusal = judge_seeker(hello, self._id, types, end.peer_names)
+            refusal = check_discovery_hello(hello, self._id, types, end.peer_names)
             version = min(VERSION_MAX, hello.version_max)
             end.write(
-                encode_presence(refusal or self._founding.present(version, hello.node_id, hello.store_id))
+                encode_presence(refusal or self._bootstrap.present(version, hello.node_id, hello.store_id))
             )
         elif hello.role == "client":
             why = "".join(c if c.isprintable() else "?" for c in self.why_waiting[:WHY_CHARS_MAX])
@@ -318,16 +318,16 @@ class BootstrapRunner:
         """A node that asks gets one answer, which `close` sends."""
 
     def failed(self, end: StreamEnd, error: ProtocolError) -> None:
-        if isinstance(end, _Asking):
-            end.told = f"does not answer as a node: {error}"
+        if isinstance(end, _Inquiry):
+            end.failure = f"does not answer as a node: {error}"
 
     def lost(self, end: StreamEnd) -> None:
         if isinstance(end, Accepted):
             self._accepted.pop(end, None)
-        elif isinstance(end, _Asking) and (place := self._asked.pop(end, None)) is not None:
-            del self._asking[place]
-            if end.told != "":
-                self._founding.missed(place, end.told or _why(end.error))
+        elif isinstance(end, _Inquiry) and (address := self._asked.pop(end, None)) is not None:
+            del self._asking[address]
+            if end.failure != "":
+                self._bootstrap.missed(address, end.failure or _why(end.error))
             if not self._asking and self._round is not None and not self._round.done():
                 self._round.set_result(None)
 

@@ -23,7 +23,7 @@ __all__ = ["Handover"]
 REPORT_RULES: Final = 4
 """Members with earlier rules do not know `HealthReport`."""
 
-ADVANTAGE: Final = 4
+SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
 
 
@@ -98,7 +98,7 @@ class Handover:
     def _is_too_slow(self) -> bool:
         if self._settings.priority and self._raft.log.summary.rules < REPORT_RULES:
             return False  # A leader with an earlier release would return the leadership.
-        return self._delays.lasting_ns > self._settings.heartbeat_ns
+        return self._delays.sustained_ns > self._settings.heartbeat_ns
 
     def _report_to(self, peer: NodeId, *, wants_answer: bool = False) -> None:
         if self._raft.rules_known.get(peer, 0) < REPORT_RULES:
@@ -117,7 +117,7 @@ class Handover:
             if peer in leader.progress
             and peer in self._raft.configuration.voters
             and not report.is_quarantined
-            and (self._is_quarantined or ADVANTAGE * report.delay_ns <= self._delays.lasting_ns)
+            and (self._is_quarantined or SPEEDUP_MIN * report.delay_ns <= self._delays.sustained_ns)
         }
         return max(ranks, key=ranks.__getitem__, default=None)
 

@@ -49,7 +49,7 @@ class NoteWriter:
     def _command_index(self) -> LogIndex:
         """The last command that needs a mark. The members may have stopped before they compared a restored state."""
         applier, raft = self._applier, self._context.raft
-        if applier.command_index or not raft.neighbours or self._context.program == LIBRARY_ONLY:
+        if applier.command_index or not raft.link_peers or self._context.program == LIBRARY_ONLY:
             return applier.command_index
         return min(applier.restored_index, raft.log.summary.last_user_index)
 
@@ -88,4 +88,4 @@ class NoteWriter:
         if has_results:
             result_types = pack(self._applier.signature.result_types)
             return note(digests.first_index, bytes(digests), result_types=result_types)
-        return note(is_mark=True) if program and not context.taker.is_busy else None
+        return note(is_mark=True) if program and not context.saver.is_busy else None

@@ -16,7 +16,7 @@ from ...ports import SnapshotMachine
 __all__ = ["CustomCapture", "Piece", "StateParts", "parts_of", "pieces_of"]
 
 PIECE_BYTES: Final = (1 << 20) - 1
-_GOES_ON: Final = b"\1"
+_CONTINUES: Final = b"\1"
 _ENDS: Final = b"\0"
 
 
@@ -81,7 +81,7 @@ def pieces_of(parts: Iterable[bytes], verify: Callable[[bytes], None] | None = N
         check = None if verify is None else partial(verify, part)
         for start in range(0, len(part) or 1, PIECE_BYTES):
             end = start + PIECE_BYTES
-            yield Piece((_GOES_ON if end < len(part) else _ENDS) + part[start:end], check)
+            yield Piece((_CONTINUES if end < len(part) else _ENDS) + part[start:end], check)
             check = None
 
 

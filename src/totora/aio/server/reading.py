@@ -29,7 +29,7 @@ from ...session.requests import LINEARIZABLE, Level
 from ...storage.segment import is_shortage
 from ...storage.store import LogStore
 from ...types import FAR_NS, LogIndex
-from ..api.ranges import RANGES_MAX, Ranges, ResolveRanges
+from ..api.ranges import RANGES_MAX, RangeGroup, ResolveRanges
 from ..system.worker import on_worker
 
 __all__ = ["Answered", "LogReader", "RangeReads"]
@@ -44,7 +44,7 @@ LOAD_WAIT_NS: Final = 10_000_000_000
 AGAIN_NS: Final = 100_000_000
 """How long to wait after a read for which there was no file descriptor."""
 
-PATIENCE_NS: Final = 5_000_000_000
+DESCRIPTOR_TIMEOUT_NS: Final = 5_000_000_000
 """How long a request may wait for a file descriptor. Reads of the node itself wait without a limit."""
 
 Loaded: TypeAlias = Callable[[list[Batch] | RaftError], None]
@@ -77,8 +77,8 @@ class LogReader:
     """Reads the log of one node.
 
     log: the part in memory.
-    fail: called with damage, because the node must stop. tell: logs an event. Without a free file descriptor it logs that once,
-        and tries again.
+    fail: called with damage, because the node must stop.
+    Without a free file descriptor it logs that once, and tries again.
     """
 
     def __init__(
@@ -88,20 +88,20 @@ class LogReader:
         worker: Worker,
         clock: Clock,
         fail: Callable[[BaseException], None],
-        tell: Callable[..., None],
+        log_event: Callable[..., None],
     ) -> None:
         self.log = log
         self._store = store
         self._worker = worker
         self._clock = clock
         self._fail = fail
-        self._tell = tell
+        self._log_event = log_event
         self._tasks: set[asyncio.Task[None]] = set()
         self._loads = asyncio.Semaphore(LOADS_MAX)
         self._is_short = self._finishing = False
 
     def load(
-        self, places: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
+        self, bounds: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
     ) -> None:
         """Load the committed batches for ranges, which are given by their first and last indexes. If memory has them, this
         happens at once.
@@ -110,33 +110,33 @@ class LogReader:
         first range. RangeTooLarge: it alone exceeds 8 MiB.
         """
         found = _Found()
-        for at in range(0, len(places), 2):
-            batches = self.log.batches_from(places[at], RANGE_BYTES_MAX, places[at + 1])
-            if batches is None or batches[-1].last_index < places[at + 1] or not found.add(batches):
+        for at in range(0, len(bounds), 2):
+            batches = self.log.batches_from(bounds[at], RANGE_BYTES_MAX, bounds[at + 1])
+            if batches is None or batches[-1].last_index < bounds[at + 1] or not found.add(batches):
                 break
         if found.ranges:
             loaded(found.ranges, found.batches())
         else:
-            self._begin(self._load_in_turn(places, loaded))
+            self._begin(self._load_in_turn(bounds, loaded))
 
     async def _load_in_turn(
-        self, places: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
+        self, bounds: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
     ) -> None:
         until_ns = self._clock.now_ns() + LOAD_WAIT_NS
         async with self._loads:
             if self._clock.now_ns() < until_ns:
-                await self._load(places, loaded)
+                await self._load(bounds, loaded)
             else:
-                loaded(len(places) // 2, Unavailable("too many reads wait for the disk"))
+                loaded(len(bounds) // 2, Unavailable("too many reads wait for the disk"))
 
     async def _load(
-        self, places: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
+        self, bounds: Sequence[LogIndex], loaded: Callable[[int, list[Batch] | RaftError], None]
     ) -> None:
         found = _Found()
         try:
-            for at in range(0, len(places), 2):
-                batches, next_index = await self.page(places[at], places[at + 1])
-                if next_index <= places[at + 1]:
+            for at in range(0, len(bounds), 2):
+                batches, next_index = await self.page(bounds[at], bounds[at + 1])
+                if next_index <= bounds[at + 1]:
                     raise RangeTooLarge(next_index)
                 if not found.add(batches):
                     break
@@ -179,7 +179,7 @@ class LogReader:
         batches: list[Batch] = []
         size_bytes = 0
         next_index = start
-        until_ns = self._clock.now_ns() + PATIENCE_NS
+        until_ns = self._clock.now_ns() + DESCRIPTOR_TIMEOUT_NS
         while next_index <= end:
             chunk = await self._chunk(next_index, end, until_ns)
             if not chunk or chunk[0].first_index > next_index:
@@ -214,7 +214,7 @@ class LogReader:
                     raise
                 if not self._is_short:
                     self._is_short = True
-                    self._tell("warning", "disk_short", cause=str(error))
+                    self._log_event("warning", "disk_short", cause=str(error))
                 if self._finishing or self._clock.now_ns() >= until_ns:
                     raise Unavailable(str(error)) from error
                 await self._pause()
@@ -252,15 +252,15 @@ class RangeReads:
         self._raft = raft
         self._reader = reader
         self._confirm = confirm
-        self.opened: list[Ranges] = []
+        self.opened: list[RangeGroup] = []
         self._pending = 0
 
-    def open(self, deadline_ns: int, resolve: ResolveRanges, level: Level = LINEARIZABLE) -> Ranges:
+    def open(self, deadline_ns: int, resolve: ResolveRanges, level: Level = LINEARIZABLE) -> RangeGroup:
         """A group for this iteration of the event loop. Raises Overloaded."""
         room = PENDING_READS_MAX - self._pending - sum(group.count for group in self.opened)
         if room <= 0:
             raise Overloaded(PENDING_READS_MAX, "reads")
-        group = Ranges(deadline_ns, min(room, RANGES_MAX), resolve, level)
+        group = RangeGroup(deadline_ns, min(room, RANGES_MAX), resolve, level)
         self.opened.append(group)
         return group
 
@@ -272,7 +272,7 @@ class RangeReads:
             self._pending += group.count
             self._read(group)
 
-    def _read(self, group: Ranges) -> None:
+    def _read(self, group: RangeGroup) -> None:
         def answered(count: int, outcome: Sequence[Batch] | RaftError) -> None:
             self._pending -= count
             group.answered(count, outcome)
@@ -282,29 +282,29 @@ class RangeReads:
         self.read(group.unresolved, group.deadline_ns, answered, group.level)
 
     def read(
-        self, places: Sequence[LogIndex], deadline_ns: int, answered: Answered, level: Level = LINEARIZABLE
+        self, bounds: Sequence[LogIndex], deadline_ns: int, answered: Answered, level: Level = LINEARIZABLE
     ) -> None:
         """Load the batches for these ranges, as new as `level` requires. `answered` is called once, for at least one of them."""
 
         def confirmed(outcome: LogIndex | RaftError) -> None:
             if isinstance(outcome, RaftError):
-                answered(len(places) // 2, outcome)
+                answered(len(bounds) // 2, outcome)
             else:
-                self._load(places, answered)
+                self._load(bounds, answered)
 
         try:
             self._confirm(deadline_ns, confirmed, level)
         except RaftError as error:
-            answered(len(places) // 2, error)
+            answered(len(bounds) // 2, error)
 
-    def _load(self, places: Sequence[LogIndex], answered: Answered) -> None:
+    def _load(self, bounds: Sequence[LogIndex], answered: Answered) -> None:
         """Load as many ranges as possible, from the first on. Ranges with the same error are answered together."""
-        error = self._refusal(places[0], places[1])
+        error = self._refusal(bounds[0], bounds[1])
         count = 1
-        while 2 * count < len(places) and self._refusal(*places[2 * count : 2 * count + 2]) is error:
+        while 2 * count < len(bounds) and self._refusal(*bounds[2 * count : 2 * count + 2]) is error:
             count += 1
         if error is None:
-            self._reader.load(places[: 2 * count], answered)
+            self._reader.load(bounds[: 2 * count], answered)
         elif error is OutOfRange:
             answered(count, OutOfRange(self._raft.log.first_index, self._raft.commit_index))
         else:

@@ -17,7 +17,7 @@ from ...storage.snapshots import SnapshotWriter
 from ...types import LogIndex, NodeId, RepairStatus
 from .checkpoints import Checkpoints
 from .context import Context
-from .taking import Job
+from .taking import SaveJob
 
 __all__ = ["Repair"]
 
@@ -58,11 +58,11 @@ class Repair:
         index, term = self._applier.applied_index, self._applier.time.term
 
         def create() -> SnapshotWriter:
-            files.look()
+            files.inspect()
             files.keep_only(files.found()[: COPIES_MAX - 1])
             return files.create(index, term, Label(self._context.program))
 
-        def saved(job: Job) -> None:
+        def saved(job: SaveJob) -> None:
             if job.snapshot is None and is_required:
                 self.give_up(
                     f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
@@ -73,7 +73,7 @@ class Repair:
                 )
                 self.wanted_index = index
 
-        self._context.taker.start(Job(create, saved))
+        self._context.saver.start(SaveJob(create, saved))
 
     def give_up(self, why: str) -> None:
         self.source, self.wanted_index = None, 0
@@ -104,7 +104,7 @@ class Repair:
             else:
                 context.fail(error)
 
-        context.taker.cancel()
+        context.saver.cancel()
         self._applier.suspend()
         context.keeper.submit(partial(self._restore, checkpoint), restored)
 

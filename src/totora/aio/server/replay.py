@@ -64,12 +64,12 @@ async def _execute(plan: Replay, applier: AnyApplier, opened: Opened, ports: Por
         except Exception as error:
             fail(error)
 
-    def rested(index: LogIndex) -> None:
+    def on_idle(index: LogIndex) -> None:
         if index >= plan.last_index:
             done.set_result(None)
 
     reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, _ignore)
-    applier.start(reader, ports.clock, guard, _ignore, rested, _ignore, plan.base_index)
+    applier.start(reader, ports.clock, guard, _ignore, on_idle, _ignore, plan.base_index)
     applier.committed(plan.last_index)
     try:
         await done

@@ -31,7 +31,7 @@ DRAIN_NS: Final = 3_000_000_000
 
 
 class Replica:
-    """The protection of the state of one node. It is the `Listener` of the applier."""
+    """The protection of the state of one node. It is the `ApplyObserver` of the applier."""
 
     def __init__(self, context: Context, opened: Opened, send: Callable[[NodeId, Message], object]) -> None:
         self.context, self._applier = context, context.applier
@@ -43,7 +43,7 @@ class Replica:
         self.checkpoints.may_save = self.auditor.may_save
         self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
         self._timer: Timer | None = None
-        self._is_hurried = self._is_stopped = False
+        self._is_expedited = self._is_stopped = False
 
     # -- the start
 
@@ -81,22 +81,22 @@ class Replica:
 
     def replaying(self) -> None:
         self.auditor.replaying()
-        self.hurry()
+        self.expedite()
 
     def cannot_execute(self, index: LogIndex) -> None:
         difference = f"entry {index:,} needs code from before the Baseline of this program"
         self.auditor.contradicted(index, difference, is_fatal=True)
-        self.hurry()
+        self.expedite()
 
     def noted(self, batch: Batch) -> None:
         note = note_in(batch)
         if note is not None:
             self.auditor.comparer.compare(batch.first_index, note)
-            self.hurry()
+            self.expedite()
 
     def applied(self, _: LogIndex) -> None:
         """All committed entries are executed."""
-        if self._is_hurried:
+        if self._is_expedited:
             self.auditor.review_check()
         self._write_note()
 
@@ -105,15 +105,15 @@ class Replica:
         if self.context.raft.role_name == "leader":
             self._writer.request_mark(report.unconfirmed_index)
             self._write_note()
-        self.hurry()
+        self.expedite()
 
     def _write_note(self) -> None:
         if not self.auditor.is_wrong and not self._is_stopped:
             self._writer.write()
 
-    def hurry(self) -> None:
+    def expedite(self) -> None:
         """Tick more often if the auditor has begun to wait for something."""
-        if self.auditor.is_busy and not self._is_hurried:
+        if self.auditor.is_busy and not self._is_expedited:
             self._arm()
 
     def _arm(self) -> None:
@@ -121,8 +121,8 @@ class Replica:
         if self._timer is not None:
             self._timer.cancel()
         if not self._is_stopped:
-            self._is_hurried = self.auditor.is_busy
-            when_ns = clock.now_ns() + (BUSY_TICK_NS if self._is_hurried else TICK_NS)
+            self._is_expedited = self.auditor.is_busy
+            when_ns = clock.now_ns() + (BUSY_TICK_NS if self._is_expedited else TICK_NS)
             self._timer = clock.call_at(when_ns, partial(self.context.guard, self._tick))
 
     def _tick(self) -> None:
@@ -157,7 +157,7 @@ class Replica:
             last_index = raft.log.last_index
             self._writer.request_results()
             context.guard(self._write_note)
-            if raft.log.last_index > last_index and (context.engine.may_hand_over or not raft.neighbours):
+            if raft.log.last_index > last_index and (context.engine.may_hand_over or not raft.link_peers):
                 await context.wait(partial(self._applier.at, raft.log.last_index), self._answer_ns)
 
     @property

@@ -51,12 +51,12 @@ class Reports:
     def peers(self) -> list[NodeId]:
         """The other members that are connected, and understand reports."""
         raft = self._context.raft
-        return [each.id for each in raft.neighbours if raft.rules_known.get(each.id, 0) >= CHECKED_RULES]
+        return [each.id for each in raft.link_peers if raft.rules_known.get(each.id, 0) >= CHECKED_RULES]
 
     @property
     def latest(self) -> dict[NodeId, StateReport]:
         """The last report of each other member."""
-        members = self._context.raft.neighbours
+        members = self._context.raft.link_peers
         return {each.id: self._received[each.id] for each in members if each.id in self._received}
 
     def view_of(self, peer: NodeId, index: LogIndex) -> StateView | None:

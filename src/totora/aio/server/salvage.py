@@ -17,14 +17,14 @@ from ...core.raft import Raft
 from ...errors import RaftError, Unavailable
 from ...types import NodeStatus
 from ...wire.client import (
-    BackupBegun,
+    BackupStarted,
     BeginBackup,
     ClientMessage,
     RangesRead,
     ReadPiece,
     ReadRanges,
     RequestStatus,
-    TellResults,
+    SubscribeResults,
     failure,
 )
 from ..links.interface import Client
@@ -58,14 +58,14 @@ class Salvage:
     def serve(self, client: Client, message: Message | ClientMessage) -> None:
         raft = self._raft
         match message:
-            case RequestStatus() | ReadPiece() | TellResults():
+            case RequestStatus() | ReadPiece() | SubscribeResults():
                 serve(self._requests, client, message)
             case BeginBackup(salvage=True) if raft.cluster_id is not None:
                 self._begin_backup(client, message.request_id)
-            case ReadRanges(places=(start, end)) if (
+            case ReadRanges(bounds=(start, end)) if (
                 client in self._copying and raft.log.base_index < start <= end <= raft.commit_index
             ):
-                self._reader.load(message.places, partial(_send_batches, client, message.request_id))
+                self._reader.load(message.bounds, partial(_send_batches, client, message.request_id))
             case Propose():
                 client.send(ProposeRejected(raft.current_term, None, message.request_id, "not_leader"))
             case _:
@@ -74,14 +74,14 @@ class Salvage:
     def _begin_backup(self, client: Client, request_id: int) -> None:
         """Include the last checkpoint, or a restore would execute the commands of earlier programs again."""
         self._copying.add(client)
-        describe = partial(self._requests.describe_backup, partial(_send_begun, client, request_id))
+        describe = partial(self._requests.describe_backup, partial(_send_started, client, request_id))
         if self._replica is None or self._replica.auditor.is_wrong:
             describe()
         else:
             self._replica.checkpoints.request_stored(describe)
 
 
-def _send_begun(client: Client, request_id: int, begun: BackupBegun) -> None:
+def _send_started(client: Client, request_id: int, begun: BackupStarted) -> None:
     client.send(msgspec.structs.replace(begun, request_id=request_id))
 
 

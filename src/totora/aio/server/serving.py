@@ -38,8 +38,8 @@ from ...wire.client import (
     RequestStatus,
     SnapshotReport,
     StatusReport,
+    SubscribeResults,
     TakeSnapshot,
-    TellResults,
     failure,
 )
 from ...wire.results import encode_answer
@@ -57,7 +57,7 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
     match message:
         case Propose():
             node.propose_for(client, message)
-        case TellResults():
+        case SubscribeResults():
             client.wants_results = True
         case RequestStatus(request_id):
             node.reply(client, StatusReport(request_id, node.status()))
@@ -98,7 +98,7 @@ def _serve_as_member(
 ) -> None:
     """Requests for which the node must be a member of the cluster, or know a leader."""
     match message:
-        case ReadRanges(places=()):
+        case ReadRanges(bounds=()):
             _request(node, client, message, lambda id, index: RangesRead(id, index, 1, ()), node.confirm_read)
         case ReadRanges():
             _serve_ranges(node, client, message)
@@ -119,7 +119,7 @@ def _serve_as_member(
                 node.begin_backup,
             )
         case AwaitCommit(after=after):
-            _request(node, client, message, CommitReached, partial(node.tell_commit, after))
+            _request(node, client, message, CommitReached, partial(node.report_commit, after))
 
 
 class _Timed(Protocol):
@@ -162,8 +162,8 @@ def _replying(
     return resolve
 
 
-def _check(is_sound: bool, client: Client, message: ClientMessage) -> None:
-    if not is_sound:
+def _check(is_valid: bool, client: Client, message: ClientMessage) -> None:
+    if not is_valid:
         raise ProtocolError(client.peer_address, f"sent a request with impossible values: {message}"[:200])
 
 
@@ -174,8 +174,8 @@ def _serve_ranges(node: Requests, client: Client, message: ReadRanges) -> None:
         else:
             node.reply(client, RangesRead(message.request_id, 0, count, tuple(outcome)))
 
-    starts: Sequence[LogIndex] = message.places[::2]
-    ends = message.places[1::2]
+    starts: Sequence[LogIndex] = message.bounds[::2]
+    ends = message.bounds[1::2]
     are_ranges = len(starts) == len(ends) <= RANGES_MAX
     _check(
         are_ranges and all(1 <= start <= end for start, end in zip(starts, ends, strict=True)),
@@ -183,7 +183,7 @@ def _serve_ranges(node: Requests, client: Client, message: ReadRanges) -> None:
         message,
     )
     level = Level(message.max_age_ns, message.leased)
-    node.read_ranges(message.places, message.remaining_ns / 1e9, answered, level)
+    node.read_ranges(message.bounds, message.remaining_ns / 1e9, answered, level)
 
 
 def _serve_query(node: Requests, client: Client, message: AskMachine) -> None:

@@ -24,7 +24,7 @@ from ...storage.snapshots import Incoming, SnapshotFiles
 from ...types import NodeId
 from .notes import CHECKED_RULES
 from .replica import Replica
-from .taking import Job, Taker, ignore
+from .taking import SaveJob, StateSaver, ignore
 
 __all__ = ["Snapshots"]
 
@@ -46,8 +46,8 @@ class Snapshots:
         files: SnapshotFiles,
         engine: Engine,
         replica: Replica | None,
-        taker: Taker,
-        keeper: Worker,
+        saver: StateSaver,
+        worker: Worker,
         guard: Callable[..., None],
         fail: Callable[[BaseException], None],
         log: Callable[..., None],
@@ -56,8 +56,8 @@ class Snapshots:
         self._engine = engine
         self._replica = replica
         self._machine = None if replica is None else replica.context.applier
-        self._taker = taker
-        self._keeper = keeper
+        self._saver = saver
+        self._worker = worker
         self._guard = guard
         self._fail = fail
         self._log = log
@@ -86,12 +86,12 @@ class Snapshots:
         elif self._replica is not None and not self._replica.auditor.may_save():
             self._give_up(at, "the state is being verified or repaired")
         else:
-            job = Job(
+            job = SaveJob(
                 lambda: self._files.begin(at.index, at.term, at.summary.encode()),
                 partial(self._finished, at),
                 must_be_compatible=self._engine.raft.log.summary.rules < CHECKED_RULES,
             )
-            self._taker.start(job)
+            self._saver.start(job)
 
     def _give_up(self, at: fx.SnapshotDue, why: str) -> None:
         self._taking = None
@@ -101,9 +101,9 @@ class Snapshots:
     def cancel(self) -> None:
         """End the snapshot or checkpoint that is being taken."""
         self._taking = None
-        self._taker.cancel()
+        self._saver.cancel()
 
-    def _finished(self, at: fx.SnapshotDue, job: Job) -> None:
+    def _finished(self, at: fx.SnapshotDue, job: SaveJob) -> None:
         if self._taking is not at:
             return
         if (snapshot := job.snapshot) is None:
@@ -112,12 +112,12 @@ class Snapshots:
         self._taking = None
         self._log("info", "snapshotted", index=snapshot.last_included_index, size_bytes=snapshot.size_bytes)
         self._guard(self._engine.snapshotted, snapshot)
-        self._tidy()
+        self._prune()
 
-    def _tidy(self) -> None:
+    def _prune(self) -> None:
         """Keep the two newest snapshots, and those that followers are downloading."""
         offered, files = self._engine.raft.offered, self._files
-        self._keeper.submit(lambda: files.remove_older(offered.union(files.found()[:KEPT])), ignore)
+        self._worker.submit(lambda: files.remove_older(offered.union(files.found()[:KEPT])), ignore)
 
     # -- for peers
 
@@ -149,9 +149,9 @@ class Snapshots:
             read = partial(
                 replica.checkpoints.files.read, replica.checkpoints.pin(snapshot), offset, size_bytes
             )
-            self._keeper.submit(read, done)
+            self._worker.submit(read, done)
         else:
-            self._keeper.submit(lambda: self._files.read(snapshot, offset, size_bytes), has_read)
+            self._worker.submit(lambda: self._files.read(snapshot, offset, size_bytes), has_read)
 
     def _check(self, snapshot: Snapshot) -> None:
         damages: list[StorageError] = []
@@ -165,7 +165,7 @@ class Snapshots:
 
         if snapshot not in self._checking:
             self._checking.add(snapshot)
-            self._keeper.submit(lambda: self._files.check(snapshot, damages.append), done)
+            self._worker.submit(lambda: self._files.check(snapshot, damages.append), done)
 
     # -- for client processes
 
@@ -200,7 +200,7 @@ class Snapshots:
             else:
                 chosen(found[-1] if self._machine is None else found[0])
 
-        self._keeper.submit(self._files.found, done)
+        self._worker.submit(self._files.found, done)
 
     # -- from a peer
 
@@ -219,11 +219,11 @@ class Snapshots:
 
         def done(_: None, error: BaseException | None) -> None:
             if error is not None:
-                self._spoilt(snapshot, error)
+                self._corrupt(snapshot, error)
             else:
                 self._guard(self._engine.snapshots.chunk_kept, snapshot, offset + len(data))
 
-        self._keeper.submit(keep, done)
+        self._worker.submit(keep, done)
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
         def keep() -> LogSummary:
@@ -233,16 +233,16 @@ class Snapshots:
 
         def done(summary: LogSummary | None, error: BaseException | None) -> None:
             if error is not None:
-                self._spoilt(snapshot, error)
+                self._corrupt(snapshot, error)
             elif self._replica is not None and snapshot in self._replica.auditor.repair.offers:
                 self._engine.snapshots.finish()
                 self._guard(self._replica.auditor.repair.downloaded, snapshot)
             else:
                 self._guard(self._engine.snapshots.snapshot_kept, snapshot, summary)
 
-        self._keeper.submit(keep, done)
+        self._worker.submit(keep, done)
 
-    def _spoilt(self, snapshot: Snapshot, error: BaseException) -> None:
+    def _corrupt(self, snapshot: Snapshot, error: BaseException) -> None:
         if not isinstance(error, RaftError | ProtocolError):
             self._fail(error)
             return
@@ -268,8 +268,8 @@ class Snapshots:
                 else:
                     self._guard(machine.restored, index)
 
-            self._keeper.submit(lambda: machine.restore(self._files.parts(snapshot)), done)
-        self._tidy()
+            self._worker.submit(lambda: machine.restore(self._files.parts(snapshot)), done)
+        self._prune()
 
     # -- the end
 

@@ -1,4 +1,4 @@
-"""`Taker`: writes the state to a snapshot or a checkpoint, one at a time.
+"""`StateSaver`: writes the state to a snapshot or a checkpoint, one at a time.
 
     capture, while commands wait -> pieces, a few at a time, while commands continue -> verified and written on the keeper
 
@@ -22,7 +22,7 @@ from ...types import LogIndex
 from .applier import AnyApplier
 from .parts import Piece, StateParts
 
-__all__ = ["Job", "Taker", "ignore"]
+__all__ = ["SaveJob", "StateSaver", "ignore"]
 
 GROUPS_IN_FLIGHT_MAX: Final = 4
 
@@ -34,7 +34,7 @@ TURN_NS: Final = 2_000_000
 """The time in one iteration of the event loop for encoding the state."""
 
 
-class Job:
+class SaveJob:
     """One file that is being written. Its writer belongs to the keeper.
 
     create: opens the file; None: only the checksums are wanted.
@@ -50,7 +50,7 @@ class Job:
     def __init__(
         self,
         create: Callable[[], SnapshotWriter] | None,
-        done: Callable[[Job], None],
+        done: Callable[[SaveJob], None],
         *,
         must_be_exact: bool = False,
         must_be_compatible: bool = False,
@@ -100,7 +100,7 @@ class Job:
                 writer.abandon()
 
 
-class Taker:
+class StateSaver:
     """Runs the jobs of one node. applier: None: the log is the state, and snapshots have no parts.
 
     loss: a value of the last state that a snapshot does not restore; None: there was none.
@@ -110,23 +110,23 @@ class Taker:
         self,
         applier: AnyApplier | None,
         clock: Clock,
-        keeper: Worker,
+        worker: Worker,
         log: Callable[..., None],
         threshold: Threshold,
     ) -> None:
         self._applier = applier
         self._clock = clock
-        self._keeper = keeper
+        self._worker = worker
         self._log = log
         self._group_bytes = threshold(GROUP_BYTES)
-        self._job: Job | None = None
+        self._job: SaveJob | None = None
         self.loss: str | None = None
 
     @property
     def is_busy(self) -> bool:
         return self._job is not None
 
-    def start(self, job: Job) -> None:
+    def start(self, job: SaveJob) -> None:
         """Write the current state, and cancel any other job. Call this between two batches."""
         self.cancel()
         self._job = job
@@ -141,7 +141,7 @@ class Taker:
             self._job.is_cancelled = True
             self._end(self._job, None)
 
-    def _turn(self, job: Job) -> None:
+    def _turn(self, job: SaveJob) -> None:
         """Do as much as fits into this iteration of the event loop and into the queue."""
         job.is_scheduled = False
         until_ns = self._clock.now_ns() + TURN_NS
@@ -157,7 +157,7 @@ class Taker:
                 self._schedule(job)
                 return
 
-    def _capture(self, job: Job) -> None:
+    def _capture(self, job: SaveJob) -> None:
         assert self._applier is not None, "only a state machine is captured"
         if job.state is None:
             job.state = self._applier.capture(job.results_after)
@@ -167,12 +167,12 @@ class Taker:
             job.pieces = job.state.pieces()
             self._resume(job)
 
-    def _resume(self, job: Job) -> None:
+    def _resume(self, job: SaveJob) -> None:
         if job.is_capturing and self._applier is not None:
             job.is_capturing = False
             self._applier.resume()
 
-    def _read_group(self, job: Job, until_ns: int) -> None:
+    def _read_group(self, job: SaveJob, until_ns: int) -> None:
         group: list[Piece] = []
         size_bytes = 0
         for piece in job.pieces:
@@ -185,14 +185,14 @@ class Taker:
         if group:
             self._submit(job, partial(job.write, group))
         if job.is_read:
-            self._keeper.submit(job.finish, partial(self._finished, job))
+            self._worker.submit(job.finish, partial(self._finished, job))
 
-    def _schedule(self, job: Job) -> None:
+    def _schedule(self, job: SaveJob) -> None:
         if not job.is_scheduled and not job.is_read:
             job.is_scheduled = True
             self._clock.call_soon(partial(self._turn, job))
 
-    def _submit(self, job: Job, work: Callable[[], None]) -> None:
+    def _submit(self, job: SaveJob, work: Callable[[], None]) -> None:
         def done(_: None, error: BaseException | None) -> None:
             job.in_flight -= 1
             if error is None:
@@ -201,9 +201,9 @@ class Taker:
                 self._end(job, error)
 
         job.in_flight += 1
-        self._keeper.submit(work, done)
+        self._worker.submit(work, done)
 
-    def _finished(self, job: Job, snapshot: Snapshot | None, error: BaseException | None) -> None:
+    def _finished(self, job: SaveJob, snapshot: Snapshot | None, error: BaseException | None) -> None:
         job.snapshot = snapshot
         if self._job is job and job.state is not None and self._applier is not None:
             job.checksums, self._applier.state_bytes = job.state.capture.checksums, job.state.size_bytes
@@ -212,7 +212,7 @@ class Taker:
                 self._log("warning", "not_restorable", cause=self.loss)
         self._end(job, error)
 
-    def _end(self, job: Job, error: BaseException | None) -> None:
+    def _end(self, job: SaveJob, error: BaseException | None) -> None:
         if self._job is not job:
             return
         self._job = None
@@ -224,7 +224,7 @@ class Taker:
         if job.state is not None and self._applier is not None:  # A failed attempt counts for the budget too.
             self._applier.state_bytes = max(self._applier.state_bytes, job.state.size_bytes)
         if job.snapshot is None:
-            self._keeper.submit(job.abandon, ignore)
+            self._worker.submit(job.abandon, ignore)
         job.done(job)
 
 

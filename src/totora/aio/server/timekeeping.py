@@ -26,7 +26,7 @@ from .local_failures import is_local
 
 __all__ = ["MachineTime", "Timekeeper", "wait_ns"]
 
-APART_NS: Final = 10_000_000
+INTERVAL_MIN_NS: Final = 10_000_000
 """The minimum time between two empty entries, which limits them to 100 per second for any state machine."""
 
 STEP_NS: Final = 1_000_000_000
@@ -40,14 +40,14 @@ FIRST_STEP_NS: Final = 100_000_000
 TERM_RULES: Final = 4
 """The first rules by which the objects of totora learn that a term begins."""
 
-COMPLAIN_EVERY_NS: Final = 60_000_000_000
+WARN_EVERY_NS: Final = 60_000_000_000
 
 T = TypeVar("T")
 
 
 def wait_ns(remaining_ns: int) -> int:
     """How long the leader may wait before it appends an entry, if something expires in `remaining_ns`."""
-    return max(APART_NS, min(remaining_ns, max(STEP_NS, remaining_ns // STEPS)))
+    return max(INTERVAL_MIN_NS, min(remaining_ns, max(STEP_NS, remaining_ns // STEPS)))
 
 
 class MachineTime:
@@ -76,7 +76,7 @@ class MachineTime:
         self.version = 1
         self._rules = 0
         self._log_clock = LogClock()
-        self._complained = RateLimiter(COMPLAIN_EVERY_NS)
+        self._warning_limit = RateLimiter(WARN_EVERY_NS)
         self._run: Running | None = None
         self._clock: Clock
         self._log: Callable[..., None]
@@ -89,14 +89,14 @@ class MachineTime:
     def begin(self) -> None:
         """The state machine is new, or has the state of a snapshot."""
         self.use_version(self.version)
-        self.tell()
+        self.report_age()
 
     def use_version(self, version: int) -> None:
         """The next command is the first one of this version."""
         self.version = version
         if self._versioned is not None:
-            told = version if self._has_objects else program_of(version)
-            self._call(self._versioned.use_version, told)
+            reported = version if self._has_objects else program_of(version)
+            self._call(self._versioned.use_version, reported)
 
     def skip_numbers(self, next_number: int) -> None:
         """The cluster was restored from a backup, and the log continues at this index."""
@@ -127,7 +127,7 @@ class MachineTime:
         if self._log_clock.advance(batch.term, batch.leader_time_ns) == before_ns:
             return False
         if self._in_steps is None or self._run is None:
-            self.tell()
+            self.report_age()
             return self.passes
         try:
             yield from marked_steps(self._run, self._in_steps(self.age_ns))
@@ -135,7 +135,7 @@ class MachineTime:
             self._failed("pass_time", error)
         return True
 
-    def tell(self) -> None:
+    def report_age(self) -> None:
         """Tell the state machine the age of the log. It may be told twice."""
         age_ns = self._log_clock.age_ns
         if self._machine is not None and age_ns:
@@ -167,7 +167,7 @@ class MachineTime:
     def _failed(self, method: str, error: Exception) -> None:
         if is_local(error, self._rules):
             raise error
-        if self._complained.allows(method, self._clock.now_ns()):
+        if self._warning_limit.allows(method, self._clock.now_ns()):
             cause = f"{type(error).__name__}: {error}"
             self._log("error", "machine_failed", method=method, age_ns=self.age_ns, cause=cause)
 
@@ -206,9 +206,9 @@ class Timekeeper:
         """
         self._applied_index = applied_index
         if self._time.passes:
-            self._look()
+            self._check_deadline()
 
-    def _look(self) -> None:
+    def _check_deadline(self) -> None:
         state = self._engine.raft.state
         if not isinstance(state.role, Leader) or self._applied_index < state.log.last_index:
             return  # Another leads, or an entry is under way, and `applied` follows.
@@ -234,7 +234,7 @@ class Timekeeper:
 
     def _due(self) -> None:
         self._timer = None
-        self._guard(self._look)
+        self._guard(self._check_deadline)
 
     def stop(self) -> None:
         """The node stops."""

@@ -1,4 +1,4 @@
-"""`judge`: which replica is right if they differ. All members get the same answer from the same reports."""
+"""`decide`: which replica is right if they differ. All members get the same answer from the same reports."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ...core.messages import StateReport
 from ...core.quorum import has_quorum
 from ...types import LogIndex, NodeId
 
-__all__ = ["Verdict", "judge"]
+__all__ = ["Verdict", "decide"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class Verdict:
     index: LogIndex
 
 
-def judge(id: NodeId, reports: Mapping[NodeId, StateReport], configuration: Configuration) -> Verdict | None:
+def decide(id: NodeId, reports: Mapping[NodeId, StateReport], configuration: Configuration) -> Verdict | None:
     """The verdict for node `id`, whose own report is among the others. None: nothing speaks against its state.
 
     Views that result from a replay have no vote. Nor has a member after the note at which it was outvoted, so that a

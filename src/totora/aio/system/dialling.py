@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from ...types import Address
-from .resolving import Place, look_up
+from .resolving import AddrInfo, look_up
 
 __all__ = ["Dialler", "task_of"]
 
@@ -32,10 +32,10 @@ class Dialler:
     """
 
     def __init__(self) -> None:
-        self._last: dict[Address, Place] = {}
+        self._last: dict[Address, AddrInfo] = {}
 
     async def connect(
-        self, address: Address, connect_to: Callable[[Place], Coroutine[Any, Any, bool]]
+        self, address: Address, connect_to: Callable[[AddrInfo], Coroutine[Any, Any, bool]]
     ) -> None:
         """Connect to the first address that answers. connect_to: returns False if another address was faster.
 
@@ -43,28 +43,28 @@ class Dialler:
         """
         last = self._last.get(address)
         lookup = task_of(look_up(address, socket.SOCK_STREAM))
-        attempts: dict[asyncio.Task[bool], Place] = {}
-        places: list[Place] = []
+        attempts: dict[asyncio.Task[bool], AddrInfo] = {}
+        infos: list[AddrInfo] = []
         error: BaseException | None = None
         try:
             await asyncio.wait([lookup], timeout=HEAD_START_S)
             if last is not None and not (lookup.done() and lookup.exception() is None):
-                places = [last]
+                infos = [last]
             running: set[asyncio.Task[Any]] = {lookup}
-            while running or places:
-                if places:
-                    place = places.pop(0)
-                    attempt = task_of(connect_to(place))
-                    attempts[attempt] = place
+            while running or infos:
+                if infos:
+                    info = infos.pop(0)
+                    attempt = task_of(connect_to(info))
+                    attempts[attempt] = info
                     running.add(attempt)
                 done, running = await asyncio.wait(
-                    running, timeout=HEAD_START_S if places else None, return_when=asyncio.FIRST_COMPLETED
+                    running, timeout=HEAD_START_S if infos else None, return_when=asyncio.FIRST_COMPLETED
                 )
                 for task in done:
                     if (failure := task.exception()) is not None:
                         error = failure
                     elif task is lookup:
-                        places += [place for place in lookup.result() if place not in attempts.values()]
+                        infos += [info for info in lookup.result() if info not in attempts.values()]
                     elif task.result():
                         self._remember(address, attempts[task])
                         return
@@ -73,8 +73,8 @@ class Dialler:
             for task in (lookup, *attempts):
                 task.cancel()
 
-    def _remember(self, address: Address, place: Place) -> None:
+    def _remember(self, address: Address, info: AddrInfo) -> None:
         self._last.pop(address, None)
-        self._last[address] = place
+        self._last[address] = info
         if len(self._last) > REMEMBERED_MAX:
             del self._last[next(iter(self._last))]

@@ -55,7 +55,7 @@ def _sync_drive(descriptor: int) -> bool:
     return True
 
 
-def _honours_dsync(descriptor: int) -> bool:
+def _supports_dsync(descriptor: int) -> bool:
     """Whether `RWF_DSYNC` syncs a file.
 
     The kernel does that for file systems on a block device. FUSE may only pass the flag on to its server, and 9p ignores it;
@@ -88,7 +88,7 @@ class RealFile:
 
     def pwrite(self, parts: Sequence[bytes | memoryview], offset: int, *, sync: bool = False) -> None:
         if sync and self._syncs_while_writing is None:
-            self._syncs_while_writing = _honours_dsync(self._descriptor)
+            self._syncs_while_writing = _supports_dsync(self._descriptor)
         if sync and not self._syncs_while_writing:
             self._write(parts, offset)
             self.sync()

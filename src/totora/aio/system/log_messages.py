@@ -79,7 +79,7 @@ _LOGGER: Final = logging.getLogger("totora")
 
 def message_of(event: str, fields: Mapping[str, Any]) -> str:
     """The sentence for an event. It begins with the node."""
-    values = {name: _spelled(value) for name, value in fields.items()}
+    values = {name: _format_value(value) for name, value in fields.items()}
     if event == "became_follower" and not fields.get("leader"):
         sentence = f"waits for a leader in term {values['term']}"
     else:
@@ -89,7 +89,7 @@ def message_of(event: str, fields: Mapping[str, Any]) -> str:
     return f"node {fields['node']} {sentence}" if "node" in fields else sentence
 
 
-def _spelled(value: Any) -> Any:
+def _format_value(value: Any) -> Any:
     """Lists with commas. Control characters in text of peers and users are escaped."""
     if isinstance(value, str):
         return "".join(char if char.isprintable() else repr(char)[1:-1] for char in value)

@@ -18,17 +18,17 @@ from typing import Any, Final, TypeAlias
 
 from ...types import Address
 
-__all__ = ["LOOKUPS_MAX", "Place", "is_name", "look_up"]
+__all__ = ["LOOKUPS_MAX", "AddrInfo", "is_name", "look_up"]
 
 LOOKUPS_MAX: Final = 64
 """Names that are looked up at the same time, each on its own thread."""
 
-Place: TypeAlias = tuple[int, int, int, str, Any]
+AddrInfo: TypeAlias = tuple[int, int, int, str, Any]
 """One result of `socket.getaddrinfo`: family, type, protocol, canonical name, socket address."""
 
 _Question: TypeAlias = tuple[str | None, int, int, int, int]
 
-_pending: dict[_Question, Future[Sequence[Place]]] = {}
+_pending: dict[_Question, Future[Sequence[AddrInfo]]] = {}
 _lock = threading.Lock()
 
 
@@ -44,7 +44,7 @@ def is_name(host: str) -> bool:
 
 async def look_up(
     address: Address, kind: socket.SocketKind, *, family: int = 0, flags: int = 0
-) -> Sequence[Place]:
+) -> Sequence[AddrInfo]:
     """All addresses of a host and port, as `socket.getaddrinfo` returns them.
 
     Callers that ask for the same name at the same time share one request. A caller may stop waiting; the next one gets the
@@ -69,9 +69,9 @@ async def look_up(
     return await asyncio.wrap_future(answer)
 
 
-def _ask(question: _Question, answer: Future[Sequence[Place]]) -> None:
+def _ask(question: _Question, answer: Future[Sequence[AddrInfo]]) -> None:
     host, port, family, kind, flags = question
-    found: Sequence[Place] = ()
+    found: Sequence[AddrInfo] = ()
     failure: Exception | None = None
     try:
         found = socket.getaddrinfo(host, port, family, kind, 0, flags)

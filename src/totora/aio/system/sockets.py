@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from .forking import keep_from_children
-from .resolving import Place
+from .resolving import AddrInfo
 
 __all__ = ["all_bound", "bound", "tune"]
 
@@ -34,7 +34,7 @@ def tune(sock: socket.socket, *, idle_s: int, interval_s: int, timeout_ms: int =
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
-def bound(found: Place) -> socket.socket:
+def bound(found: AddrInfo) -> socket.socket:
     """A bound socket, which listens if it can. Raises OSError."""
     family, kind, protocol, _, name = found
     sock = socket.socket(family, kind, protocol)
@@ -59,14 +59,14 @@ def bound(found: Place) -> socket.socket:
     return sock
 
 
-def all_bound(places: Sequence[Place]) -> list[socket.socket]:
+def all_bound(infos: Sequence[AddrInfo]) -> list[socket.socket]:
     """Bound sockets for all of these addresses that this host has, because a name may resolve to one of each family. Raises
     OSError.
     """
     sockets: list[socket.socket] = []
     missing: OSError | None = None
     try:
-        for family, kind, protocol, text, name in dict.fromkeys(places):
+        for family, kind, protocol, text, name in dict.fromkeys(infos):
             # Port 0 chooses a port. The others use the same one.
             port = name[1] or (sockets[0].getsockname()[1] if sockets else 0)
             try:

@@ -78,9 +78,9 @@ def _why(error: Exception | None) -> str:
         case ssl.SSLError(reason=str(reason)) if reason in _NO_TLS:
             return "does not speak TLS: give all nodes tls=, or none"
         case ssl.SSLError(reason=str(reason)) if "ALERT" in reason:
-            said = reason.partition("ALERT_")[2].replace("_", " ").lower()
-            remedy = _ALERT_REMEDIES.get(said, "sign all certificates by one authority")
-            return f"does not accept this certificate ({said}): {remedy}"
+            alert = reason.partition("ALERT_")[2].replace("_", " ").lower()
+            remedy = _ALERT_REMEDIES.get(alert, "sign all certificates by one authority")
+            return f"does not accept this certificate ({alert}): {remedy}"
         case ssl.SSLError():
             return f"tls failed ({error.reason or error})"
         case TimeoutError() | ConnectionAbortedError():

@@ -37,9 +37,9 @@ IN_FLIGHT_MAX: Final = 16
 LAST_ANSWERS_S: Final = 1.0
 """After Ctrl-C, the command waits this long for the outcome of lines that it has sent."""
 
-_CERTAINLY_NOT: Final = (InvalidRequest, NotAppended, ConfigurationError)
+_DEFINITE_FAILURES: Final = (InvalidRequest, NotAppended, ConfigurationError)
 
-Asking: TypeAlias = asyncio.Future[Sequence[Entry[str]]]
+PendingAppend: TypeAlias = asyncio.Future[Sequence[Entry[str]]]
 
 
 @click.command()
@@ -104,7 +104,7 @@ class _Appending:
         self._last: Entry[str] | None = None
         self._began_s = time.monotonic()
         self._seconds = 0.0
-        self._in_flight: set[Asking] = set()
+        self._in_flight: set[PendingAppend] = set()
         self._answered = asyncio.Event()
         self._failure: asyncio.Future[tuple[_Group, RaftError]] | None = None
 
@@ -171,24 +171,24 @@ class _Appending:
     def _append(self, group: _Group, failure: asyncio.Future[tuple[_Group, RaftError]]) -> None:
         self.unknown += len(group.lines)
         self._display.sending(len(group.lines))
-        asking = self._client.append(group.lines)
-        self._in_flight.add(asking)
-        asking.add_done_callback(partial(self._settle, group, failure))
+        pending = self._client.append(group.lines)
+        self._in_flight.add(pending)
+        pending.add_done_callback(partial(self._settle, group, failure))
 
     # -- outcomes
 
     def _settle(
-        self, group: _Group, failure: asyncio.Future[tuple[_Group, RaftError]], asking: Asking
+        self, group: _Group, failure: asyncio.Future[tuple[_Group, RaftError]], pending: PendingAppend
     ) -> None:
-        self._in_flight.discard(asking)
+        self._in_flight.discard(pending)
         self._answered.set()
-        if asking.cancelled():
+        if pending.cancelled():
             return
-        match asking.exception():
+        match pending.exception():
             case None:
-                self._acknowledged(asking.result())
+                self._acknowledged(pending.result())
             case RaftError() as error:
-                if isinstance(error, _CERTAINLY_NOT):
+                if isinstance(error, _DEFINITE_FAILURES):
                     self.unknown -= len(group.lines)
                 if not failure.done():
                     failure.set_result((group, error))

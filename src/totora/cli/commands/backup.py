@@ -17,7 +17,7 @@ from ...aio.system.disk import RealDisk
 from ...aio.system.real import real_ports
 from ...config import Settings
 from ...errors import Unavailable
-from ...storage.backup import Account, Backup, BackupWriter, Details, open_backup
+from ...storage.backup import Backup, BackupContents, BackupWriter, Details, open_backup
 from ...storage.identity import LOCK
 from ...storage.restoring import plan
 from ...storage.restoring import restore as restore_data
@@ -69,13 +69,13 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
     def begin(details: Details) -> BackupWriter:
         return BackupWriter(disk, file.name, details, replace=force)
 
-    async def copy_from(ids: list[NodeId], *, salvage: bool = False) -> Account:
+    async def copy_from(ids: list[NodeId], *, salvage: bool = False) -> BackupContents:
         ports = real_ports(None, options.security.contexts())
         return await back_up(
             [options.nodes[id] for id in ids], ports, begin, options.timeout_s, salvage=salvage
         )
 
-    async def copying() -> Account:
+    async def copying() -> BackupContents:
         ids = list(options.nodes) if node_id is None else [node_id]
         try:
             return await copy_from(ids)
@@ -172,7 +172,7 @@ def _opened(file: Path) -> Generator[Backup]:
         yield backup
 
 
-def _print(file: Path, account: Account, as_json: bool) -> None:
+def _print(file: Path, account: BackupContents, as_json: bool) -> None:
     if as_json:
         print(to_json(_as_json(file, account)))
     else:
@@ -180,7 +180,7 @@ def _print(file: Path, account: Account, as_json: bool) -> None:
             print(line)
 
 
-def _as_json(file: Path, account: Account) -> dict[str, Any]:
+def _as_json(file: Path, account: BackupContents) -> dict[str, Any]:
     details = account.details
     return {
         "file": str(file),
@@ -197,7 +197,7 @@ def _as_json(file: Path, account: Account) -> dict[str, Any]:
     }
 
 
-def _lines(file: Path, account: Account) -> list[str]:
+def _lines(file: Path, account: BackupContents) -> list[str]:
     details, snapshot = account.details, account.details.snapshot
     made = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(details.made_ns / 1e9))
     entries = count(account.entries, "entry", "entries")

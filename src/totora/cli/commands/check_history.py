@@ -54,7 +54,7 @@ def check_history(context: click.Context, file: str, as_json: bool) -> None:
     with _progress("checked", len(history)) as checked:
         verdict = checked_history(history, checked)
     parts = _explained(history, verdict)
-    print(to_json(_report(history, verdict, parts)) if as_json else _account(history, verdict, parts))
+    print(to_json(_report(history, verdict, parts)) if as_json else _summary(history, verdict, parts))
     if not verdict.ok:
         context.exit(1)
 
@@ -125,7 +125,7 @@ def _report(history: list[Operation], verdict: Verdict, parts: dict[str, Part]) 
     }
 
 
-def _account(history: list[Operation], verdict: Verdict, parts: dict[str, Part]) -> str:
+def _summary(history: list[Operation], verdict: Verdict, parts: dict[str, Part]) -> str:
     keys: dict[str, int] = {}
     for operation in history:
         keys[operation.key] = keys.get(operation.key, 0) + 1

@@ -43,13 +43,13 @@ def check_trace(file: str, as_json: bool) -> None:
     if as_json:
         print(to_json(_as_object(verdict)))
     else:
-        for line in _told(verdict):
+        for line in _lines(verdict):
             print(escape(line))
     if verdict.refused is not None:
         raise Failed(f"{name}: line {verdict.refused.line}: {verdict.refused.violation}")
 
 
-def _told(verdict: Verdict) -> list[str]:
+def _lines(verdict: Verdict) -> list[str]:
     refused = verdict.refused
     if refused is None:
         return [
@@ -69,7 +69,7 @@ def _told(verdict: Verdict) -> list[str]:
 
 
 def _as_object(verdict: Verdict) -> dict[str, Any]:
-    told: dict[str, Any] = {
+    fields: dict[str, Any] = {
         "ok": verdict.refused is None,
         "steps": verdict.steps,
         "starts": verdict.starts,
@@ -77,7 +77,7 @@ def _as_object(verdict: Verdict) -> dict[str, Any]:
         "highest_term": verdict.highest_term,
         "committed_index": verdict.committed_index,
     }
-    return told if verdict.refused is None else told | _refused(verdict.refused)
+    return fields if verdict.refused is None else fields | _refused(verdict.refused)
 
 
 def _refused(refused: Refused) -> dict[str, Any]:

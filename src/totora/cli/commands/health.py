@@ -46,23 +46,23 @@ def health(address: Address, live: bool, wait: float | None, security: Security)
     """
     deadline_s = time.monotonic() + (wait or 0)
     while True:
-        trouble = _trouble(address, "/livez" if live else "/readyz", security)
-        if trouble is None:
+        problem = _problem(address, "/livez" if live else "/readyz", security)
+        if problem is None:
             click.echo("ok")
             return
         if time.monotonic() >= deadline_s:
-            raise Failed(f"{format_address(address)}: {trouble}")
+            raise Failed(f"{format_address(address)}: {problem}")
         time.sleep(PAUSE_S)
 
 
-def _trouble(address: Address, path: str, security: Security) -> str | None:
+def _problem(address: Address, path: str, security: Security) -> str | None:
     """The reason why the check fails; None: it succeeds."""
     contexts = security.contexts()
     if contexts is not None and is_loopback(address[0]):
         # Only a node that listens on all addresses encrypts its answers on this one.
-        trouble = _ask(address, path, None)
-        if trouble != _ENCRYPTED:
-            return trouble
+        problem = _ask(address, path, None)
+        if problem != _ENCRYPTED:
+            return problem
     return _ask(address, path, contexts)
 
 

@@ -146,12 +146,12 @@ def elect(options: ClusterOptions, name: str, command: tuple[str, ...], ttl: flo
                     raise Failed(str(error)) from error
                 except RaftError as error:
                     raise Failed(await why_failed(options, error, of_objects=True)) from error
-                _say(f"won {name!r}, token {held.token}")
+                _print(f"won {name!r}, token {held.token}")
                 try:
                     async with held:
                         return await _run(command, held)
                 except LeaseLost:
-                    _say(f"lost {name!r}: the command was stopped")
+                    _print(f"lost {name!r}: the command was stopped")
 
     raise SystemExit(run(competing, "in order"))
 
@@ -168,13 +168,13 @@ async def _acquired(client: Client[Any], waiting: str, acquiring: Coroutine[Any,
         await asyncio.wait((getting,), timeout=SILENT_S)
         if not getting.done():
             problem = why_unavailable(await client.statuses())
-            _say(f"{waiting}: {problem or 'held by others'}")
+            _print(f"{waiting}: {problem or 'held by others'}")
         return await getting
     finally:
         getting.cancel()  # This also leaves the queue for the lock.
 
 
-def _say(what: str) -> None:
+def _print(what: str) -> None:
     command = click.get_current_context().command_path
     print(f"{command}: {escape(what)}", file=sys.stderr, flush=True)
 

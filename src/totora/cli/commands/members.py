@@ -72,7 +72,9 @@ def members_add(options: ClusterOptions, id: NodeId, address: Address, learner: 
     --json: as with list.
     """
     options.require_encryption(address)
-    _change(options, lambda members: members.add(id, address, voter=False if learner else None), newcomer=id)
+    _change(
+        options, lambda members: members.add(id, address, voter=False if learner else None), new_member=id
+    )
 
 
 @members.command("promote", short_help="Turn a learner into a voter.")
@@ -83,7 +85,7 @@ def members_promote(options: ClusterOptions, id: NodeId) -> None:
 
     --json: as with list.
     """
-    _change(options, lambda members: members.promote(id), newcomer=id)
+    _change(options, lambda members: members.promote(id), new_member=id)
 
 
 @members.command("remove", short_help="Remove a member.")
@@ -111,7 +113,7 @@ def members_replace(options: ClusterOptions, old: NodeId, new: NodeId, address: 
     --json: as with list.
     """
     options.require_encryption(address)
-    _change(options, lambda members: members.replace(old, new, address), newcomer=new)
+    _change(options, lambda members: members.replace(old, new, address), new_member=new)
 
 
 @members.command("lease", short_help="Set or turn off the leader lease.")
@@ -131,12 +133,12 @@ def members_lease(options: ClusterOptions, seconds: float | None) -> None:
 def _change(
     options: ClusterOptions,
     change: Callable[[Members], Awaitable[Membership]],
-    newcomer: NodeId | None = None,
+    new_member: NodeId | None = None,
 ) -> None:
-    """Make a change and print the new members. Report on stderr how much of the log `newcomer` has received."""
+    """Make a change and print the new members. Report on stderr how much of the log `new_member` has received."""
 
     async def changing(client: Client[Any]) -> Membership:
-        watching = asyncio.ensure_future(_watch(client, newcomer))
+        watching = asyncio.ensure_future(_watch(client, new_member))
         try:
             return await change(client.members)
         except OutcomeUnknown as error:
@@ -147,31 +149,31 @@ def _change(
     _print(ask(options, changing), options)
 
 
-async def _watch(client: Client[Any], newcomer: NodeId | None) -> None:
+async def _watch(client: Client[Any], new_member: NodeId | None) -> None:
     """Report how much of the log a new node has received, until this is cancelled."""
-    said = ""
-    while newcomer is not None:
+    shown = ""
+    while new_member is not None:
         await asyncio.sleep(PROGRESS_EVERY_S)
         for status in (await client.statuses()).values():
-            words = _progress(status, newcomer) if isinstance(status, NodeStatus) else None
-            if words is not None and words != said:
-                said = words
+            words = _progress(status, new_member) if isinstance(status, NodeStatus) else None
+            if words is not None and words != shown:
+                shown = words
                 print(words, file=sys.stderr, flush=True)
 
 
-def _progress(status: NodeStatus, newcomer: NodeId) -> str | None:
+def _progress(status: NodeStatus, new_member: NodeId) -> str | None:
     """Describe the progress of a new node. None: there is no progress to report, or `status` is not the leader's."""
     for peer in status.peers:
-        if peer.id == newcomer and peer.match_index is not None:
+        if peer.id == new_member and peer.match_index is not None:
             if peer.refused is not None and not peer.linked:
                 if "belongs to cluster" in peer.refused:
-                    return f"node {newcomer} belongs to another cluster: start it with --join and an empty directory"
+                    return f"node {new_member} belongs to another cluster: start it with --join and an empty directory"
                 return escape(peer.refused)
             if not peer.linked:
                 return (
-                    f"node {newcomer} does not answer at {escape(peer.address)}: is it started with --join?"
+                    f"node {new_member} does not answer at {escape(peer.address)}: is it started with --join?"
                 )
-            return f"node {newcomer} holds {peer.match_index:,} of {status.last_index:,} entries"
+            return f"node {new_member} holds {peer.match_index:,} of {status.last_index:,} entries"
     return None
 
 

@@ -22,7 +22,7 @@ from ...objects import Batteries
 from ...types import Address, NodeId
 from ..support.discovery import discovered, listed
 from ..support.exits import Failed, Interrupted
-from ..support.listeners import Listener, listener_options
+from ..support.listeners import ListenerOptions, listener_options
 from ..support.log_printer import LogPrinter
 from ..support.options import (
     INDEX,
@@ -141,7 +141,7 @@ def _etcd_options(command: Callable[..., None]) -> Callable[..., None]:
 
 def _served_objects(
     security: Security,
-    etcd: Listener | None,
+    etcd: ListenerOptions | None,
     etcd_advertise: str | None,
     etcd_name: str | None,
     etcd_quota_bytes: int | None,
@@ -168,7 +168,7 @@ def _served_objects(
     return objects, server
 
 
-def _monitor(security: Security, http: Listener | None) -> Callable[[Node[Any]], _Server]:
+def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node[Any]], _Server]:
     """The server for metrics, health checks and the live page."""
     if http is None:
         return nullcontext
@@ -193,7 +193,7 @@ def _run_node(
     join: bool,
     security: Security,
     as_json: bool,
-    http: Listener | None,
+    http: ListenerOptions | None,
     **etcd_options: Any,
 ) -> None:
     """Run `totora node` or `totora serve` until SIGTERM or Ctrl-C; raises SystemExit then.

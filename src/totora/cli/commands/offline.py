@@ -84,7 +84,7 @@ def verify(data_dir: Path, as_json: bool) -> None:
     disk = _disk(data_dir)
     try:
         with frozen(disk, random.SystemRandom()) as found:
-            account = _account(found, data_dir)
+            account = _summary(found, data_dir)
             damages = [str(damage) for damage in found.damages()]
     except StorageError as error:
         # The newest segment is damaged, or a segment is missing. Then nothing else is known.
@@ -104,7 +104,7 @@ def _disk(data_dir: Path) -> RealDisk:
     return RealDisk(str(data_dir), read_only=True)
 
 
-def _account(found: Frozen, data_dir: Path) -> dict[str, Any]:
+def _summary(found: Frozen, data_dir: Path) -> dict[str, Any]:
     identity, recovered = found.identity, found.recovered
     cluster_id = recovered.summary.cluster_id
     segments = [path for path in data_dir.iterdir() if number_of(path.name) is not None]

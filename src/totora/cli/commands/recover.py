@@ -12,7 +12,7 @@ import click
 
 from ...aio.system.disk import RealDisk
 from ...config import Settings
-from ...storage.rescue import Survivor, look, rescue
+from ...storage.rescue import RecoveryReport, inspect, rescue
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import NEW_NUMBERS, to_json
@@ -43,57 +43,57 @@ def recover(data_dir: Path, write: bool, as_json: bool) -> None:
     """
     if not data_dir.is_dir():
         raise Failed(f"{data_dir} is not a directory")
-    disk, chance = RealDisk(str(data_dir)), random.SystemRandom()
+    disk, rng = RealDisk(str(data_dir)), random.SystemRandom()
     if write:
-        survivor = rescue(disk, chance, Settings().segment_bytes, time.time_ns())
+        report = rescue(disk, rng, Settings().segment_bytes, time.time_ns())
     else:
-        survivor = look(disk, chance)
+        report = inspect(disk, rng)
     if as_json:
-        print(to_json(_as_json(survivor, write)))
+        print(to_json(_as_json(report, write)))
         return
-    for line in _lines(survivor):
+    for line in _lines(report):
         print(line)
     print(NEW_NUMBERS)
     if write:
         print(
-            f"done: start node {survivor.node_id}; start the others with --join and empty directories, and add them"
+            f"done: start node {report.node_id}; start the others with --join and empty directories, and add them"
         )
     else:
         print("nothing was changed: give --write to do it", file=sys.stderr)
 
 
-def _as_json(survivor: Survivor, written: bool) -> dict[str, Any]:
-    cluster_id = survivor.cluster_id
+def _as_json(report: RecoveryReport, written: bool) -> dict[str, Any]:
+    cluster_id = report.cluster_id
     return {
         "written": written,
-        "node": survivor.node_id,
+        "node": report.node_id,
         "cluster_id": None if cluster_id is None else cluster_id.hex(),
-        "others": survivor.others,
-        "term": survivor.term,
-        "last_index": survivor.last_index,
-        "last_term": survivor.last_term,
-        "commit_index": survivor.commit_index,
+        "others": report.others,
+        "term": report.term,
+        "last_index": report.last_index,
+        "last_term": report.last_term,
+        "commit_index": report.commit_index,
     }
 
 
-def _lines(survivor: Survivor) -> list[str]:
-    node, last, known = survivor.node_id, survivor.last_index, survivor.commit_index
-    others = ", ".join(map(str, survivor.others))
+def _lines(report: RecoveryReport) -> list[str]:
+    node, last, known = report.node_id, report.last_index, report.commit_index
+    others = ", ".join(map(str, report.others))
     lines = [
         f"node {node} becomes the only member of a new cluster"
         + (
-            f"; node{'s' if len(survivor.others) > 1 else ''} {others} can join it only with an empty directory"
+            f"; node{'s' if len(report.others) > 1 else ''} {others} can join it only with an empty directory"
             if others
             else ""
         ),
-        f"its log ends at {last:,} of term {survivor.last_term}, known to be committed up to {known:,}",
+        f"its log ends at {last:,} of term {report.last_term}, known to be committed up to {known:,}",
     ]
     if last > known:
-        unsure = f"entry {last:,}" if last == known + 1 else f"entries {known + 1:,} to {last:,}"
-        lines.append(f"{unsure} may not have been committed, and will be now")
+        uncertain = f"entry {last:,}" if last == known + 1 else f"entries {known + 1:,} to {last:,}"
+        lines.append(f"{uncertain} may not have been committed, and will be now")
     if others:
         lines.append(
             f"acknowledged entries after {last:,} are lost: if the log of another surviving node ends in a later term "
-            f"than {survivor.last_term}, or in the same term at a higher index, recover that node instead"
+            f"than {report.last_term}, or in the same term at a higher index, recover that node instead"
         )
     return lines

@@ -53,12 +53,12 @@ def snapshot(options: ClusterOptions, node_id: NodeId | None) -> None:
 
 def _line(id: NodeId, address: Address, outcome: SnapshotStatus | RaftError, as_json: bool) -> str:
     if as_json:
-        said = (
+        fields = (
             {"error": why_unreachable(outcome)}
             if isinstance(outcome, RaftError)
             else msgspec.to_builtins(outcome)
         )
-        return to_json({"id": id, "address": format_address(address), **said})
+        return to_json({"id": id, "address": format_address(address), **fields})
     if isinstance(outcome, RaftError):
         return f"node {id}: {escape(why_unreachable(outcome))}"
     size = count(outcome.size_bytes, "byte")

@@ -22,7 +22,7 @@ from ..support.text import escape, is_colorful, table, to_json
 __all__ = ["report", "status"]
 
 COLUMNS: Final = ("node", "address", "role", "term", "last", "commit", "applied", "snapshot", "first")
-DISPENSABLE: Final = ("address", "applied", "first", "snapshot", "last")
+OPTIONAL_COLUMNS: Final = ("address", "applied", "first", "snapshot", "last")
 """Columns that are left out, in this order, if the terminal is too narrow."""
 
 STYLES: Final[Mapping[str, str]] = {
@@ -67,10 +67,10 @@ def status(options: ClusterOptions, explain: bool) -> None:
 
 
 def _as_json(id: NodeId, address: Address, status: NodeStatus | RaftError) -> str:
-    said = (
+    fields = (
         {"error": why_unreachable(status)} if isinstance(status, RaftError) else msgspec.to_builtins(status)
     )
-    return to_json({"id": id, "address": format_address(address), **said})
+    return to_json({"id": id, "address": format_address(address), **fields})
 
 
 def report(
@@ -81,7 +81,7 @@ def report(
     width: the width of the terminal. None: the output is not a terminal.
     """
     rows = [_row(id, nodes[id], status) for id, status in found.items()]
-    columns = _that_fit(rows, width)
+    columns = _fitting_columns(rows, width)
     lines = table(
         columns,
         [[row[name] for name in columns] for row in rows],
@@ -92,8 +92,10 @@ def report(
     problems = diagnose(found, nodes)
     if problems:
         lines.append("")
-    for remark in map(escape, problems):
-        lines += [remark] if width is None else textwrap.wrap(remark, max(width, 20), subsequent_indent="  ")
+    for problem in map(escape, problems):
+        lines += (
+            [problem] if width is None else textwrap.wrap(problem, max(width, 20), subsequent_indent="  ")
+        )
     return lines
 
 
@@ -114,13 +116,13 @@ def _row(id: NodeId, address: Address, status: NodeStatus | RaftError) -> dict[s
     return row | {"role": role} | dict(zip(COLUMNS[3:], (f"{n:,}" for n in numbers), strict=True))
 
 
-def _that_fit(rows: Sequence[Mapping[str, str]], width: int | None) -> list[str]:
+def _fitting_columns(rows: Sequence[Mapping[str, str]], width: int | None) -> list[str]:
     columns: list[str] = list(COLUMNS)
     if not any(row["snapshot"].strip("0") for row in rows):
         del columns[-2:]  # No node has a snapshot.
-    for dispensable in filter(columns.__contains__, DISPENSABLE):
+    for optional in filter(columns.__contains__, OPTIONAL_COLUMNS):
         needed = sum(2 + max(len(name), *(len(row[name]) for row in rows)) for name in columns) - 2
         if width is None or needed <= width:
             break
-        columns.remove(dispensable)
+        columns.remove(optional)
     return columns

@@ -34,15 +34,15 @@ class NodeFailed(Exception):
 class NodeProcess:
     """The process of a node, and the last status that it reported.
 
-    status: None before the first report and after `kill`. dismissed: whether the process was told to end.
+    status: None before the first report and after `kill`. stop_requested: whether the process was told to end.
     ended: called when the process has ended.
     """
 
     def __init__(self, id: NodeId, process: asyncio.subprocess.Process, ended: Callable[[], None]) -> None:
         self.id = id
         self.status: NodeStatus | None = None
-        self.last_words = ""
-        self.dismissed = False
+        self.error_output = ""
+        self.stop_requested = False
         self._process = process
         self._ended = ended
         self._changed = asyncio.Event()
@@ -63,7 +63,7 @@ class NodeProcess:
         async for line in self._process.stdout:
             self.status = _STATUS.decode(line)
             self._changed.set()
-        self.last_words = (await errors).decode(errors="replace").strip()
+        self.error_output = (await errors).decode(errors="replace").strip()
         await self._process.wait()
         self._changed.set()
         self._ended()
@@ -71,9 +71,9 @@ class NodeProcess:
     def failure(self) -> NodeFailed:
         """Return the error for the unexpected end of this process."""
         code = self._process.returncode
-        said = self.last_words.splitlines()
+        lines = self.error_output.splitlines()
         words = (
-            said[-1] if said else f"signal {-code}" if code is not None and code < 0 else "it said nothing"
+            lines[-1] if lines else f"signal {-code}" if code is not None and code < 0 else "it said nothing"
         )
         return NodeFailed(f"node {self.id} has ended: {words}")
 
@@ -86,7 +86,7 @@ class NodeProcess:
 
     async def kill(self) -> None:
         """Send SIGKILL, and wait until the process has ended."""
-        self.dismissed = True
+        self.stop_requested = True
         with contextlib.suppress(ProcessLookupError):
             self._process.kill()
         await self._watching
@@ -95,7 +95,7 @@ class NodeProcess:
     async def stop(self) -> bool:
         """Stop the node, and kill it if that takes longer than STOP_S. Returns whether it ended cleanly."""
         assert self._process.stdin is not None, "stdin is a pipe"
-        self.dismissed = True
+        self.stop_requested = True
         self._process.stdin.close()
         try:
             await asyncio.wait_for(asyncio.shield(self._watching), STOP_S)
@@ -157,7 +157,7 @@ class LocalCluster:
         while True:
             self._ended.clear()
             for process in self.processes.values():
-                if not process.running and not process.dismissed:
+                if not process.running and not process.stop_requested:
                     raise process.failure()
             await self._ended.wait()
 

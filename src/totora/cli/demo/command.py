@@ -23,7 +23,7 @@ from ..support.text import count
 from .cluster import LocalCluster, NodeProcess, free_addresses
 from .feed import Feed
 from .logs import read_log
-from .steps import Acts, ReadLog, together
+from .steps import ReadLog, Script, together
 from .text import Text, load
 from .verify import compare
 from .views import JsonView, PlainView, Scene, View
@@ -114,7 +114,7 @@ def _view(scene: Scene, as_json: bool) -> View:
     return LiveView(scene, console)
 
 
-class _Play(Acts):
+class _Play(Script):
     """Runs the steps of the demo and updates what it shows."""
 
     def __init__(self, text: Text, folder: Path, as_json: bool, read: ReadLog) -> None:
@@ -137,39 +137,39 @@ class _Play(Acts):
                 past = [*past[-20:], (time.monotonic(), len(self._feed.acknowledged))]
                 (since_s, before), (now_s, after) = past[0], past[-1]
                 self._scene.rate = (after - before) / (now_s - since_s) if now_s > since_s else 0.0
-            self._look()
+            self._refresh()
             self._view.moved()
             await asyncio.sleep(FRAME_S)
 
-    def _look(self) -> None:
+    def _refresh(self) -> None:
         self._scene.acknowledged = len(self._feed.acknowledged)
         for id, process in self._cluster.processes.items():
             # For a node that was killed or told to stop, keep showing its last status.
-            if process.status is not None and not process.dismissed:
+            if process.status is not None and not process.stop_requested:
                 self._scene.nodes[id] = process.status
 
     # -- the steps
 
-    async def _acts(self) -> None:
+    async def _steps(self) -> None:
         await self._start()
         async with Client(self._cluster.nodes, entry_type=str) as client:
             began_s = time.monotonic()
             await together([self._kill_and_restart(), self._feed.run(client)])
-        self._account(time.monotonic() - began_s)
+        self._summarize(time.monotonic() - began_s)
         await self._cluster.agreed(NODES)
         await self._stop()
         await self._read_back()
 
     async def _start(self) -> None:
         await self._cluster.start_all()
-        self._tell(
+        self._report(
             "started",
             f"{NODES} processes run, each with a data directory of its own",
             nodes=NODES,
             total=self._scene.total,
         )
         leader, term = await self._leader()
-        self._tell(
+        self._report(
             "elected", f"node {leader.id} is elected in term {term}", "good", node=leader.id, term=term
         )
 
@@ -194,7 +194,7 @@ class _Play(Acts):
         killed_s = time.monotonic()
         self._scene.marks[leader.id] = "killed"
         await leader.kill()
-        self._tell(
+        self._report(
             "killed",
             f"kill -9: node {leader.id}, the leader, is dead; {count(acknowledged, 'line is', 'lines are')} acknowledged",
             "kill",
@@ -204,14 +204,14 @@ class _Play(Acts):
         )
         self._feed.release()
         first = await taken_over
-        heir, _ = await self._leader(first.term)
+        successor, _ = await self._leader(first.term)
         failover_ms = (first.at_s - killed_s) * 1e3
-        self._tell(
+        self._report(
             "took_over",
-            f"node {heir.id} took over in term {first.term}: first answer {failover_ms:.0f} ms after the kill",
+            f"node {successor.id} took over in term {first.term}: first answer {failover_ms:.0f} ms after the kill",
             "good",
             first.at_s,
-            node=heir.id,
+            node=successor.id,
             term=first.term,
             failover_ms=round(failover_ms, 1),
         )
@@ -223,14 +223,14 @@ class _Play(Acts):
         process = await self._cluster.start(dead)
         self._scene.marks[dead] = "catching up"
         end = process.status.last_index if process.status else 0
-        self._tell(
+        self._report(
             "restarted", f"node {dead} is started again; its log ends at {end:,}", node=dead, last_index=end
         )
         await self._cluster.caught_up(dead)
         del self._scene.marks[dead]
         missed = (process.status.commit_index if process.status else end) - end
         seconds = time.monotonic() - began_s
-        self._tell(
+        self._report(
             "caught_up",
             f"node {dead} has caught up: {count(missed, 'entry', 'entries')}, {seconds:.1f} s after its start",
             "good",
@@ -239,12 +239,12 @@ class _Play(Acts):
             seconds=round(seconds, 3),
         )
 
-    def _account(self, seconds: float) -> None:
+    def _summarize(self, seconds: float) -> None:
         self._fed = True
         acknowledged = len(self._feed.acknowledged)
         assert acknowledged == self._scene.total, "a feed that ends has every line acknowledged"
         self._scene.rate = acknowledged / seconds
-        self._tell(
+        self._report(
             "acknowledged",
             f"{acknowledged:,} of {count(self._scene.total, 'line')} acknowledged, in {seconds:.1f} s",
             acknowledged=acknowledged,
@@ -254,7 +254,7 @@ class _Play(Acts):
     async def _stop(self) -> None:
         await self._stop_nodes()
         self._scene.marks = dict.fromkeys(self._cluster.nodes, "stopped")
-        self._tell("stopped", "all nodes are stopped; now their logs are read from disk")
+        self._report("stopped", "all nodes are stopped; now their logs are read from disk")
 
     async def _read_back(self) -> None:
         logs: dict[NodeId, list[Entry[str]]] = {}
@@ -265,9 +265,9 @@ class _Play(Acts):
         damaged = {finding.node for finding in findings}
         for id in logs:
             self._scene.marks[id] = "damaged" if id in damaged else "verified"
-        self._condemn(findings)
+        self._report_findings(findings)
         entries = len(logs[1])
-        self._tell(
+        self._report(
             "verified",
             f"{NODES} logs of {count(entries, 'entry', 'entries')} are equal to each other and to the text: "
             "no acknowledged line is missing, doubled or out of order",

@@ -49,7 +49,7 @@ BESIDE_NODE_BAR: Final = 47
 BESIDE_BAR: Final = 42
 """The columns of the row that are not available for the progress bar."""
 
-ABOVE_STORY: Final = 10
+LINES_ABOVE_EVENTS: Final = 10
 """The number of lines above the events."""
 
 
@@ -81,7 +81,7 @@ class LiveView:
         """Return the complete display."""
         gap = Text()
         title = Text(escape(self._scene.title), style="bold")
-        return Group(title, gap, self._nodes(), gap, self._progress(), gap, self._story())
+        return Group(title, gap, self._nodes(), gap, self._progress(), gap, self._events())
 
     def _nodes(self) -> Table:
         """Return the table of the nodes, with a bar for the commit index of each."""
@@ -132,14 +132,14 @@ class LiveView:
             finished_style=style,
         )
 
-    def _story(self) -> RenderableType:
+    def _events(self) -> RenderableType:
         table = Table.grid(padding=(0, 2, 0, 0))
         table.add_column(justify="right", style="dim", no_wrap=True)
         table.add_column(no_wrap=True)
         table.add_column(ratio=1, overflow="fold")
         # A live display must fit on the terminal. The final one shows all events.
-        room = max(1, self._console.height - ABOVE_STORY)
-        for event in self._scene.story if self._ended else self._scene.story[-room:]:
+        room = max(1, self._console.height - LINES_ABOVE_EVENTS)
+        for event in self._scene.events if self._ended else self._scene.events[-room:]:
             style = STYLES[event.tone]
             words = Text(escape(event.text), style=style)
             table.add_row(f"{event.at_s:.2f} s", Text(SIGNS[event.tone], style=style), words)

@@ -36,7 +36,7 @@ class Setup(msgspec.Struct, frozen=True, kw_only=True):
     join: bool = False
 
 
-def _say(status: NodeStatus) -> None:
+def _print_json(status: NodeStatus) -> None:
     sys.stdout.buffer.write(msgspec.json.encode(status) + b"\n")
     sys.stdout.buffer.flush()
 
@@ -64,7 +64,7 @@ class _RoleChanges(logging.Handler):
 async def _report(node: Node[str], changes: _RoleChanges) -> None:
     while True:
         changes.event.clear()
-        _say(node.status())
+        _print_json(node.status())
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(REPORT_S):
                 await changes.event.wait()
@@ -93,7 +93,7 @@ async def _run(setup: Setup) -> None:
                 task.cancel()
         if failed.done() and not failed.cancelled() and (cause := failed.result()) is not None:
             raise cause
-        _say(node.status())
+        _print_json(node.status())
 
 
 def main() -> int:

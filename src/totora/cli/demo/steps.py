@@ -16,7 +16,7 @@ from .cluster import LocalCluster, NodeFailed
 from .verify import Finding
 from .views import Event, Scene, Tone, View
 
-__all__ = ["Acts", "ReadLog", "together"]
+__all__ = ["ReadLog", "Script", "together"]
 
 HANG_S: Final = 300.0
 """The maximum time for all steps. It is reached only if something hangs."""
@@ -25,7 +25,7 @@ ReadLog: TypeAlias = Callable[[Path], list[Entry[str]]]
 """Reads the log from the data directory of a stopped node."""
 
 
-class Acts(ABC):
+class Script(ABC):
     """Runs steps that use node processes. Ends after the last step, after the first error, or when a node ends unexpectedly.
 
     All nodes are stopped at the end.
@@ -43,7 +43,7 @@ class Acts(ABC):
             try:
                 async with asyncio.timeout(HANG_S):
                     background = [*self._background(), self._cluster.guard()]
-                    await together([self._acts()], background=background)
+                    await together([self._steps()], background=background)
             except TimeoutError:
                 self._failed(f"it did not end within {HANG_S:.0f} s")
             except (Failed, NodeFailed, RaftError) as error:
@@ -52,26 +52,26 @@ class Acts(ABC):
                 await self._cluster.stop()
 
     @abstractmethod
-    async def _acts(self) -> None: ...
+    async def _steps(self) -> None: ...
 
     def _background(self) -> Sequence[Coroutine[Any, Any, None]]:
         """Coroutines that run until the last step has ended."""
         return ()
 
-    def _look(self) -> None:  # noqa: B027 - who shows no more than the story has nothing to look at
+    def _refresh(self) -> None:  # noqa: B027 - who shows no more than the story has nothing to look at
         """Read the current state of the nodes before an event is reported."""
 
     def _failed(self, reason: str) -> None:
-        self._tell("failed", reason, "bad", ok=False, why=reason)
+        self._report("failed", reason, "bad", ok=False, why=reason)
         raise Failed(reason) from None
 
-    def _tell(
+    def _report(
         self, name: str, text: str, tone: Tone = "fact", at_s: float | None = None, **fields: Any
     ) -> None:
         moment = self._scene.elapsed_s if at_s is None else at_s - self._scene.began_s
         event = Event(moment, name, text, tone, fields)
-        self._look()
-        self._scene.story.append(event)
+        self._refresh()
+        self._scene.events.append(event)
         self._view.happened(event)
 
     async def _stop_nodes(self) -> None:
@@ -80,10 +80,10 @@ class Acts(ABC):
         if unclean:
             raise self._cluster.processes[unclean[0]].failure()
 
-    def _condemn(self, findings: Sequence[Finding]) -> None:
+    def _report_findings(self, findings: Sequence[Finding]) -> None:
         """Report each finding about the logs. Raises Failed if there are any."""
         for finding in findings:
-            self._tell(
+            self._report(
                 "finding", str(finding), "bad", node=finding.node, index=finding.index, what=finding.what
             )
         if findings:
@@ -91,13 +91,13 @@ class Acts(ABC):
 
 
 async def together(
-    acts: Sequence[Coroutine[Any, Any, None]], background: Sequence[Coroutine[Any, Any, None]] = ()
+    steps: Sequence[Coroutine[Any, Any, None]], background: Sequence[Coroutine[Any, Any, None]] = ()
 ) -> None:
-    """Run all coroutines until those in `acts` are done, and then cancel the others.
+    """Run all coroutines until those in `steps` are done, and then cancel the others.
 
     The first error cancels all of them and is raised unchanged.
     """
-    leading = [asyncio.ensure_future(act) for act in acts]
+    leading = [asyncio.ensure_future(act) for act in steps]
     tasks = [*leading, *(asyncio.ensure_future(each) for each in background)]
     try:
         while not all(task.done() for task in leading):

@@ -17,7 +17,7 @@ from ...types import Entry, NodeId
 from ..support.running import run
 from .cluster import LocalCluster, free_addresses
 from .logs import read_log
-from .steps import Acts, ReadLog, together
+from .steps import ReadLog, Script, together
 from .verify import compare
 from .views import JsonView, PlainView, Scene
 
@@ -70,7 +70,7 @@ class _Lines:
             answered_s = time.monotonic() - PAUSE_S
 
 
-class _Tour(Acts):
+class _Tour(Script):
     """Runs the steps of the tour."""
 
     def __init__(self, folder: Path, as_json: bool, read: ReadLog) -> None:
@@ -81,12 +81,12 @@ class _Tour(Acts):
         super().__init__(scene, view, cluster, read)
         self._lines = _Lines()
 
-    async def _acts(self) -> None:
+    async def _steps(self) -> None:
         await self._cluster.start(1, nodes={1: self._cluster.nodes[1]})
-        self._tell("started", "node 1 runs alone", nodes=1)
+        self._report("started", "node 1 runs alone", nodes=1)
         async with Client(self._cluster.nodes, entry_type=str) as client:
             await together([self._changes(client), self._lines.run(client)])
-        await self._account()
+        await self._summarize()
         await self._read_back()
 
     async def _changes(self, client: Client[str]) -> None:
@@ -115,7 +115,7 @@ class _Tour(Acts):
         seconds = time.monotonic() - began_s
         voters = [member.id for member in membership.members]
         listed = ", ".join(map(str, voters))
-        self._tell(
+        self._report(
             name,
             f"{text}, {seconds * 1e3:.0f} ms; members {listed}; {len(self._lines.acknowledged):,} lines acknowledged",
             "good",
@@ -124,10 +124,10 @@ class _Tour(Acts):
             acknowledged=len(self._lines.acknowledged),
         )
 
-    async def _account(self) -> None:
+    async def _summarize(self) -> None:
         lines = self._lines
         acknowledged = len(lines.acknowledged)
-        self._tell(
+        self._report(
             "acknowledged",
             f"{acknowledged:,} lines acknowledged; the longest time without an answer was {lines.pause_s * 1e3:.0f} ms",
             acknowledged=acknowledged,
@@ -140,9 +140,9 @@ class _Tour(Acts):
         await self._stop_nodes()
         logs = {id: await asyncio.to_thread(self._read, self._cluster.data_dir(id)) for id in left}
         lines = self._lines
-        self._condemn(await asyncio.to_thread(compare, logs, lines.sent, lines.acknowledged))
+        self._report_findings(await asyncio.to_thread(compare, logs, lines.sent, lines.acknowledged))
         entries = len(logs[left[0]])
-        self._tell(
+        self._report(
             "verified",
             f"the {LEFT} logs that are left hold {entries:,} entries each, equal to each other and to what was acknowledged",
             "good",

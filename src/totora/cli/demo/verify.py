@@ -72,39 +72,39 @@ def _against_input(
     node: NodeId, log: Sequence[Entry[str]], lines: Sequence[str], acknowledged: Acknowledged
 ) -> Iterator[Finding]:
     at = {entry.index: entry for entry in log}
-    places: dict[LogIndex, int] = {}
+    line_numbers: dict[LogIndex, int] = {}
     behind, previous = 0, 0
     for number in sorted(acknowledged):
-        told, line = acknowledged[number], lines[number]
-        if told.index in places:
-            what = f"acknowledged for two lines, {places[told.index] + 1} and {number + 1}"
-            yield Finding(node=node, index=told.index, what=what)
-        elif told.index < previous:
+        receipt, line = acknowledged[number], lines[number]
+        if receipt.index in line_numbers:
+            what = f"acknowledged for two lines, {line_numbers[receipt.index] + 1} and {number + 1}"
+            yield Finding(node=node, index=receipt.index, what=what)
+        elif receipt.index < previous:
             what = f"line {number + 1} was acknowledged here, but line {behind + 1} behind it, at {previous}"
-            yield Finding(node=node, index=told.index, what=what)
-        behind, previous = number, told.index
-        places[told.index] = number
-        entry = at.get(told.index)
+            yield Finding(node=node, index=receipt.index, what=what)
+        behind, previous = number, receipt.index
+        line_numbers[receipt.index] = number
+        entry = at.get(receipt.index)
         if entry is None:
             what = f"line {number + 1} was acknowledged and is missing"
-            yield Finding(node=node, index=told.index, what=what, expected=line)
+            yield Finding(node=node, index=receipt.index, what=what, expected=line)
         elif entry.value != line:
             what = f"not line {number + 1}, which was acknowledged"
-            yield Finding(node=node, index=told.index, what=what, expected=line, found=entry.value)
-        elif entry.term != told.term:
-            what = f"line {number + 1} was acknowledged in term {told.term}, but is in term {entry.term}"
-            yield Finding(node=node, index=told.index, what=what)
-    yield from _unaccounted(node, log, lines, places)
+            yield Finding(node=node, index=receipt.index, what=what, expected=line, found=entry.value)
+        elif entry.term != receipt.term:
+            what = f"line {number + 1} was acknowledged in term {receipt.term}, but is in term {entry.term}"
+            yield Finding(node=node, index=receipt.index, what=what)
+    yield from _unaccounted(node, log, lines, line_numbers)
 
 
 def _unaccounted(
-    node: NodeId, log: Sequence[Entry[str]], lines: Sequence[str], places: Mapping[LogIndex, int]
+    node: NodeId, log: Sequence[Entry[str]], lines: Sequence[str], line_numbers: Mapping[LogIndex, int]
 ) -> Iterator[Finding]:
     """Check entries that were not acknowledged: they must be lines with an unknown outcome, in the order of the input."""
     number = -1
-    answered = set(places.values())
+    answered = set(line_numbers.values())
     for entry in log:
-        known = places.get(entry.index)
+        known = line_numbers.get(entry.index)
         if known is not None:
             number = max(number, known)
             continue

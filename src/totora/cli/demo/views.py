@@ -51,7 +51,7 @@ class Scene:
     acknowledged: int = 0
     rate: float = 0.0
     marks: dict[NodeId, Mark] = field(default_factory=dict)
-    story: list[Event] = field(default_factory=list)
+    events: list[Event] = field(default_factory=list)
 
     @property
     def elapsed_s(self) -> float:
@@ -111,13 +111,13 @@ class PlainView:
         if step == self._shown:
             return
         self._shown = step
-        nodes = ", ".join(f"node {id} {self._place(id)}" for id in scene.nodes)
+        nodes = ", ".join(f"node {id} {self._position(id)}" for id in scene.nodes)
         self._write(
             f"{scene.elapsed_s:6.2f} s    {scene.share:4.0%}  {scene.acknowledged:,} acknowledged, "
             f"{scene.rate:,.0f}/s; committed: {nodes}"
         )
 
-    def _place(self, id: NodeId) -> str:
+    def _position(self, id: NodeId) -> str:
         status = self._scene.nodes[id]
         if id in self._scene.marks or status is None:
             return self._scene.state(id)
@@ -138,18 +138,18 @@ class JsonView:
     def __exit__(self, *_: object) -> None:
         pass
 
-    def _say(self, line: dict[str, Any]) -> None:
+    def _print_json(self, line: dict[str, Any]) -> None:
         self._write(to_json(line))
 
     def happened(self, event: Event) -> None:
-        self._say({"event": event.name, "at_s": round(event.at_s, 3), **event.fields})
+        self._print_json({"event": event.name, "at_s": round(event.at_s, 3), **event.fields})
 
     def moved(self) -> None:
         scene = self._scene
         if (now_s := scene.elapsed_s) < self._next_s:
             return
         self._next_s = now_s + 1.0
-        self._say(
+        self._print_json(
             {
                 "event": "progress",
                 "at_s": round(now_s, 3),

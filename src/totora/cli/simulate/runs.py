@@ -25,7 +25,7 @@ from ...trace.records import Record, dump_record
 from ..support.exits import Failed
 from ..support.running import run
 from ..support.text import count, escape, to_json
-from .view import FRAME_S, View, listed_faults, replayed
+from .view import FRAME_S, CampaignView, listed_faults, replayed
 
 __all__ = ["print_faults", "read_case", "replay", "run_campaign", "unknown_kinds"]
 
@@ -67,13 +67,13 @@ def run_campaign(
     """
     with contextlib.ExitStack() as stack:
         try:
-            book = None if ledger is None else stack.enter_context(Ledger(ledger))
+            open_ledger = None if ledger is None else stack.enter_context(Ledger(ledger))
             workers = Workers(jobs)
             campaign = Campaign(
                 plans,
                 seeds,
                 executor=workers,
-                ledger=book,
+                ledger=open_ledger,
                 hours=hours,
                 minutes=minutes,
                 in_flight=2 * jobs,
@@ -81,7 +81,7 @@ def run_campaign(
         except ValueError as error:
             raise Failed(str(error)) from error
         play = _Play(campaign, workers, seeds, hours, folder if shrinks else None, as_json)
-        play.has_ledger = book is not None
+        play.has_ledger = open_ledger is not None
         run(play.run, "at leisure", play.account)
         play.judge()
 
@@ -104,7 +104,7 @@ class _Play:
         self._workers = workers
         self._folder = folder
         runs = None if seeds.stop == ENDLESS else len(seeds) * len(campaign.plans)
-        self._view = View(campaign.summary, runs=runs, hours=hours, as_json=as_json)
+        self._view = CampaignView(campaign.summary, runs=runs, hours=hours, as_json=as_json)
         self._stopped = False
         self._to_shrink: dict[str, Plan] = {}
 
@@ -136,12 +136,12 @@ class _Play:
                     self._shrink(plan, self._folder)
 
     def _shrink(self, plan: Plan, folder: Path) -> None:
-        def elsewhere(plan: Plan, faults: tuple[Fault, ...]) -> Report:
+        def run_in_worker(plan: Plan, faults: tuple[Fault, ...]) -> Report:
             return self._workers.submit(simulate, plan, faults).result()
 
         try:
             case = shrink(
-                plan, play=elsewhere, progress=lambda runs, case: self._view.shrinking(plan, runs, case)
+                plan, play=run_in_worker, progress=lambda runs, case: self._view.shrinking(plan, runs, case)
             )
         except (WorkerDied, CancelledError, RuntimeError, ValueError) as error:
             if not self._stopped:
@@ -234,8 +234,8 @@ def replay(plan: Plan, case: Case | None, *, trace: Path | None, history: Path |
     if case is not None and case.source != source_hash():
         print("note: another version of the source found this run", file=sys.stderr)
     if as_json:
-        told = {"event": "replayed", **msgspec.to_builtins(report), "broken": report.broken}
-        print(to_json(told | ({} if page is None else {"page": str(page)})))
+        payload = {"event": "replayed", **msgspec.to_builtins(report), "broken": report.broken}
+        print(to_json(payload | ({} if page is None else {"page": str(page)})))
     else:
         print("\n".join(replayed(report)))
         if page is not None:

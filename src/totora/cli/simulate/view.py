@@ -21,7 +21,7 @@ from ...sim.simulation import Plan, Report
 from ...trace.text import format_records
 from ..support.text import count, escape, to_json
 
-__all__ = ["Progress", "View", "listed_faults", "replay_words", "replayed"]
+__all__ = ["CampaignView", "ProgressLine", "listed_faults", "replay_words", "replayed"]
 
 SHOWN_MAX: Final = 5
 """The maximum number of violations that are shown with their last events. For others, the events are left out."""
@@ -78,18 +78,21 @@ def _broken(report: Report) -> list[str]:
 
 def listed_faults() -> list[str]:
     """Describe each kind of fault: its name, duration and effect."""
-    rows = {f"{name:{NAME}}  {_lasts(*kind.lasts_ms):{LASTS}}  ": kind.about for name, kind in FAULTS.items()}
+    rows = {
+        f"{name:{NAME}}  {_format_duration(*kind.lasts_ms):{LASTS}}  ": kind.about
+        for name, kind in FAULTS.items()
+    }
     lines: list[str] = []
     for head, about in rows.items():
         lines += textwrap.wrap(about, WIDTH, initial_indent=head, subsequent_indent=" " * len(head))
     return lines
 
 
-def _lasts(shortest_ms: int, longest_ms: int) -> str:
+def _format_duration(shortest_ms: int, longest_ms: int) -> str:
     return f"{shortest_ms / 1e3:g} to {longest_ms / 1e3:g} s" if longest_ms else "a moment"
 
 
-class Progress:
+class ProgressLine:
     """A progress line on stderr, which is overwritten in place. It is shown only on a terminal."""
 
     def __init__(self, *, quiet: bool = False) -> None:
@@ -106,7 +109,7 @@ class Progress:
                 sys.stderr.flush()
                 self._shown = True
 
-    def say(self, lines: Iterable[str]) -> None:
+    def print_lines(self, lines: Iterable[str]) -> None:
         """Print these lines on stdout, in place of the progress line."""
         with self._lock:
             self._clear()
@@ -126,14 +129,14 @@ class Progress:
             self._shown = False
 
 
-class View:
+class CampaignView:
     """Shows the progress and the results of a campaign.
 
     runs: the total number of runs. None: it is not known. hours: the simulated time to reach. None: there is no such limit.
     """
 
     def __init__(self, summary: Summary, *, runs: int | None, hours: float | None, as_json: bool) -> None:
-        self.progress = Progress(quiet=as_json)
+        self.progress = ProgressLine(quiet=as_json)
         self._summary = summary
         self._runs = runs
         self._hours = hours
@@ -223,9 +226,9 @@ class View:
 
     def _event(self, event: str, plan: Plan, lines: list[str], **fields: Any) -> None:
         if self._as_json:
-            told = {"event": event, "seed": plan.seed, "workload": plan.workload, **fields}
-            lines = [to_json(told)]
-        self.progress.say(lines)
+            payload = {"event": event, "seed": plan.seed, "workload": plan.workload, **fields}
+            lines = [to_json(payload)]
+        self.progress.print_lines(lines)
 
     # -- the end
 
@@ -242,11 +245,11 @@ class View:
         print(
             f"{count(summary.played, 'run')} played{resumed}: {summary.simulated_hours:,.2f} h simulated{speed}"
         )
-        _tell("faults", summary.injected, "")
-        _tell("operations", summary.operations, " checked")
+        _print_counts("faults", summary.injected, "")
+        _print_counts("operations", summary.operations, " checked")
         print(f"{'violations':10}  {_violations(summary)}")
         if summary.failed:
-            _tell("not played", {_named(plan): None for plan, _ in summary.failed}, "")
+            _print_counts("not played", {_named(plan): None for plan, _ in summary.failed}, "")
 
     def _as_object(self, seconds: float) -> dict[str, Any]:
         summary = self._summary
@@ -268,10 +271,10 @@ class View:
 
 
 def _as_object(plan: Plan, outcome: Played | Failed) -> dict[str, Any]:
-    told: dict[str, Any] = {"seed": plan.seed, "workload": plan.workload}
+    payload: dict[str, Any] = {"seed": plan.seed, "workload": plan.workload}
     if isinstance(outcome, Failed):
-        return told | {"why": outcome.why}
-    return told | {"broken": outcome.broken, "violation": outcome.violation, "at_s": outcome.at_s}
+        return payload | {"why": outcome.why}
+    return payload | {"broken": outcome.broken, "violation": outcome.violation, "at_s": outcome.at_s}
 
 
 def _violations(summary: Summary) -> str:
@@ -280,20 +283,20 @@ def _violations(summary: Summary) -> str:
     seeds: dict[str, list[int]] = {}
     for plan, outcome in summary.violations:
         seeds.setdefault(outcome.broken or "", []).append(plan.seed)
-    spelled = [
+    formatted = [
         f"{escape(broken)} ({count(len(them), 'run')}, seed {', '.join(map(str, sorted(set(them))[:3]))}"
         f"{' ...' if len(set(them)) > 3 else ''})"
         for broken, them in seeds.items()
     ]
-    return f"{len(summary.violations):,}: {'; '.join(spelled)}"
+    return f"{len(summary.violations):,}: {'; '.join(formatted)}"
 
 
-def _tell(title: str, counts: Mapping[str, int | None], what: str) -> None:
+def _print_counts(title: str, counts: Mapping[str, int | None], what: str) -> None:
     """Print a total and its parts, with the largest part first."""
     total = sum(value if value is not None else 1 for value in counts.values())
     parts = sorted(counts.items(), key=lambda part: (-(part[1] or 0), part[0]))
-    spelled = ", ".join(name if value is None else f"{name} {value:,}" for name, value in parts)
-    text = f"{total:,}{what}" + (f": {spelled}" if spelled else "")
+    formatted = ", ".join(name if value is None else f"{name} {value:,}" for name, value in parts)
+    text = f"{total:,}{what}" + (f": {formatted}" if formatted else "")
     for line in textwrap.wrap(
         text, WIDTH, initial_indent=f"{title:10}  ", subsequent_indent=" " * 12, break_on_hyphens=False
     ):

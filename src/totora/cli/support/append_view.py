@@ -87,24 +87,24 @@ class Typed(_Live):
 
     def __init__(self) -> None:
         super().__init__()
-        self._said: str | None = None
+        self._shown_reason: str | None = None
 
     def __enter__(self) -> Typed:
-        self._say("each line becomes an entry; Ctrl-D ends")
+        self._print("each line becomes an entry; Ctrl-D ends")
         return self
 
     def acknowledged(self, entries: Sequence[Entry[str]]) -> None:
         super().acknowledged(entries)
-        self._said = None
+        self._shown_reason = None
         for entry in entries:
-            self._say(f"  index {entry.index:,}")
+            self._print(f"  index {entry.index:,}")
 
     def frame(self, why: str | None, waited_s: float) -> None:
-        if why is not None and why != self._said:
-            self._said = why
-            self._say(f"  waiting: {escape(why)}")
+        if why is not None and why != self._shown_reason:
+            self._shown_reason = why
+            self._print(f"  waiting: {escape(why)}")
 
-    def _say(self, what: str) -> None:
+    def _print(self, what: str) -> None:
         print(what, file=sys.stderr)
 
 
@@ -141,9 +141,9 @@ class Bar(_Live):
         (since_s, before), (now_s, after) = self._past[0], self._past[-1]
         rate = (after - before) / (now_s - since_s) if now_s > since_s else 0.0
         waiting = None if why is None else f"waiting for {waited_s:.0f} s: {escape(why)}"
-        self._live.update(self._picture(rate, waiting), refresh=True)
+        self._live.update(self._render(rate, waiting), refresh=True)
 
-    def _picture(self, rate: float, waiting: str | None) -> RenderableType:
+    def _render(self, rate: float, waiting: str | None) -> RenderableType:
         from rich.console import Group
         from rich.progress_bar import ProgressBar
         from rich.table import Table

@@ -16,7 +16,7 @@ from ...config import is_loopback
 from ...types import Address, format_address
 from .options import Security, parse_address
 
-__all__ = ["Listener", "listener_options"]
+__all__ = ["ListenerOptions", "listener_options"]
 
 Command: TypeAlias = Callable[..., None]
 
@@ -28,7 +28,7 @@ _FILES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Listener:
+class ListenerOptions:
     """An additional port.
 
     name: its option, without dashes.
@@ -56,7 +56,7 @@ class Listener:
 
 
 def listener_options(name: str, purpose: str, *, encrypts_loopback: bool) -> Callable[[Command], Command]:
-    """Add --NAME, --NAME-cert, --NAME-key, --NAME-ca and --NAME-plaintext. The command gets a `Listener` or None as `name`.
+    """Add --NAME, --NAME-cert, --NAME-key, --NAME-ca and --NAME-plaintext. The command gets `ListenerOptions` or None as `name`.
 
     encrypts_loopback: whether the certificate of the node is also used on a loopback address.
     """
@@ -86,7 +86,7 @@ def listener_options(name: str, purpose: str, *, encrypts_loopback: bool) -> Cal
     return decorate
 
 
-def _take_listener(name: str, options: dict[str, Any], encrypts_loopback: bool) -> Listener | None:
+def _take_listener(name: str, options: dict[str, Any], encrypts_loopback: bool) -> ListenerOptions | None:
     """Remove the options of a port from `options`, and combine them. Raises UsageError."""
     address, is_plaintext = options.pop(name), options.pop(f"{name}_plaintext")
     certificate, key, authority = files = [options.pop(f"{name}_{part}") for part in _FILES]
@@ -95,7 +95,7 @@ def _take_listener(name: str, options: dict[str, Any], encrypts_loopback: bool) 
             raise click.UsageError(f"the options for the encryption of --{name} need --{name} HOST:PORT")
         return None
     if not any(files):
-        return Listener(
+        return ListenerOptions(
             name, address, None, is_plaintext or (is_loopback(address[0]) and not encrypts_loopback)
         )
     if is_plaintext:
@@ -104,4 +104,4 @@ def _take_listener(name: str, options: dict[str, Any], encrypts_loopback: bool) 
         raise click.UsageError(
             f"--{name} needs both --{name}-cert and --{name}-key to use its own certificates"
         )
-    return Listener(name, address, (certificate, key, authority), is_plaintext=False)
+    return ListenerOptions(name, address, (certificate, key, authority), is_plaintext=False)

@@ -16,11 +16,11 @@ from ...errors import NotLeader, OutcomeUnknown, RaftError, Unavailable
 from .cluster_options import ClusterOptions
 from .exits import Failed, Interrupted, leave
 
-__all__ = ["Manner", "ask", "new_client", "run", "why_failed"]
+__all__ = ["StopMode", "ask", "new_client", "run", "why_failed"]
 
 T = TypeVar("T")
 
-Manner: TypeAlias = Literal["at once", "in order", "at leisure"]
+StopMode: TypeAlias = Literal["at once", "in order", "at leisure"]
 """How a signal ends a command.
 
 at once: the process ends immediately, because the command has nothing to clean up.
@@ -34,14 +34,14 @@ _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 class _Signals:
     """Handles SIGINT and SIGTERM while a command runs. Handlers of the event loop would run only when the loop is free."""
 
-    def __init__(self, manner: Manner) -> None:
+    def __init__(self, stop_mode: StopMode) -> None:
         self.heard: int | None = None
-        self._manner = manner
+        self._stop_mode = stop_mode
         self._task: asyncio.Task[Any] | None = None
         self._before: dict[int, Any] = {}
 
     def __enter__(self) -> _Signals:
-        self._before = {number: signal.signal(number, self._hear) for number in _SIGNALS}
+        self._before = {number: signal.signal(number, self._on_signal) for number in _SIGNALS}
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -49,17 +49,17 @@ class _Signals:
             # After a signal the command only reports it and ends. A second one must not interrupt that.
             signal.signal(number, handler if self.heard is None else signal.SIG_IGN)
 
-    def _hear(self, number: int, frame: FrameType | None) -> None:
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
         task = self._task
-        if task is None or self._manner == "at once":
+        if task is None or self._stop_mode == "at once":
             leave(number)
-        if task.done() or (self.heard is not None and self._manner == "at leisure"):
+        if task.done() or (self.heard is not None and self._stop_mode == "at leisure"):
             return
         self.heard = self.heard or number
         # This also wakes a loop that waits for a socket.
         task.get_loop().call_soon_threadsafe(task.cancel)
 
-    async def attend(self, what: Coroutine[Any, Any, T]) -> T:
+    async def run(self, what: Coroutine[Any, Any, T]) -> T:
         """Run `what`. From here on a signal has a task to cancel."""
         self._task = asyncio.current_task()
         return await what
@@ -67,7 +67,7 @@ class _Signals:
 
 def run(
     what: Callable[[], Coroutine[Any, Any, T]],
-    manner: Manner,
+    stop_mode: StopMode,
     account: Callable[[], str] = lambda: "",
     *,
     use_uvloop: bool = True,
@@ -77,11 +77,11 @@ def run(
     account: returns what the command had done by then, for the message.
     """
     with (
-        _Signals(manner) as signals,
+        _Signals(stop_mode) as signals,
         asyncio.Runner(loop_factory=lambda: new_event_loop(use_uvloop=use_uvloop)) as runner,
     ):
         try:
-            return runner.run(signals.attend(what()))
+            return runner.run(signals.run(what()))
         except asyncio.CancelledError:
             if signals.heard is None:
                 raise

@@ -18,7 +18,7 @@ import sys
 import threading
 import time
 
-LOOK_EVERY_S = 0.02
+POLL_INTERVAL_S = 0.02
 PR_SET_CHILD_SUBREAPER = 36
 
 IGNORED_BY_PYTHON = (signal.SIGPIPE, signal.SIGXFSZ)
@@ -74,7 +74,7 @@ def stop_all(adopts: bool, first: int, grace_s: float) -> None:
             except ProcessLookupError:
                 if not adopts:
                     return
-        time.sleep(LOOK_EVERY_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def main() -> None:

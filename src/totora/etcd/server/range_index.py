@@ -65,7 +65,7 @@ class RangeIndex(Generic[T]):
             self._uses[edge] -= 1
             if not self._uses[edge]:
                 del self._uses[edge]
-                self._unite(edge)
+                self._merge_sections(edge)
 
     def at(self, key: bytes) -> Iterator[T]:
         """The items whose ranges contain a key."""
@@ -87,7 +87,7 @@ class RangeIndex(Generic[T]):
             self._sections.insert(index, section)
             self._entries += len(section)
 
-    def _unite(self, edge: bytes) -> None:
+    def _merge_sections(self, edge: bytes) -> None:
         """Join the sections before and after a key. They have the same items, because no range begins or ends there."""
         index = bisect_left(self._begins, edge)
         if index:

@@ -7,7 +7,7 @@ from typing import Protocol
 import msgspec
 
 from ...machines import Buckets
-from ...machines.own import Own
+from ...machines.own import Metadata
 from .rights import Access, Rights
 from .versions import Version
 
@@ -29,7 +29,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc
 class StoreState(Protocol):
     """See `Store`."""
 
-    __totora__: Own
+    __totora__: Metadata
     latest: int
     oldest: int
     live: Buckets[Version]

@@ -161,9 +161,9 @@ def _value(field: Field, value: Any, depth: int) -> Any:
 T = TypeVar("T")
 
 
-def _of_type(label: str, value: Any, kind: type[T], spelled: str) -> T:
+def _of_type(label: str, value: Any, kind: type[T], type_name: str) -> T:
     if type(value) is not kind:
-        raise InvalidMessage(f"{label} must be {spelled}")
+        raise InvalidMessage(f"{label} must be {type_name}")
     return value
 
 

@@ -94,7 +94,7 @@ class Queue(LeaseHolder):
         self.jobs[job.id] = job
         self._ids.add(job.id)
         self._ready.append(job.id, None)
-        self._deal()
+        self._assign_jobs()
 
     def pop(self, id: int) -> Job:
         """Remove and return a job that neither waits nor is taken."""
@@ -111,7 +111,7 @@ class Queue(LeaseHolder):
             return 0, None
         lease = self.leases.grant(ttl_ns)
         self._workers.append(lease, None)
-        self._deal()
+        self._assign_jobs()
         return lease, self._job_of(lease)
 
     @command
@@ -139,9 +139,9 @@ class Queue(LeaseHolder):
             return
         if job is not None:
             self._returned.append(job, None)
-            self._deal()
+            self._assign_jobs()
 
-    def _deal(self) -> None:
+    def _assign_jobs(self) -> None:
         """Give jobs to waiting workers, in the order in which the workers arrived."""
         while self.workers and (jobs := self._returned or self._ready):
             (job, _), (lease, _) = jobs.popleft(), self._workers.popleft()

@@ -21,17 +21,17 @@ from .pieces import LARGE_BYTES, join, split
 from .values import (
     custom_types,
     empty,
+    format_type,
     in_order,
     is_limited,
     refused,
     resolved,
-    spelled,
     too_deep,
     unresolved,
     unsupported,
 )
 
-__all__ = ["NOTHING_CHANGED", "PART", "Attribute", "Changes", "State", "state_of"]
+__all__ = ["NOTHING_CHANGED", "PART", "Attribute", "AttributeChanges", "StateAttributes", "state_of"]
 
 _NOTHING: Final = object()
 _NOT_SAVED: Final = "which a snapshot cannot contain"
@@ -46,7 +46,7 @@ class Attribute:
     hint: the type of the value in each of its parts.
     schema: the schema of `hint`.
     stored: its name in snapshots, which does not change when the attribute is renamed.
-    trouble: the reason why a snapshot may not restore later values correctly; None: none is known.
+    problem: the reason why a snapshot may not restore later values correctly; None: none is known.
     """
 
     __slots__ = (
@@ -60,14 +60,14 @@ class Attribute:
         "label",
         "layout",
         "name",
+        "problem",
         "schema",
         "stored",
-        "trouble",
     )
 
     def __init__(self, kind: type, name: str, hint: Any, stored: str) -> None:
         self.name, self.stored, self.label = name, stored, f"{kind.__name__}.{name}"
-        self._type = spelled(hint)
+        self._type = format_type(hint)
         default = getattr(kind, name, _NOTHING)
         if isinstance(default, dataclasses.Field):
             raise ConfigurationError(
@@ -98,7 +98,7 @@ class Attribute:
         self._decode: Callable[[Any], Any] = (
             (lambda data: decode(from_stored(bytes(data)))) if from_stored.is_needed else decode
         )
-        self.trouble = self._trouble(hint, restored)
+        self.problem = self._problem(hint, restored)
         self._kinds = {variant.kind for variant in self.layout.within()}
         self._in_pieces = not is_limited(hint) and all(
             variant.is_collection for variant in self.layout.values() if variant.branches
@@ -113,7 +113,7 @@ class Attribute:
             return f"{self.label} has no initial value: assign one in the class"
         return f"{self.label} cannot be kept in a snapshot: {error}"
 
-    def _trouble(self, hint: Any, restored: Any) -> str | None:
+    def _problem(self, hint: Any, restored: Any) -> str | None:
         if wrong := unsupported(hint):
             return f"{self.label} {refused(wrong, _NOT_SAVED)}"
         first, later = type(self._default), type(restored)
@@ -228,7 +228,7 @@ class Attribute:
         return decoded
 
 
-class Changes(msgspec.Struct, frozen=True):
+class AttributeChanges(msgspec.Struct, frozen=True):
     """The renamed and removed attributes of a class.
 
     renamed: the first name of each renamed attribute, by its current name.
@@ -238,14 +238,14 @@ class Changes(msgspec.Struct, frozen=True):
     renamed: Mapping[str, str]
     removed: Mapping[str, int]
 
-    def then(self, later: Changes) -> Changes:
-        return Changes({**self.renamed, **later.renamed}, {**self.removed, **later.removed})
+    def then(self, later: AttributeChanges) -> AttributeChanges:
+        return AttributeChanges({**self.renamed, **later.renamed}, {**self.removed, **later.removed})
 
 
-NOTHING_CHANGED: Final = Changes({}, {})
+NOTHING_CHANGED: Final = AttributeChanges({}, {})
 
 
-class State:
+class StateAttributes:
     """The attributes of the state of a class.
 
     attributes: by their current names.
@@ -253,21 +253,21 @@ class State:
     removed: the removed attributes, which snapshots may still contain.
     """
 
-    def __init__(self, kind: type, changes: Changes) -> None:
+    def __init__(self, kind: type, changes: AttributeChanges) -> None:
         hints = {
             name: filled_in(hint, arguments(kind, _owner_of(kind, name)))
             for name, hint in resolved(kind, kind.__name__).items()
             if not _is_constant(hint)
         }
         self.removed: Final = changes.removed
-        _require_sound(kind.__name__, set(hints), changes)
+        _check_changes(kind.__name__, set(hints), changes)
         self.attributes: Final = {
             name: Attribute(kind, name, hint, changes.renamed.get(name, name)) for name, hint in hints.items()
         }
         self.stored: Final = self.attributes | {each.stored: each for each in self.attributes.values()}
 
 
-def _require_sound(kind: str, names: set[str], changes: Changes) -> None:
+def _check_changes(kind: str, names: set[str], changes: AttributeChanges) -> None:
     if unknown := changes.renamed.keys() - names:
         raise ConfigurationError(
             f"{kind} has no attribute {min(unknown)!r}: write renamed={{'new name': 'first name'}}"
@@ -280,13 +280,13 @@ def _require_sound(kind: str, names: set[str], changes: Changes) -> None:
             )
 
 
-_STATES: Final[dict[type, State]] = {}
+_STATES: Final[dict[type, StateAttributes]] = {}
 
 
-def state_of(kind: type) -> State:
+def state_of(kind: type) -> StateAttributes:
     """The state of a class: all annotated attributes of the class and its bases, except constants. Raises ConfigurationError."""
     if kind not in _STATES:
-        _STATES[kind] = State(kind, getattr(kind, "__totora_changes__", NOTHING_CHANGED))
+        _STATES[kind] = StateAttributes(kind, getattr(kind, "__totora_changes__", NOTHING_CHANGED))
     return _STATES[kind]
 
 

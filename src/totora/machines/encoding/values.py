@@ -18,13 +18,13 @@ from ...wire.types.type_info import fields_of, types_in
 __all__ = [
     "custom_types",
     "empty",
+    "format_type",
     "in_order",
     "is_limited",
     "may_change",
     "refused",
     "resolved",
     "shortened",
-    "spelled",
     "too_deep",
     "unresolved",
     "unsupported",
@@ -36,10 +36,10 @@ SHOWN_MAX: Final = 6
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
-def resolved(thing: Any, name: str) -> dict[str, Any]:
+def resolved(owner: Any, name: str) -> dict[str, Any]:
     """The annotations of a class or function as types. Raises ConfigurationError if a name in them is unknown."""
     try:
-        return get_type_hints(thing, include_extras=True)
+        return get_type_hints(owner, include_extras=True)
     except NameError as error:
         raise unresolved(name, error) from error
 
@@ -83,7 +83,7 @@ def custom_types(hint: Any) -> list[type]:
 
 def refused(kinds: Collection[type], why: str) -> str:
     """Describe that something may contain values of these types, why that is a problem, and what to use in their place."""
-    names = ", ".join(sorted(map(spelled, kinds)))
+    names = ", ".join(sorted(map(format_type, kinds)))
     classes = [get_origin(kind) or kind for kind in kinds]
     if all(_is_kind_of(each, Mapping) for each in classes):
         instead = "a dict"
@@ -112,7 +112,7 @@ def is_limited(hint: Any) -> bool:
     )
 
 
-def spelled(hint: Any) -> str:
+def format_type(hint: Any) -> str:
     """The name of a type as in source code."""
     return (
         hint.__name__ if isinstance(hint, type) and not get_args(hint) else str(hint).replace("typing.", "")

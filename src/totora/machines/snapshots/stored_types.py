@@ -11,7 +11,7 @@ import msgspec
 from ...core.version_numbers import program_of
 from ...errors import ConfigurationError
 from ...wire.types.catalog import Catalog, ObjectTypes
-from ...wire.types.compatibility import Comparison, Difference, Use
+from ...wire.types.compatibility import Difference, SchemaComparison, Use
 from ...wire.types.defaults import are_equal
 from ...wire.types.schema import Compound, Record, Schema
 from ...wire.types.translation import Rewriter, ToStored, is_default
@@ -96,7 +96,7 @@ def _is_discarded(
 
 
 def _accepts(now: Schema, former: Schema) -> bool:
-    return Comparison(former, now, Use.STATE).conflict is None
+    return SchemaComparison(former, now, Use.STATE).conflict is None
 
 
 def _compatible_catalog(text: str, own: Catalog) -> tuple[Catalog, int]:
@@ -135,7 +135,7 @@ class _Adapter(Rewriter):
 
     def __init__(self, former: Schema, attribute: Attribute, next_version: int) -> None:
         self._label, self._next_version = attribute.label, next_version
-        self._comparison = Comparison(former, attribute.schema, Use.STATE, next_version)
+        self._comparison = SchemaComparison(former, attribute.schema, Use.STATE, next_version)
         self._rounding = self._comparison.rounded.get(None)
         """The change to float in the field that is being read."""
         to_stored = ToStored(former).rewrite

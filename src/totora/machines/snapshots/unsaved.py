@@ -31,12 +31,12 @@ from ..encoding.state import state_of
 from ..replicated import Call, Method, Replicated, methods_of
 from ..running import running_here
 
-__all__ = ["Watched", "look", "overwritten_by_prepare", "require_saved"]
+__all__ = ["Watched", "observe", "overwritten_by_prepare", "require_saved"]
 
 CALLS: Final = 16
 """The number of calls of each command that are checked."""
 
-LOOK_MAX: Final = 1_000
+OBSERVED_MAX: Final = 1_000
 """The maximum number of values that are compared before and after a call."""
 
 _LIBRARIES: Final = sys.stdlib_module_names | {"totora"}
@@ -200,7 +200,7 @@ class Watched:
                 table[key] = run
             if self._first is None:
                 self._first = self._checksums()
-            before = self._look()
+            before = self._observe()
             try:
                 return run(*values)
             finally:
@@ -210,20 +210,20 @@ class Watched:
         watched.__qualname__ = run.__qualname__
         table[key] = watched
 
-    def _look(self) -> dict[str, list[object]]:
+    def _observe(self) -> dict[str, list[object]]:
         """The content of all attributes that no snapshot contains. Other replicated objects are left out, because they are
         checked separately.
         """
         known, derived = self._known, self._replica.__totora__.derived
         return {
-            name: look(value, self._package)
+            name: observe(value, self._package)
             for name, value in vars(self._replica).items()
             if name not in known and name not in derived and not isinstance(value, Call | Replicated)
         }
 
     def _compare(self, before: Mapping[str, list[object]]) -> None:
         unsaved = self._replica.__totora__.unsaved
-        for name, seen in self._look().items():
+        for name, seen in self._observe().items():
             if name in unsaved or seen == before.get(name) or self._is_cached(name):
                 continue
             unsaved[name] = None
@@ -235,24 +235,24 @@ class Watched:
         return isinstance(getattr_static(self._kind, name, None), cached_property)
 
 
-def look(value: Any, package: str) -> list[object]:
+def observe(value: Any, package: str) -> list[object]:
     """The data in a value, in a form that is equal before and after a call that does not change the value.
 
     package: only objects of this package are examined. Others, such as loggers and clients, may change at any time.
     """
     seen: list[object] = []
     waiting = [value]
-    while waiting and len(seen) < LOOK_MAX:
+    while waiting and len(seen) < OBSERVED_MAX:
         value = waiting.pop()
         match value:
             case None | bool() | int() | float() | str() | bytes() | enum.Enum():
                 seen += type(value), value
             case Mapping():
                 seen += type(value), len(value)
-                waiting += chain.from_iterable(islice(value.items(), LOOK_MAX))
+                waiting += chain.from_iterable(islice(value.items(), OBSERVED_MAX))
             case Sequence() | Set():
                 seen += type(value), len(value)
-                waiting += islice(value, LOOK_MAX)
+                waiting += islice(value, OBSERVED_MAX)
             case msgspec.Struct():
                 seen.append(type(value))
                 waiting += msgspec.structs.astuple(value)

@@ -12,7 +12,7 @@ from ...core.summary import LogSummary
 from ...storage import segment, snapshot_format
 from ...storage.identity import IDENTITY, read_identity
 from ...storage.record import Record, RecordType
-from ...storage.recovery import sound_records
+from ...storage.recovery import valid_records
 from ...storage.segment import FIRST_RECORD, Footer, SegmentHeader
 from ...storage.snapshots import index_of
 from ...trace.spec.rules import require
@@ -103,7 +103,7 @@ class StoredState:
     def check_clean_stop(self, raft: Raft) -> None:
         """Check the end of the log after a node with a sound disk has stopped normally."""
         name = max(filter(segment.number_of, self._disk.names))
-        records, _ = sound_records(bytes(self._disk.names[name].durable[FIRST_RECORD:]), self._header(name))
+        records, _ = valid_records(bytes(self._disk.names[name].durable[FIRST_RECORD:]), self._header(name))
         if not records:
             return
         last = records[-1][0]

@@ -64,7 +64,7 @@ def _recover(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
         return None
     disk = host._undamaged_copy()
     try:
-        rescue.look(disk, rng)
+        rescue.inspect(disk, rng)
     except ConfigurationError:
         return None  # According to its disk, the node is not a member.
     found = rescue.rescue(disk, rng, injector.world.settings.segment_bytes, pick(rng, CLOCKS_NS))

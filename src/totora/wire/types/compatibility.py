@@ -13,7 +13,7 @@ from .defaults import COMPUTED, are_equal, format_default
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
 from .translation import ToStored
 
-__all__ = ["Comparison", "Difference", "Use", "difference"]
+__all__ = ["Difference", "SchemaComparison", "Use", "difference"]
 
 
 class Use(enum.Enum):
@@ -48,10 +48,10 @@ class Difference(Exception):
 
 def difference(former: Schema, now: Schema) -> Difference | None:
     """The first difference between two types of entries; None: their values have the same encoding and meaning."""
-    return Comparison(former, now, Use.ENTRIES).conflict
+    return SchemaComparison(former, now, Use.ENTRIES).conflict
 
 
-class Comparison:
+class SchemaComparison:
     """The comparison of two schemas.
 
     next_version: the version to suggest in declarations.

@@ -24,9 +24,9 @@ from .upgrade import Upgrade, command_remedy
 from .value_forms import Form, Forms, encode_forms
 
 __all__ = [
+    "CommandDigests",
     "EntryTypes",
     "NodeTypes",
-    "Summary",
     "commands_of",
     "json_schema_digest",
     "plain_types",
@@ -48,7 +48,7 @@ DECLARATION_CHARS_MAX: Final = 120
 """The maximum length of a command in a refusal, which must fit into a frame of the handshake in any script."""
 
 
-class Summary(msgspec.Struct, frozen=True, array_like=True):
+class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     """The digests of the commands that a handshake contains.
 
     first: the digest of the commands of version 1, which all members have. short: a short digest of each of these commands.
@@ -65,7 +65,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True):
     values: Forms = b""
     recent: Annotated[bytes, msgspec.Meta(max_length=RECENT_MAX * RECENT_BYTES)] = b""
 
-    def follows(self, other: Summary, *, same_version: bool) -> bool:
+    def follows(self, other: CommandDigests, *, same_version: bool) -> bool:
         """Whether the latest commands of the other program are those of a version of this one."""
         starts = range(0, 1 if same_version else len(self.recent), RECENT_BYTES)
         return bool(other.recent) and any(
@@ -105,7 +105,7 @@ class EntryTypes:
         }
 
     @cached_property
-    def summary(self) -> Summary | None:
+    def summary(self) -> CommandDigests | None:
         """The digests for the handshake; None: the types are not known, for example in a client that only reads the status."""
         if not self.commands:
             return None
@@ -115,7 +115,9 @@ class EntryTypes:
         ]
         named = first if len(first) <= COMMANDS_NAMED_MAX else []
         short = b"".join(digest[:SHORT_BYTES] for digest in named)
-        return Summary(_joined(first), _joined(latest), short, encode_forms(self.values), self._recent())
+        return CommandDigests(
+            _joined(first), _joined(latest), short, encode_forms(self.values), self._recent()
+        )
 
     def _recent(self) -> bytes:
         if program_of(self.version) <= 1:
@@ -171,7 +173,7 @@ class EntryTypes:
     def remedy(self) -> str:
         return command_remedy(self.version)
 
-    def differs_from(self, other: Summary, *, same_version: bool) -> str | None:
+    def differs_from(self, other: CommandDigests, *, same_version: bool) -> str | None:
         """Describe how the commands of another program differ from these, as the end of a sentence about this node; None: they do
         not differ.
 
@@ -187,7 +189,8 @@ class EntryTypes:
         if not own.short or not other.short:
             return ""
         known = {
-            other.short[place : place + SHORT_BYTES] for place in range(0, len(other.short), SHORT_BYTES)
+            other.short[position : position + SHORT_BYTES]
+            for position in range(0, len(other.short), SHORT_BYTES)
         }
         commands = self._of_version(1)
         for name, command in commands.items():
@@ -218,13 +221,13 @@ class EntryTypes:
         if record is None or not record.in_order:
             return None
         text, _, path = problem.partition(" - at `$")
-        if (place := _PLACE.match(path)) is not None and (number := int(place[1])) > 0:
+        if (position := _POSITION.match(path)) is not None and (number := int(position[1])) > 0:
             # The tag is at position 0.
-            text = f"`{record.fields[number - 1].name}{place[2]}`: {text}"
+            text = f"`{record.fields[number - 1].name}{position[2]}`: {text}"
         return f"{tag}: {text}"
 
 
-_PLACE: Final = re.compile(r"\[(\d+)\](.*)`$")
+_POSITION: Final = re.compile(r"\[(\d+)\](.*)`$")
 
 
 class NodeTypes(msgspec.Struct, frozen=True):

@@ -16,13 +16,13 @@ from msgspec import structs
 
 from .type_info import class_of, fields_of, walk
 
-__all__ = ["VARIABLE", "Look", "Losses", "losses_of"]
+__all__ = ["VARIABLE", "LossCheck", "Losses", "losses_of"]
 
 VARIABLE: Final = "type variable"
 """The key in `msgspec.Meta.extra` for the name of a type variable that was replaced by `Any`."""
 
 
-class Look:
+class LossCheck:
     """Checks values of one type for data that would be lost.
 
     records: the classes with fields in the type. variables: the names of the type variables in the type.
@@ -32,36 +32,36 @@ class Look:
         self._records = frozenset(records)
         self._variable = next(iter(variables), None)
 
-    def __call__(self, value: Any, place: str = "") -> None:
+    def __call__(self, value: Any, path: str = "") -> None:
         """Check a value. Raises ValueError, with the place in the value and the remedy."""
         if type(value) in _PLAIN:
             return
         if isinstance(value, dict):
             for key, inner in value.items():
-                self(inner, f"{place}[{key!r}]")
+                self(inner, f"{path}[{key!r}]")
         elif isinstance(value, list | tuple | set | frozenset):
             for index, inner in enumerate(value):
-                self(inner, f"{place}[{index}]")
+                self(inner, f"{path}[{index}]")
         elif names := fields_of(type(value)):
-            self._check_class(type(value), place)
+            self._check_class(type(value), path)
             for name in names:
-                self(getattr(value, name, None), f"{place}.{name}" if place else name)
+                self(getattr(value, name, None), f"{path}.{name}" if path else name)
         elif getattr(value, "tzinfo", None) is not None:
-            _check_zone(value, place)
+            _check_zone(value, path)
 
-    def _check_class(self, kind: type, place: str) -> None:
+    def _check_class(self, kind: type, path: str) -> None:
         known = next((base for base in kind.__mro__ if base in self._records), None)
         if known is None:
             if self._variable is not None:
                 raise ValueError(
-                    f"{_quoted(place)}is of class {kind.__name__}, and would arrive as a dictionary: derive a class that "
+                    f"{_quoted(path)}is of class {kind.__name__}, and would arrive as a dictionary: derive a class that "
                     f"says what {self._variable} is"
                 )
             return
         lost = [name for name in fields_of(kind) if name not in fields_of(known)]
         if lost:
             raise ValueError(
-                f"{_quoted(place)}is of class {kind.__name__}, and would arrive as {known.__name__}, without {lost[0]!r}: "
+                f"{_quoted(path)}is of class {kind.__name__}, and would arrive as {known.__name__}, without {lost[0]!r}: "
                 f"name {kind.__name__} in the annotation"
             )
 
@@ -69,11 +69,11 @@ class Look:
 _PLAIN: Final = frozenset((int, str, bytes, float, bool, type(None)))
 
 
-def _quoted(place: str) -> str:
-    return f"`{place}` " if place else "it "
+def _quoted(path: str) -> str:
+    return f"`{path}` " if path else "it "
 
 
-def _check_zone(value: Any, place: str) -> None:
+def _check_zone(value: Any, path: str) -> None:
     """Check the time zone of a datetime or a time. A zone counts as UTC only if its offset is always 0, unlike London's."""
     try:
         offset = value.tzinfo.utcoffset(None)
@@ -82,12 +82,12 @@ def _check_zone(value: Any, place: str) -> None:
     if hasattr(value, "astimezone"):
         if offset is None or offset:
             raise ValueError(
-                f"{_quoted(place)}is in time zone {value.tzinfo}, and would arrive in UTC: pass it with "
+                f"{_quoted(path)}is in time zone {value.tzinfo}, and would arrive in UTC: pass it with "
                 ".astimezone(datetime.UTC)"
             )
     elif offset is None:  # A fixed offset is not lost.
         raise ValueError(
-            f"{_quoted(place)}is in time zone {value.tzinfo}, and would arrive without it: pass a time without a zone"
+            f"{_quoted(path)}is in time zone {value.tzinfo}, and would arrive without it: pass a time without a zone"
         )
 
 
@@ -96,14 +96,14 @@ class Losses(msgspec.Struct, frozen=True):
 
     exact: the type for a trial decoding. It is the entry type, but its structs forbid unknown fields. This finds instances of
         subclasses without a check of each value.
-    looks: the checks for entries of these classes. rest: the check for all other entries; None: they cannot lose data.
+    checks: the checks for entries of these classes. rest: the check for all other entries; None: they cannot lose data.
     whole: the check that explains why an entry was rejected.
     """
 
     exact: Any
-    looks: dict[type, Look]
-    rest: Look | None
-    whole: Look
+    checks: dict[type, LossCheck]
+    rest: LossCheck | None
+    whole: LossCheck
 
 
 def losses_of(entry_type: Any, *, are_calls: bool = False) -> Losses:
@@ -113,7 +113,7 @@ def losses_of(entry_type: Any, *, are_calls: bool = False) -> Losses:
     """
     members = get_args(entry_type) if get_origin(entry_type) in (Union, UnionType) else (entry_type,)
     exact: list[Any] = []
-    looks: dict[type, Look] = {}
+    checks: dict[type, LossCheck] = {}
     rest: list[mi.Type] = []
     whole: list[mi.Type] = []
     for member, info in zip(members, mi.multi_type_info(members), strict=True):
@@ -121,12 +121,12 @@ def losses_of(entry_type: Any, *, are_calls: bool = False) -> Losses:
         whole += found
         if isinstance(info, mi.StructType) and not hasattr(info.cls, "__post_init__"):
             exact.append(member if are_calls else _exact(member, info))
-            if look := _look_for(found[1:], found):
-                looks[class_of(info)] = look
+            if check := _check_if_lossy(found[1:], found):
+                checks[class_of(info)] = check
         else:
             exact.append(member)
             rest += found
-    return Losses(Union[tuple(exact)], looks, _look_for(rest, rest), _look(whole))  # noqa: UP007
+    return Losses(Union[tuple(exact)], checks, _check_if_lossy(rest, rest), _check_of(whole))  # noqa: UP007
 
 
 _RECORDS: Final = (mi.StructType, mi.DataclassType)
@@ -150,18 +150,18 @@ def _exact(member: Any, info: mi.StructType) -> type[msgspec.Struct]:
     )
 
 
-def _look_for(reasons: Sequence[mi.Type], found: Sequence[mi.Type]) -> Look | None:
+def _check_if_lossy(reasons: Sequence[mi.Type], found: Sequence[mi.Type]) -> LossCheck | None:
     """Create a check for the types in `found`; None: no type in `reasons` can lose data."""
     if not any(
         isinstance(info, (*_RECORDS, mi.DateTimeType, mi.TimeType)) or _variable(info) for info in reasons
     ):
         return None
-    return _look(found)
+    return _check_of(found)
 
 
-def _look(found: Sequence[mi.Type]) -> Look:
+def _check_of(found: Sequence[mi.Type]) -> LossCheck:
     records = [class_of(info) for info in found if isinstance(info, _RECORDS)]
-    return Look(records, filter(None, map(_variable, found)))
+    return LossCheck(records, filter(None, map(_variable, found)))
 
 
 def _variable(info: mi.Type) -> str | None:

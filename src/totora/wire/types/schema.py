@@ -108,7 +108,7 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     def digest(self) -> bytes:
         """A hash of 16 bytes that identifies the encoding."""
         wire = self.wire
-        form = _plain(wire.kind), [_plain_record(_nameless(record)) for record in wire.records]
+        form = _plain(wire.kind), [_plain_record(_without_names(record)) for record in wire.records]
         return hashlib.sha256(b"totora schema 1 " + _ENCODE(form)).digest()[:16]
 
     @cached_property
@@ -222,14 +222,14 @@ def _merged(root: Kind, records: Sequence[Record]) -> Schema:
     Each step puts records into different groups if their own contents or the groups of their fields' types differ. The last step
     is the one that finds no new differences. This also works for types that contain themselves.
     """
-    nameless = [_nameless(record) for record in records]
+    unnamed = [_without_names(record) for record in records]
     groups = [0] * len(records)
     while True:
-        looks = [_renumbered(record, groups.__getitem__) for record in nameless]
-        places = {look: place for place, look in enumerate(dict.fromkeys(looks))}
-        if len(places) == len(set(groups)):
+        shapes = [_renumbered(record, groups.__getitem__) for record in unnamed]
+        numbers = {shape: number for number, shape in enumerate(dict.fromkeys(shapes))}
+        if len(numbers) == len(set(groups)):
             return _reachable(root, records, groups)
-        groups = [places[look] for look in looks]
+        groups = [numbers[shape] for shape in shapes]
 
 
 def _reachable(root: Kind, records: Sequence[Record], groups: Sequence[int]) -> Schema:
@@ -261,7 +261,7 @@ def _renumbered_kind(kind: Kind, number: Callable[[int], int]) -> Kind:
     return replace(kind, of=tuple(_renumbered_kind(inner, number) for inner in kind.of))
 
 
-def _nameless(record: Record) -> Record:
+def _without_names(record: Record) -> Record:
     """Remove the field names from a record that is encoded as an array, because they are not encoded."""
     if not record.in_order:
         return record

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ...core.version_numbers import includes, joined, program_of
 from .catalog import Catalog, Command, ObjectTypes, ValueType
-from .compatibility import Comparison, Difference, Use
+from .compatibility import Difference, SchemaComparison, Use
 
 __all__ = ["Upgrade", "command_remedy"]
 
@@ -89,7 +89,7 @@ class Upgrade:
 
     def _arguments(self, name: str) -> Iterator[str]:
         former, now = (each.commands[name].schema.at(self._program) for each in (self._former, self._now))
-        if found := Comparison(former, now, Use.ENTRIES, self._next, self._baseline).conflict:
+        if found := SchemaComparison(former, now, Use.ENTRIES, self._next, self._baseline).conflict:
             yield found.message(name, command_remedy(self._now.version and self._next - 1))
 
     def _missing(self, name: str) -> Iterator[str]:
@@ -146,7 +146,9 @@ class Upgrade:
                 yield found.message(f"the values of {name!r}", remedy)
 
     def _value_differences(self, stored: tuple[ValueType, ...], now: ValueType) -> Iterator[Difference]:
-        comparisons = [Comparison(each.schema, now.schema, now.use, self._next) for each in reversed(stored)]
+        comparisons = [
+            SchemaComparison(each.schema, now.schema, now.use, self._next) for each in reversed(stored)
+        ]
         missing = {path for each in comparisons for path in each.added}
         for each in comparisons:
             if each.conflict is not None:

@@ -146,12 +146,12 @@ def conflict(forms: Mapping[str, Form], other: bytes) -> tuple[str, Form, Form] 
 
     other: the encoded forms of the other process.
     """
-    entries = [other[place : place + _ENTRY_BYTES] for place in range(0, len(other), _ENTRY_BYTES)]
+    entries = [other[offset : offset + _ENTRY_BYTES] for offset in range(0, len(other), _ENTRY_BYTES)]
     theirs = {entry[:4]: int.from_bytes(entry[4:], "big") for entry in entries if len(entry) == _ENTRY_BYTES}
     for name, form in sorted(forms.items()):
-        told = Form(theirs.get(zlib.crc32(name.encode()).to_bytes(4, "big"), 0) & _KNOWN)
-        if told and not form.overlaps(told):
-            return name, form, told
+        peer_form = Form(theirs.get(zlib.crc32(name.encode()).to_bytes(4, "big"), 0) & _KNOWN)
+        if peer_form and not form.overlaps(peer_form):
+            return name, form, peer_form
     return None
 
 
