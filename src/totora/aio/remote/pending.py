@@ -7,14 +7,18 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from ...errors import NotYet, OutcomeUnknown, ProtocolError, RaftError, Unavailable
 from ...machines.containers.deadlines import Deadlines
 from ...types import FAR_NS
-from ...wire.client import ClientMessage
+from ...wire.client import AskMachine, ClientMessage
 from ..api.ranges import RangeGroup
 
 __all__ = ["PendingRequest", "RequestQueue"]
+
+PARKED_NS: Final = 10_000_000_000
+"""The maximum time for which a node keeps a query that had no answer before."""
 
 
 class PendingRequest(Struct):
@@ -41,7 +45,11 @@ class PendingRequest(Struct):
 
 
 class RequestQueue:
-    """Requests of one kind, by their IDs. They are sent in order."""
+    """Requests of one kind, by their IDs. They are sent in order.
+
+    Of the queries that wait for a change, only one is repeated with its short timeout, to notice a node
+    that is cut off. The others stay parked at the node.
+    """
 
     def __init__(self, next_request_id: Callable[[], int], in_flight_max: int) -> None:
         self._next_request_id, self._in_flight_max = next_request_id, in_flight_max
@@ -49,6 +57,8 @@ class RequestQueue:
         self._unsent: OrderedDict[int, PendingRequest] = OrderedDict()
         self._deadlines_ns: Final[dict[int, int]] = {}
         self._by_deadline: Final = Deadlines(self._deadlines_ns)
+        self._parked: dict[int, PendingRequest] = {}
+        self._repeated: int | None = None
 
     def add(self, request: PendingRequest, deadline_ns: int) -> None:
         request_id = self._next_request_id()
@@ -57,10 +67,17 @@ class RequestQueue:
 
     def outgoing(self, now: int) -> Iterator[ClientMessage]:
         """The messages to send now."""
+        if self._parked and self._repeated not in self.requests:
+            self._repeated, request = self._parked.popitem()
+            self._unsent[self._repeated] = request
         while self._unsent and len(self.requests) - len(self._unsent) < self._in_flight_max:
             request_id, request = self._unsent.popitem(last=False)
             request.was_sent = True
-            yield request.message(request_id, max(1, self._deadlines_ns[request_id] - now))
+            remaining_ns = max(1, self._deadlines_ns[request_id] - now)
+            message = request.message(request_id, remaining_ns)
+            if request_id in self._parked and isinstance(message, AskMachine):
+                message = replace(message, remaining_ns=min(remaining_ns, PARKED_NS))
+            yield message
 
     def send_again(self) -> None:
         """There is another stream, so requests over the former one will not be answered."""
@@ -77,6 +94,7 @@ class RequestQueue:
         if count == request.count:
             del self.requests[request_id]
             self._by_deadline.drop(request_id)
+            self._parked.pop(request_id, None)
         elif 1 <= count < request.count:
             self._unsent[request_id] = request
             self._unsent.move_to_end(request_id, last=False)
@@ -97,6 +115,8 @@ class RequestQueue:
         if isinstance(error, NotYet):
             request.was_sent, request.refusal = False, error
             self._unsent[request_id] = request
+            if request_id != self._repeated:
+                self._parked[request_id] = request
         else:
             self.answered(node, request_id, error, count)
         return True
@@ -110,6 +130,7 @@ class RequestQueue:
         for request_id in list(self._by_deadline.take_due(now)):
             request = self.requests.pop(request_id)
             self._unsent.pop(request_id, None)
+            self._parked.pop(request_id, None)
             if request.ranges is not None:
                 request.ranges.room = 0
             if request.changes and request.was_sent:
