@@ -14,6 +14,7 @@ from zlib import crc32
 
 from ...errors import SnapshotFailed
 from ..containers.buckets import Buckets
+from ..encoding.large_dicts import LARGE_COUNT, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
@@ -132,6 +133,10 @@ class Capture:
         self._scan.originals = {}
 
     def _capture_value(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
+        is_large = type(value) is dict and len(value) >= LARGE_COUNT and attribute.has_one_encoding
+        if is_large and is_ready_made(type(self.objects[path[0]])):
+            self._parts.append([(yield from large_part(path[0], attribute.stored, value))])
+            return
         for part in attribute.translated(attribute.part(path[0], value, sort_sets=self._sort_sets)):
             if part is not None:
                 self._parts.append([part])
