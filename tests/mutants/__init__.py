@@ -1,4 +1,4 @@
-"""Seeded bugs: small mistakes that a Raft library can have, inserted into this one (docs/design/mutants.md).
+"""Seeded bugs: small mistakes that a Raft library can have, inserted into this one (docs/design/testing.md).
 
     with planted("log_not_compared"):
         report = simulate(Plan(seed=13, seconds=20))

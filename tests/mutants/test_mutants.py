@@ -99,6 +99,6 @@ def test_other_property_does_not_count(monkeypatch):
 
 
 def test_page_counts_the_bugs():
-    rows = re.findall(r"^\| `(\w+)` \| (\d+) \|", (ROOT / "docs/design/mutants.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| `(\w+)` \| (\d+) \|", (ROOT / "docs/design/testing.md").read_text(), re.MULTILINE)
     assert {area: int(count) for area, count in rows} == {area: len(bugs) for area, bugs in AREAS.items()}
     assert len(BUGS) == sum(map(len, AREAS.values())), "names are unique"

@@ -1,4 +1,4 @@
-"""docs/design/scenarios.md names tests that are there."""
+"""docs/design/testing.md names tests that are there."""
 
 from __future__ import annotations
 
@@ -10,9 +10,8 @@ from typing import Final
 import pytest
 
 ROOT: Final = Path(__file__).parents[2]
-ROWS: Final = [
-    row for row in (ROOT / "docs/design/scenarios.md").read_text().splitlines() if row.startswith("| `")
-]
+PAGE: Final = (ROOT / "docs/design/testing.md").read_text()
+ROWS: Final = [row for row in PAGE.split("## Regression scenarios")[1].splitlines() if row.startswith("| `")]
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.split("`")[1])

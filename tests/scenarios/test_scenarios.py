@@ -1,6 +1,6 @@
 """Scenarios that broke others, with whole nodes: each is a page of a script, and the specification watches every step.
 
-The name of a test is that of its scenario in docs/design/scenarios.md, which tells where it comes from.
+The name of a test is that of its scenario in docs/design/testing.md, which tells where it comes from.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@
     time at which it sent the round
 
 The duration of a lease is in the log, and is the same for all members (`Configuration.lease_ns`). 0: there are no leases.
-docs/design/leases.md explains why a read with a lease is never stale.
+docs/design/reads.md explains why a read with a lease is never stale.
 """
 
 from __future__ import annotations
