@@ -20,6 +20,15 @@ def test_dictionary_guarantees_hold_under_faults(seed: int) -> None:
     assert report.violation is None
 
 
+def test_check_accepts_key_that_was_only_read() -> None:
+    simulation = Simulation(Plan(seed=0, workload="dict", seconds=1, size=1, faults=()))
+    simulation.run()
+    revisions = Revisions([])
+    assert fits(Call("get", "a", None, None, 0, 0, 0, 0, "ok", None), revisions)
+    assert isinstance(simulation.workload, DictWorkload)
+    simulation.workload._check_ends(revisions)
+
+
 def test_keys_expire_and_are_watched() -> None:
     """Without faults, because they may leave a cluster unavailable for most of a run."""
     simulation = Simulation(Plan(seed=0, workload="dict", seconds=10, rate_per_s=15, size=1, faults=()))

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 from typing import Any, Final, Literal, TypeAlias
 
 from ...errors import NodeStopped, NotAppended, RaftError
@@ -263,7 +263,7 @@ class DictWorkload:
         puts = {call.value.encode(): call for call in self._calls if call.value is not None}
         now_ns = self.world.loop.now_ns
         for items in revisions.by_key.values():
-            for item, later in zip(items, [*items[1:], None], strict=True):
+            for item, later in zip_longest(items, items[1:]):
                 call = puts.get(item.value)
                 if call is None:
                     continue
