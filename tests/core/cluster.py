@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
+from tests.core import invariants
 from totora.config import Settings
 from totora.core import effects as fx
 from totora.core import events as ev
-from totora.core import invariants
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import Configuration, Member
 from totora.core.effects import HardState, Persist, RequestKey, Send

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from totora.core import invariants
+from tests.core import invariants
 from totora.core.batch import Batch
 
 from .cluster import entries, entry

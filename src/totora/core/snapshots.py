@@ -86,7 +86,6 @@ def snapshot_requested(state: State, key: RequestKey) -> None:
 
 
 def _take_snapshot(state: State) -> None:
-    """Take a snapshot of all committed entries."""
     index, term = state.commit_index, state.log.term_at(state.commit_index)
     assert term is not None, "what is committed and not compacted is in the log"
     state.emit(SnapshotDue(index, term, state.log.summary.upto(index)))

@@ -356,7 +356,6 @@ class Http2Connection(HttpConnection):
     # -- ends
 
     def _reset(self, id: int, code: ErrorCode) -> None:
-        """Refuse a request."""
         self._responses.reset(id, code)
         self._count_reset()
 

@@ -197,7 +197,6 @@ class ResponseWriter:
             self._finish(stream)
 
     def _finish(self, stream: Http2Stream) -> None:
-        """The response is complete."""
         if not stream.is_received:
             # The client need not send the rest of the request (section 8.1).
             self.reset(stream.id, ErrorCode.NO_ERROR)

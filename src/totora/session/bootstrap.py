@@ -138,7 +138,6 @@ class Bootstrap:
         )
 
     def _join_existing(self, known: list[tuple[Address, Present]]) -> Begin | Join | None:
-        """Some nodes know a cluster."""
         if not known:
             return None
         mine = digest_of(self.promised) if self.promised else None

@@ -88,7 +88,6 @@ def explain_version(raft: Raft) -> str:
 
 
 def _commit_blockers(raft: Raft, leader: Leader, now: int) -> Iterator[str]:
-    """Why no majority has the entries of the leader."""
     if disk := _stalled_disk(raft, now):
         yield disk
     for peer, progress in sorted(leader.progress.items()):

@@ -128,7 +128,6 @@ class Proposal(msgspec.Struct):
 
     @property
     def had_no_effect_before(self) -> bool:
-        """Whether all attempts before the current one had no effect."""
         return self.unanswered == (self.request_id != 0)
 
     @property

@@ -76,7 +76,6 @@ class PendingRequests(Generic[Q]):
                 self.end(request_id, self._timeout_error(request, why))
 
     def _timeout_error(self, request: Q, why: Callable[[], str]) -> RaftError:
-        """The outcome of a request whose deadline has passed."""
         raise NotImplementedError
 
     def stop(self, cause: BaseException | None) -> None:

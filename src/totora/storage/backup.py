@@ -22,19 +22,26 @@ from ..core.summary import LogSummary, Snapshot
 from ..errors import ConfigurationError, ProtocolError, RaftError, StorageError
 from ..ports import Disk, File, Lock
 from .backup_format import (
-    DIGEST_BYTES,
-    END_BYTES,
+    END_MAGIC,
     HEADER_BYTES,
     MAGIC,
     BackupContents,
     Details,
-    encode_end,
     encode_header,
     read_details,
-    require_end,
 )
 from .segment import opened
-from .snapshot_format import Damage, NewerFormat, decode_summary, parts_of, read_header
+from .snapshot_format import (
+    DIGEST_BYTES,
+    END_BYTES,
+    Damage,
+    NewerFormat,
+    decode_summary,
+    encode_end,
+    parts_of,
+    read_end,
+    read_header,
+)
 
 __all__ = ["Backup", "BackupContents", "BackupWriter", "Details", "open_backup"]
 
@@ -96,7 +103,8 @@ class Backup:
             snapshot, checkpoint = self.details.snapshot, self.details.checkpoint
             self._checkpoint = self._start + (0 if snapshot is None else snapshot.size_bytes)
             self._log = self._checkpoint + (0 if checkpoint is None else checkpoint.size_bytes)
-            self._end = require_end(file)
+            read_end(file, END_MAGIC)
+            self._end = file.size() - END_BYTES
             if self._log > self._end:
                 raise Damage(self._start, "the file is cut off here")
 
@@ -129,7 +137,7 @@ class Backup:
             summary.settle(batch.last_index)
         size_bytes = self._file.size()
         with self._reading():
-            expected = encode_end(batches, entries, size_bytes, self._digest())
+            expected, _ = encode_end(batches, entries, size_bytes, self._digest(), END_MAGIC)
             if self._file.pread(END_BYTES, self._end) != expected:
                 raise Damage(self._end, "the end does not match the data before it")
             if summary.cluster_id != details.cluster_id:
@@ -309,7 +317,7 @@ class BackupWriter:
         assert file is not None, "a file is finished once"
         try:
             size_bytes = self._end + END_BYTES
-            end = encode_end(self._batches, self._entries, size_bytes, self._before)
+            end, _ = encode_end(self._batches, self._entries, size_bytes, self._before, END_MAGIC)
             with self._writing():
                 file.pwrite([end], self._end)
                 file.sync()

@@ -21,7 +21,8 @@ the snapshot, and an end block. The format version is 2 with a checkpoint, and o
     32      16    digest          blake2b of everything before it
     48      4     checksum        zlib.crc32 of the 48 bytes before
 
-Numbers are little-endian. This module reads open files and does not use their names.
+The end block has the layout of a snapshot's. Numbers are little-endian.
+This module reads open files and does not use their names.
 """
 
 from __future__ import annotations
@@ -29,7 +30,6 @@ from __future__ import annotations
 import struct
 import zlib
 from dataclasses import dataclass
-from hashlib import blake2b
 from typing import Final
 
 import msgspec
@@ -39,29 +39,15 @@ from ..ports import File
 from ..types import LogIndex, NodeId, Term
 from .snapshot_format import Damage, NewerFormat
 
-__all__ = [
-    "DIGEST_BYTES",
-    "END_BYTES",
-    "HEADER_BYTES",
-    "MAGIC",
-    "BackupContents",
-    "Details",
-    "encode_end",
-    "encode_header",
-    "read_details",
-    "require_end",
-]
+__all__ = ["END_MAGIC", "HEADER_BYTES", "MAGIC", "BackupContents", "Details", "encode_header", "read_details"]
 
 FORMAT_VERSION: Final = 2
 DETAILS_BYTES_MAX: Final = 1 << 20
 MAGIC: Final = b"TOTORABK"
-_END_MAGIC: Final = b"TOTORABE"
+END_MAGIC: Final = b"TOTORABE"
 _HEADER: Final = struct.Struct("<8sII")
 _CHECKSUM: Final = struct.Struct("<I")
-_END: Final = struct.Struct("<8sQQQ16s")
 HEADER_BYTES: Final = _HEADER.size + _CHECKSUM.size
-END_BYTES: Final = _END.size + _CHECKSUM.size
-DIGEST_BYTES: Final = 16
 
 
 class Details(msgspec.Struct, frozen=True, array_like=True):
@@ -117,13 +103,6 @@ def encode_header(details: Details) -> bytes:
     return b"".join((packed, _CHECKSUM.pack(zlib.crc32(encoded, zlib.crc32(packed))), encoded))
 
 
-def encode_end(batches: int, entries: int, size_bytes: int, before: blake2b) -> bytes:
-    counts = _END.pack(_END_MAGIC, batches, entries, size_bytes, b"")[:-DIGEST_BYTES]
-    before.update(counts)
-    packed = counts + before.digest()
-    return packed + _CHECKSUM.pack(zlib.crc32(packed))
-
-
 def read_details(file: File) -> tuple[Details, int]:
     data = file.pread(HEADER_BYTES + DETAILS_BYTES_MAX, 0)
     if not MAGIC.startswith(data[: len(MAGIC)]):
@@ -142,16 +121,3 @@ def read_details(file: File) -> tuple[Details, int]:
         return _DECODER.decode(encoded), end
     except msgspec.MsgspecError as error:
         raise Damage(HEADER_BYTES, f"the header says nothing that is known here: {error}") from error
-
-
-def require_end(file: File) -> int:
-    """Return the offset of the end block. Raises Damage if it is damaged or does not match the size of the file."""
-    size = file.size()
-    offset = max(0, size - END_BYTES)
-    data = file.pread(END_BYTES, offset)
-    if len(data) < END_BYTES or _CHECKSUM.unpack_from(data, _END.size)[0] != zlib.crc32(data[: _END.size]):
-        raise Damage(offset, "the end is damaged, or cut off")
-    magic, _, _, stated, _ = _END.unpack_from(data)
-    if magic != _END_MAGIC or stated != size:
-        raise Damage(offset, f"the file has {size:,} bytes, not those that it was written with")
-    return offset

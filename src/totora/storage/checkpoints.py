@@ -70,12 +70,7 @@ class CheckpointFiles(SnapshotFiles):
     def copy(self, checkpoint: Snapshot, parts: Iterable[bytes]) -> None:
         """Write a checkpoint from all its parts."""
         writer = self.begin(checkpoint.last_included_index, checkpoint.last_included_term, _NO_SUMMARY)
-        try:
-            for part in parts:
-                writer.write(part)
-            writer.finish()
-        finally:
-            writer.abandon()
+        writer.write_all(parts)
 
     def usable(self, recovered: Recovered, damaged: Callable[[StorageError], None]) -> Iterator[Labelled]:
         """The intact checkpoints whose last entry is in this log, newest first.

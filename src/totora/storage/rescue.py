@@ -130,7 +130,6 @@ def _write(
 
 
 def _single_member(configuration: Configuration, id: NodeId, cluster_id: bytes) -> Configuration:
-    """The configuration after the immediate removal of all other members."""
     others = frozenset(member.id for member in configuration.members) - {id}
     return msgspec.structs.replace(
         configuration,

@@ -175,13 +175,7 @@ def _keep_snapshot(backup: Backup, disk: Disk, single_member: Configuration) -> 
     summary, parts = backup.snapshot()
     summary.configurations = [(entry_index, single_member) for entry_index, _ in summary.configurations[-1:]]
     summary.configuration = single_member
-    writer = SnapshotFiles(disk).begin(index, term, summary.encode())
-    try:
-        for part in parts:
-            writer.write(part)
-        writer.finish()
-    finally:
-        writer.abandon()
+    SnapshotFiles(disk).begin(index, term, summary.encode()).write_all(parts)
     return Base(index, term, summary)
 
 

@@ -91,7 +91,6 @@ def digest_of(members: Iterable[Member]) -> bytes:
 
 
 def match_member(members: Iterable[Member], id: NodeId, store_id: bytes) -> MemberMatch:
-    """Return how a member list contains the node `id` with this data directory."""
     member = next((member for member in members if member.id == id), None)
     if member is None:
         return "absent"
@@ -101,7 +100,6 @@ def match_member(members: Iterable[Member], id: NodeId, store_id: bytes) -> Memb
 
 
 def discovery_hello(me: Member, types: NodeTypes) -> Hello:
-    """Create the `Hello` of a node that searches for other nodes."""
     assert me.store_id is not None, "a node has a directory before it speaks"
     return Hello(
         MAGIC, VERSION_MIN, VERSION_MAX, "discover", None, b"", me.id, me.store_id, 0, types.fingerprint, me.host, me.port, None,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from typing import Protocol
 
 from ...core.messages import Message
@@ -29,9 +29,6 @@ class Counters:
     garbage: int = 0
     refused: int = 0
     dialled: int = 0
-
-    def as_dict(self) -> dict[str, int]:
-        return {field.name: getattr(self, field.name) for field in fields(self)}
 
 
 class LinkObserver(Protocol):

@@ -555,7 +555,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return "unknown command"
 
     def _warn(self, event: str, **fields: str) -> None:
-        """Log a warning about the current command."""
         if self._logged.allows((event, *fields.values()), self._clock.now_ns()):
             self._log("warning", event, **fields, index=self.applied_index + 1)
 

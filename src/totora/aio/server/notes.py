@@ -134,7 +134,6 @@ class Digests:
         self._digests = bytearray()
 
     def _forget(self, until: LogIndex) -> None:
-        """Remove everything before `until`."""
         if until > self.first_index:
             del self._digests[: until - self.first_index]
             self.first_index = until

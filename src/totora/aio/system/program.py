@@ -18,7 +18,7 @@ from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, Final
 from zipimport import zipimporter
 
-__all__ = ["LIBRARIES", "LIBRARY_ONLY", "Walk", "fingerprint_of", "is_reserved"]
+__all__ = ["LIBRARIES", "LIBRARY_ONLY", "Walk", "fingerprint_of", "is_reserved", "names_in"]
 
 LIBRARY_ONLY: Final = 1
 """The fingerprint of a state machine without code of the user. The rules of totora keep its behaviour."""
@@ -97,7 +97,7 @@ class Walk:
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
             with suppress(ValueError):  # The cell is empty.
                 parameters[name] = cell.cell_contents
-        used = {name: scope[name] for name in _names_in(code) if name in scope}
+        used = {name: scope[name] for name in names_in(code) if name in scope}
         is_generated = code.co_filename.startswith("<")
         if self._source_of(module) and not is_generated:
             self.facts.add(f"{code.co_name} {code.co_firstlineno}")
@@ -110,7 +110,7 @@ class Walk:
             self._add_origins(module, name, value)
             if type(value) is ModuleType and self._add_module(value.__name__):
                 self.modules.append(value)
-                variables += map(vars(value).get, _names_in(code))
+                variables += map(vars(value).get, names_in(code))
         self._waiting += variables
         if not (is_generated and is_reserved(code.co_name)):
             self.functions.append(function)
@@ -168,11 +168,11 @@ def _imports_of(module: str, source: bytes) -> list[str]:
     ]
 
 
-def _names_in(code: CodeType) -> Iterator[str]:
+def names_in(code: CodeType) -> Iterator[str]:
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _names_in(constant)
+            yield from names_in(constant)
 
 
 def _describe(value: Any) -> str:

@@ -173,7 +173,6 @@ def _part_lines(key: str, size: int, part: Part) -> list[str]:
 
 
 def _format_operation(operation: Operation) -> str:
-    """Describe an operation and its result as text."""
     match operation.op:
         case "get":
             return f"get gave {_format_value(operation.value)}"

@@ -90,7 +90,6 @@ def _write(exchange: Exchange, first: bytes, rest: bytes) -> None:
 
 
 def _respond(exchange: Exchange, first: bytes, rest: bytes) -> None:
-    """Answer with one message."""
     if len(rest) <= COPIED_BYTES_MAX:
         exchange.reply(200, _HEADERS, _framed(first, rest), _OK)
     else:
@@ -100,7 +99,6 @@ def _respond(exchange: Exchange, first: bytes, rest: bytes) -> None:
 
 
 def _refuse(exchange: Exchange, error: EtcdError) -> None:
-    """Answer with an error only."""
     exchange.reply(200, (*_HEADERS, *_status(error)), b"")
 
 

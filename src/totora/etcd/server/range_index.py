@@ -34,7 +34,6 @@ class RangeIndex(Generic[T]):
         self._others: dict[T, tuple[bytes, bytes]] = {}
 
     def __iter__(self) -> Iterator[T]:
-        """All items."""
         return chain(self._items, self._others)
 
     def add(self, item: T, begin: bytes, end: bytes) -> None:

@@ -20,6 +20,7 @@ from pathlib import Path
 from types import CodeType, FunctionType, MappingProxyType, ModuleType
 from typing import Any, Final
 
+from ...aio.system.program import names_in
 from .guard import EXEMPT, guarded
 from .set_order import compile_with_checks
 
@@ -93,7 +94,7 @@ def _used_by_function(function: FunctionType) -> Iterator[object]:
         with suppress(ValueError):  # the cell is still empty
             yield cell.cell_contents
     if _is_user_code(function):
-        names = set(_names_in(function.__code__))
+        names = set(names_in(function.__code__))
         scopes: list[Mapping[str, object]] = [function.__globals__]
         for scope in scopes:
             for value in [scope[name] for name in names if name in scope]:
@@ -101,13 +102,6 @@ def _used_by_function(function: FunctionType) -> Iterator[object]:
                     yield value
                 elif _is_user_code(value) and all(vars(value) is not known for known in scopes):
                     scopes.append(vars(value))
-
-
-def _names_in(code: CodeType) -> Iterator[str]:
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _names_in(constant)
 
 
 def _is_user_code(value: FunctionType | type | ModuleType) -> bool:

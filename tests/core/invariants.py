@@ -1,4 +1,4 @@
-"""The five safety properties of Figure 3, as functions for assertions, tests and the simulator.
+"""The five safety properties of Figure 3, as assertions.
 
 The arguments are what an observer of all servers knows. Each function raises an AssertionError with the name of the property if
 it does not hold. Logs are sequences of batches, without the entries that a snapshot has replaced.
@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import MutableMapping, Sequence
 
-from ..types import LogIndex, NodeId, Term
-from .batch import Batch
+from totora.core.batch import Batch
+from totora.types import LogIndex, NodeId, Term
 
 __all__ = [
     "election_safety",
