@@ -96,14 +96,14 @@ def test_closed_loop_leaves_the_directory_and_the_port_free(is_stopped: bool, tm
         await abandoned.start()
         await abandoned.propose("kept")
 
-    async def go_on() -> list[str]:
+    async def proceed() -> list[str]:
         if is_stopped:
             await abandoned.stop()
         async with new() as node:
             return [entry.value async for entry in node.entries()]
 
     asyncio.run(fail())
-    assert run(go_on()) == ["kept"]
+    assert run(proceed()) == ["kept"]
 
 
 def test_requests_work_in_task_group() -> None:

@@ -52,4 +52,4 @@ def test_recovery_failure_is_reported(tmp_path: Path) -> None:
     ended = totora("recover", "--data", tmp_path / "nowhere")
     assert ended.failed() == f"totora recover: {tmp_path / 'nowhere'} is not a directory"
     ended = totora("recover", "--data", tmp_path)
-    assert ended.failed() == f"totora recover: {tmp_path} is no data directory: it has no IDENTITY"
+    assert ended.failed() == f"totora recover: {tmp_path} is not a data directory: it has no IDENTITY"

@@ -25,7 +25,7 @@ class Unasked:
     ("kind", "why"),
     [
         (Asynchronous, r"^Asynchronous\.apply is asynchronous, but it runs synchronously: remove `async`$"),
-        (Unasked, r"^Unasked is no state machine: it has no query\(\)$"),
+        (Unasked, r"^Unasked is not a state machine: it has no query\(\)$"),
     ],
 )
 def test_class_that_cannot_execute_commands_is_refused(kind: type, why: str) -> None:

@@ -77,7 +77,7 @@ def test_appends_are_readable_on_all_nodes(pairs: dict[int, Pair]) -> None:
         "from 3",
         "again 3",
     ]
-    assert logs[0][0].index >= 2, "the first place is a no-op's"
+    assert logs[0][0].index >= 2, "the first entry is a no-op"
 
 
 def test_responses_come_in_the_order_of_the_requests(pairs: dict[int, Pair]) -> None:

@@ -128,7 +128,7 @@ BAD: Final[list[tuple[str, Call, type[Exception], str]]] = [
     ("a range beyond the log", reads(1, 1_000_000), OutOfRange, "the committed log holds indexes 1 to "),
     ("a range beyond every log", reads(1, 1 << 80), InvalidRequest, "end_index is a whole number"),
     ("a fraction of a range", reads(1, 2.5), InvalidRequest, "end_index is a whole number"),
-    ("entries from 0", lambda api: first_of(api, 0), InvalidRequest, "the first place in the log is 1"),
+    ("entries from 0", lambda api: first_of(api, 0), InvalidRequest, "the first index of the log is 1"),
     ("entries from below", lambda api: first_of(api, -1), InvalidRequest, "start_index is a whole number"),
     ("a single entry too large", proposes("x" * (ENTRY_MAX + 1)), EntryTooLarge, "an entry of"),
     ("a single entry of another type", proposes(7), InvalidRequest, "of type int, not str"),

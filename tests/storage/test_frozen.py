@@ -169,7 +169,7 @@ def test_pending_reset_is_reflected() -> None:
 
 def test_invalid_directory_is_reported() -> None:
     with (
-        pytest.raises(ConfigurationError, match="/disk is no data directory: it has no IDENTITY"),
+        pytest.raises(ConfigurationError, match="/disk is not a data directory: it has no IDENTITY"),
         frozen(WatchedDisk(), rng()),
     ):
         pass

@@ -114,7 +114,7 @@ def test_non_member_is_refused() -> None:
 
 
 def test_invalid_directory_is_refused() -> None:
-    with pytest.raises(ConfigurationError, match="is no data directory"):
+    with pytest.raises(ConfigurationError, match="is not a data directory"):
         inspect(MemoryDisk("/disk"), random.Random(1))
 
 

@@ -236,7 +236,7 @@ def test_segment_of_diverged_copy_is_refused(counts: tuple[int, int]) -> None:
     one_branch, other_branch = branches
     for name, successor in list(pairwise(segments_of(one_branch)))[:2]:
         why = refused(disk_of(one_branch | {name: other_branch[name]}))
-        assert "does not go on where it ends: one of them is of another copy, put the right one back" in why
+        assert "does not continue it: one of them belongs to another copy, restore the right one" in why
         assert f"/disk/{name}: {successor}" in why or f": {name}" in why
 
 

@@ -152,7 +152,7 @@ def test_log_is_checked_from_a_coroutine(tmp_path):
 
 
 def test_wrong_path_is_refused(tmp_path):
-    for path, why in ((tmp_path, "no data directory"), (tmp_path / "none", "does not exist")):
+    for path, why in ((tmp_path, "not a data directory"), (tmp_path / "none", "does not exist")):
         with pytest.raises(ConfigurationError, match=why):
             check_upgrade(path, objects_of(OLD))
     assert not contents(tmp_path)

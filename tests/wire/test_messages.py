@@ -38,7 +38,7 @@ from totora.wire.frames import frame
 from totora.wire.handshake import encode_handshake
 
 EXAMPLES: Final = by_level(quick=25, ci=200)
-CARRIERS: Final = (AppendEntries, RangesRead)
+WITH_BATCHES: Final = (AppendEntries, RangesRead)
 
 
 def named(value: Any) -> str:
@@ -237,7 +237,7 @@ def test_batches_that_the_frame_does_not_hold_are_refused() -> None:
     assert "follow" in refused(appending(len(batch)), batch * 2)
 
 
-@pytest.mark.parametrize("kind", CARRIERS, ids=named)
+@pytest.mark.parametrize("kind", WITH_BATCHES, ids=named)
 def test_batch_with_a_flipped_bit_is_refused(kind: type[Any]) -> None:
     """Every single bit of every batch, its checksum included."""
     header, *batches = codec.encode(sample_of(kind))

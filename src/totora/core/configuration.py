@@ -212,8 +212,8 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         for wanted in change.add:
             known = members.get(wanted.id)
             if known is None:
-                assert wanted.host is not None, "a change that is not refused says where a newcomer is"
-                assert wanted.port is not None, "a change that is not refused says where a newcomer is"
+                assert wanted.host is not None, "a valid change has the address of each new member"
+                assert wanted.port is not None, "a valid change has the address of each new member"
                 members[wanted.id] = Member(wanted.id, wanted.host, wanted.port)
             else:
                 host, port = wanted.host or known.host, wanted.port or known.port

@@ -259,7 +259,7 @@ class RolledBack(msgspec.Struct):
 
 
 class Reconfigured(msgspec.Struct):
-    """The configuration in force or the neighbours have changed.
+    """The configuration in force or the peers to connect to have changed.
 
     configuration: the latest one in the log, committed or not (section 6).
     link_peers: the nodes to connect to: the other members, nodes that may become members, and recently removed ones.

@@ -136,7 +136,7 @@ class RaftLog:
     def compact(self, index: LogIndex) -> None:
         """Remove every entry up to `index`, which must be the end of a batch. A snapshot replaces them (section 7)."""
         term = self.term_at(index)
-        assert term is not None, "what is compacted is in the log"
+        assert term is not None, "the last entry to compact is in the log"
         keep = bisect_right(self._tail, index, key=_FIRST_INDEX)
         self.tail_bytes -= sum(batch.size_bytes for batch in self._tail[:keep])
         del self._tail[:keep]

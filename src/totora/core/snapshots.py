@@ -87,7 +87,7 @@ def snapshot_requested(state: State, key: RequestKey) -> None:
 
 def _take_snapshot(state: State) -> None:
     index, term = state.commit_index, state.log.term_at(state.commit_index)
-    assert term is not None, "what is committed and not compacted is in the log"
+    assert term is not None, "committed entries stay in the log until they are compacted"
     state.emit(SnapshotDue(index, term, state.log.summary.upto(index)))
 
 

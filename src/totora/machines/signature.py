@@ -107,7 +107,7 @@ def _annotated(kind: type, name: str) -> tuple[Any, Any]:
     """The types of the argument and the result of a method."""
     method = getattr(kind, name, None)
     if method is None:
-        raise ConfigurationError(f"{kind.__name__} is no state machine: it has no {name}()")
+        raise ConfigurationError(f"{kind.__name__} is not a state machine: it has no {name}()")
     if iscoroutinefunction(method):
         raise ConfigurationError(
             f"{kind.__name__}.{name} is asynchronous, but it runs synchronously: remove `async`"

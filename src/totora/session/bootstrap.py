@@ -66,7 +66,7 @@ class Bootstrap:
     """
 
     def __init__(self, me: Member, expect: int, promised: tuple[Member, ...] = ()) -> None:
-        assert me.store_id is not None, "a node has a directory before it speaks"
+        assert me.store_id is not None, "a node opens its directory before it answers"
         self.me = me
         self.expect = expect
         self.promised = promised
@@ -114,7 +114,7 @@ class Bootstrap:
 
     def present(self, version: int, id: NodeId, store_id: bytes) -> Present:
         """The answer for node `id`, which asks."""
-        assert self.me.store_id is not None, "a node has a directory before it speaks"
+        assert self.me.store_id is not None, "a node opens its directory before it answers"
         return Present(
             version,
             self.me.id,

@@ -120,4 +120,4 @@ def read_details(file: File) -> tuple[Details, int]:
     try:
         return _DECODER.decode(encoded), end
     except msgspec.MsgspecError as error:
-        raise Damage(HEADER_BYTES, f"the header says nothing that is known here: {error}") from error
+        raise Damage(HEADER_BYTES, f"the header cannot be decoded: {error}") from error

@@ -104,7 +104,7 @@ def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
                     f"{disk.path} holds nothing yet: its node has never finished a start"
                 )
             if IDENTITY not in names:
-                raise ConfigurationError(f"{disk.path} is no data directory: it has no {IDENTITY}")
+                raise ConfigurationError(f"{disk.path} is not a data directory: it has no {IDENTITY}")
             identity = read_identity(disk)
         files = SnapshotFiles(disk)
         files.inspect()

@@ -385,7 +385,7 @@ def _check_chain(disk: Disk, extents: list[Extent]) -> None:
             raise StorageError(
                 f"{disk.path}/{extent.name}",
                 None,
-                f"{successor.name} does not go on where it ends: one of them is of another copy, put the right one back",
+                f"{successor.name} does not continue it: one of them belongs to another copy, restore the right one",
             )
 
 
@@ -482,7 +482,7 @@ def _scan_newest(disk: Disk, extent: Extent) -> tuple[Scan, Tail]:
             raise StorageError(
                 f"{disk.path}/{extent.name}",
                 end,
-                f"damaged: what stood here was on stable storage, as a record at {behind.offset:,} says; nothing was "
+                f"damaged: the data here was on stable storage, as a record at {behind.offset:,} says; nothing was "
                 f"cut; {REPLACE_NODE}",
             )
         start = behind.offset + 1 - FIRST_RECORD
@@ -515,7 +515,7 @@ def _scan_older(disk: Disk, extent: Extent, successor: SegmentHeader) -> Scan:
         raise StorageError(
             f"{disk.path}/{extent.name}",
             end,
-            f"damaged: what stood here was on stable storage; nothing was cut: {RESTORE_FILE}",
+            f"damaged: the data here was on stable storage; nothing was cut: {RESTORE_FILE}",
         )
     extent.end = successor.predecessor_end
     return records

@@ -125,7 +125,7 @@ class Reserve:
         return file
 
     def _fill(self) -> None:
-        assert self._filling is not None, "a reserve is begun before it is filled"
+        assert self._filling is not None, "a reserve is created before it is filled"
         file, end = self._filling, min(self.filled_bytes + SLICE_BYTES, self._segment_bytes)
         zero_fill(file, self.filled_bytes, end)
         file.sync()

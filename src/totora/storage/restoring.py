@@ -60,7 +60,7 @@ def plan(backup: Backup, node_id: NodeId, address: Address | None = None) -> Res
             f"{backup.path} knows the members {listed}, and not node {node_id}: give its address too"
         )
     if address is None:
-        assert member is not None, "who is known has an address"
+        assert member is not None, "a known node has an address"
         address = member.address
     return RestorePlan(account, node_id, address)
 

@@ -6,7 +6,7 @@
 
 `checksum` is the first field. It contains the zlib.crc32, as eight hexadecimal digits, of all bytes after its comma. Without it,
 a flipped bit in a term would not be noticed. Bytes are encoded as base64, also those of a batch, whose entries are not converted
-to JSON. A datagram without a message is a greeting.
+to JSON. A datagram without a message is a keepalive.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ class Datagram:
         )
 
     def message(self) -> Message | None:
-        """Decode the message; None: the datagram is a greeting. Raises ProtocolError if the message is invalid, or of
+        """Decode the message; None: the datagram is a keepalive. Raises ProtocolError if the message is invalid, or of
         another protocol version that is unknown here.
         """
         raw = bytes(self.envelope.message)
@@ -173,7 +173,7 @@ class Datagram:
 def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None) -> bytes:
     """Encode a datagram. The caller must limit its size.
 
-    hears: the sender has recently received datagrams from the receiver. content: None: the datagram is a greeting.
+    hears: the sender has recently received datagrams from the receiver. content: None: the datagram is a keepalive.
     """
     message, refusal, commands = _NULL, _NULL, hello.commands
     if isinstance(content, Refusal):

@@ -100,7 +100,7 @@ def match_member(members: Iterable[Member], id: NodeId, store_id: bytes) -> Memb
 
 
 def discovery_hello(me: Member, types: NodeTypes) -> Hello:
-    assert me.store_id is not None, "a node has a directory before it speaks"
+    assert me.store_id is not None, "a node opens its directory before it answers"
     return Hello(
         MAGIC, VERSION_MIN, VERSION_MAX, "discover", None, b"", me.id, me.store_id, 0, types.fingerprint, me.host, me.port, None,
         commands=types.program.summary,

@@ -69,7 +69,7 @@ BUGS: Final = (
         tests=["test_6_4_answers_to_earlier_heartbeats_do_not_confirm"],
     ),
     Bug(
-        "read_joins_the_round_under_way",
+        "read_joins_the_round_in_flight",
         "A read that arrives during a round of heartbeats waits for the next round.",
         "etcd#20418",
         [

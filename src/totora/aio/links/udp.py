@@ -1,7 +1,7 @@
 """Links between all nodes over UDP: each message is JSON in one datagram. Clients connect over TCP.
 
 There is no connection, so each datagram introduces its sender and is checked like a handshake. A link is up while both sides hear
-each other: a datagram tells whether its sender hears the receiver. A node without messages sends a greeting at each heartbeat.
+each other: a datagram tells whether its sender hears the receiver. A node without messages sends a keepalive at each heartbeat.
 """
 
 from __future__ import annotations
@@ -162,7 +162,7 @@ class UdpLinks(Links):
         self._beat_timer = self._clock.call_at(self._beat_ns, self._heartbeat)
 
     def _heartbeat(self) -> None:
-        """Greet peers that heard nothing for a heartbeat, and close links that were silent for longer than an election takes."""
+        """Ping peers that got no message for a heartbeat, and close links that were silent for longer than an election takes."""
         now = self._clock.now_ns()
         late_ns = now - self._beat_ns
         for member in list(self._members.values()):

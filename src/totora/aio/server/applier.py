@@ -260,7 +260,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def capture(self, results_after: LogIndex = 0) -> StateParts:
         """Begin a snapshot of the current state. Raises the errors of the state machine."""
         machine = self.machine
-        assert isinstance(machine, SnapshotMachine), "snapshots are asked of machines that take them"
+        assert isinstance(machine, SnapshotMachine), "the state machine supports snapshots"
         capture = cast("Objects", machine).capture() if self.signature.has_objects else CustomCapture(machine)
         head = chain((self.time.part(),), self._kept.parts(results_after), (_BETWEEN,))
         return StateParts(head, capture, self.program)
@@ -356,7 +356,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._suspended:
             self._scheduled = False
             return
-        # What raises here leaves it scheduled for good: an entry that was begun is neither passed over nor begun again.
+        # After an exception it stays scheduled forever, so a started entry is neither skipped nor executed twice.
         if not self._has_queries:  # An unfinished query has timed out, or will begin again.
             self._answering = None
         is_idle = self._execute_entries()
@@ -632,7 +632,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _take(self, batches: list[Batch]) -> bool:
         if not self._suspended and batches and batches[0].first_index == self._first_index:
             self.chunk = batches
-            # What lies beyond may yet be replaced.
+            # Later entries may still be replaced.
             self.upcoming.extend(batch for batch in batches if batch.last_index <= self._commit_index)
         return bool(self.upcoming)
 
@@ -684,7 +684,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         try:
             return self._queries.decode(query)
         except ValueError as error:
-            raise InvalidRequest(f"this is no query for the machine: {error}") from error
+            raise InvalidRequest(f"this is not a query of the state machine: {error}") from error
 
     def query(
         self, index: LogIndex, query: QueryT_contra, deadline_ns: int, respond: Callable[[Any], None]

@@ -19,7 +19,7 @@ from ..system.rate_limit import RateLimiter
 from .context import Context
 from .opening import Opened
 from .restoring import index_of
-from .taking import SaveJob, ignore
+from .saver import SaveJob, ignore
 
 __all__ = ["Checkpoints"]
 

@@ -12,7 +12,7 @@ from ...types import LogIndex
 from .checkpoints import Checkpoints
 from .context import Context
 from .notes import Note, differing_names, note_in, pack
-from .taking import SaveJob
+from .saver import SaveJob
 
 __all__ = ["Comparer", "Finding"]
 

@@ -11,7 +11,7 @@ from ...core.raft import Raft
 from ...ports import Clock, Worker
 from ...session.engine import Engine
 from .applier import AnyApplier
-from .taking import StateSaver
+from .saver import StateSaver
 
 __all__ = ["Context"]
 

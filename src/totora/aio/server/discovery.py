@@ -308,7 +308,7 @@ class BootstrapRunner:
             why = "".join(c if c.isprintable() else "?" for c in self.why_waiting[:WHY_CHARS_MAX])
             end.write(encode_handshake(Refusal("list", f"its cluster has not begun: {why}")))
         else:
-            # Who wants a link has begun already. This node is about to hear of it, and answers then, when it is called again.
+            # A peer that asks for a link has already started. This node will soon learn that, and accepts its next attempt.
             return
         end.close()
 

@@ -17,7 +17,7 @@ from ...storage.snapshots import SnapshotWriter
 from ...types import LogIndex, NodeId, RepairStatus
 from .checkpoints import Checkpoints
 from .context import Context
-from .taking import SaveJob
+from .saver import SaveJob
 
 __all__ = ["Repair"]
 

@@ -2,9 +2,9 @@
 them.
 
     the core asks for one -> its entries are executed -> `taking` -> the log is compacted
-    pieces from a peer -> written on the keeper -> verified -> installed
+    pieces from a peer -> written by the worker -> verified -> installed
 
-Files are accessed on the keeper, a worker of its own, so the log never waits for them. If a snapshot fails, the log is not
+Files are accessed on a worker of their own, so the log never waits for them. If a snapshot fails, the log is not
 compacted, and the next one may succeed. The checkpoints for backups and repairs are transferred in the same way.
 """
 
@@ -24,7 +24,7 @@ from ...storage.snapshots import Incoming, SnapshotFiles
 from ...types import NodeId
 from .notes import CHECKED_RULES
 from .replica import Replica
-from .taking import SaveJob, StateSaver, ignore
+from .saver import SaveJob, StateSaver, ignore
 
 __all__ = ["Snapshots"]
 
@@ -274,6 +274,6 @@ class Snapshots:
     # -- the end
 
     def close(self) -> None:
-        """Runs last on the keeper. Remove unfinished files."""
+        """Runs last on the worker. Remove unfinished files."""
         if self._incoming is not None:
             self._incoming.abandon()

@@ -136,7 +136,7 @@ class MachineTime:
         return True
 
     def report_age(self) -> None:
-        """Tell the state machine the age of the log. It may be told twice."""
+        """Pass the age of the log to the state machine. It may get the same age twice."""
         age_ns = self._log_clock.age_ns
         if self._machine is not None and age_ns:
             self._call(self._machine.pass_time, age_ns)
@@ -211,7 +211,7 @@ class Timekeeper:
     def _check_deadline(self) -> None:
         state = self._engine.raft.state
         if not isinstance(state.role, Leader) or self._applied_index < state.log.last_index:
-            return  # Another leads, or an entry is under way, and `applied` follows.
+            return  # Another node leads, or an entry is in flight, and `applied` follows.
         deadline_ns = self._time.next_deadline()
         if deadline_ns is None:
             return

@@ -22,7 +22,7 @@ WARN_AT: Final = 5 / 6
 WARN_EVERY_S: Final = 24 * 3600.0
 
 Watched: TypeAlias = tuple[str, str]
-"""Names of a certificate, and when it expires, as the `ssl` module spells both."""
+"""Names of a certificate, and when it expires, as the `ssl` module formats both."""
 
 
 class CertificateWatch:

@@ -104,6 +104,7 @@ def _node_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def _etcd_options(command: Callable[..., None]) -> Callable[..., None]:
+    """The options of `totora serve` for etcd's API."""
     for option in reversed(
         (
             listener_options(

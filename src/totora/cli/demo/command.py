@@ -96,7 +96,7 @@ def run_demo(
         with tempfile.TemporaryDirectory("", "totora-demo-", folder, ignore_cleanup_errors=True) as data:
             await _Play(text, Path(data), as_json, read).run()
 
-    run(playing, "at leisure", lambda: "all nodes are stopped, their data is removed")
+    run(playing, "uninterrupted", lambda: "all nodes are stopped, their data is removed")
 
 
 def _view(scene: Scene, as_json: bool) -> View:

@@ -58,7 +58,7 @@ class Script(ABC):
         """Coroutines that run until the last step has ended."""
         return ()
 
-    def _refresh(self) -> None:  # noqa: B027 - who shows no more than the story has nothing to look at
+    def _refresh(self) -> None:  # noqa: B027 - subclasses that show only events need not override it
         """Read the current state of the nodes before an event is reported."""
 
     def _failed(self, reason: str) -> None:

@@ -44,7 +44,7 @@ def run_tour(*, as_json: bool, folder: Path | None = None, read: ReadLog = read_
         with tempfile.TemporaryDirectory("", "totora-tour-", folder, ignore_cleanup_errors=True) as data:
             await _Tour(Path(data), as_json, read).run()
 
-    run(playing, "at leisure", lambda: "all nodes are stopped, their data is removed")
+    run(playing, "uninterrupted", lambda: "all nodes are stopped, their data is removed")
 
 
 class _Lines:

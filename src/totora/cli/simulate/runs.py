@@ -82,7 +82,7 @@ def run_campaign(
             raise Failed(str(error)) from error
         play = _Play(campaign, workers, seeds, hours, folder if shrinks else None, as_json)
         play.has_ledger = open_ledger is not None
-        run(play.run, "at leisure", play.account)
+        run(play.run, "uninterrupted", play.account)
         play.judge()
 
 

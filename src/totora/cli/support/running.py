@@ -20,12 +20,12 @@ __all__ = ["StopMode", "ask", "new_client", "run", "why_failed"]
 
 T = TypeVar("T")
 
-StopMode: TypeAlias = Literal["at once", "in order", "at leisure"]
+StopMode: TypeAlias = Literal["at once", "in order", "uninterrupted"]
 """How a signal ends a command.
 
 at once: the process ends immediately, because the command has nothing to clean up.
 in order: the command is cancelled. A second signal also cancels its clean-up.
-at leisure: the command is cancelled, and its clean-up finishes within a bounded time. Further signals are ignored.
+uninterrupted: the command is cancelled, and its clean-up finishes within a bounded time. Further signals are ignored.
 """
 
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
@@ -53,7 +53,7 @@ class _Signals:
         task = self._task
         if task is None or self._stop_mode == "at once":
             leave(number)
-        if task.done() or (self.heard is not None and self._stop_mode == "at leisure"):
+        if task.done() or (self.heard is not None and self._stop_mode == "uninterrupted"):
             return
         self.heard = self.heard or number
         # This also wakes a loop that waits for a socket.

@@ -168,7 +168,7 @@ class HoldingWorkload:
         objects = self.machine()
         self.entry_type: Any = objects.signature.command
         objects.bind(_Message())
-        self._farewell = objects.objects[LEASES]
+        self._final_object = objects.objects[LEASES]
 
     def machine(self) -> Objects:
         return SlowObjects([Locks(), Queue(str), Barriers()])
@@ -307,7 +307,7 @@ class HoldingWorkload:
                 )
 
     def farewell(self, id: NodeId) -> Any:
-        return self._farewell.keep([])  # type: ignore[attr-defined]
+        return self._final_object.keep([])  # type: ignore[attr-defined]
 
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
         """Check the final state machines after all clients have ended. Raises AssertionError.

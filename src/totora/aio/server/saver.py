@@ -1,8 +1,8 @@
 """`StateSaver`: writes the state to a snapshot or a checkpoint, one at a time.
 
-    capture, while commands wait -> pieces, a few at a time, while commands continue -> verified and written on the keeper
+    capture, while commands wait -> pieces, a few at a time, while commands continue -> verified and written by the worker
 
-The keeper decodes the state of replicated objects as a restart would, before the file counts.
+The worker decodes the state of replicated objects as a restart would, before the file counts.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ TURN_NS: Final = 2_000_000
 
 
 class SaveJob:
-    """One file that is being written. Its writer belongs to the keeper.
+    """One file that is being written. Its writer belongs to the worker.
 
     create: opens the file; None: only the checksums are wanted.
     done: called once, at the end.
