@@ -112,7 +112,7 @@ def test_unknown_clients_do_not_disturb_discovery(tmp_path: Path, monkeypatch: p
             await stranger.send(rng.randbytes(2 * HANDSHAKE_BYTES_MAX))
             assert await stranger.rest() == b""
             stranger.close()
-        await eventually("it has looked", lambda: gathering._reported.startswith("1 of 2"))
+        await eventually("it has looked", lambda: gathering.why_waiting.startswith("1 of 2"))
         client = await Stranger.connect(nodes[1])
         answer = await client.greet(hello())
         assert isinstance(answer, Refusal)

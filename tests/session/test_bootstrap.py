@@ -103,7 +103,7 @@ class Model:
     def moves_alone(self, machine: Machine) -> Iterator[tuple[Machine, int, int]]:
         """Yield the results of steps without other machines, each with its number of crashes and lost disks."""
         if machine.is_looking:
-            yield self.acts(machine), 0, 0
+            yield self.act(machine), 0, 0
         down = machine._replace(responses=None, promises=frozenset(), ended="")
         if machine.responses is None:
             yield down._replace(responses=NOBODY), 0, 0
@@ -149,7 +149,7 @@ class Model:
             return Present(1, local_node.id, store_of(local_node), local_node.host, local_node.port)
         return founding_of(asked).present(1, other.id, store_of(other))
 
-    def acts(self, machine: Machine) -> Machine:
+    def act(self, machine: Machine) -> Machine:
         """Return the machine after its next step. The responses on which the step depends may be outdated."""
         if machine not in self._acted:
             self._acted[machine] = self._act(machine)
@@ -298,7 +298,7 @@ def test_bootstrap_completes_without_disk_loss() -> None:
                     if now.is_looking and other.id != now.id:
                         now = model.asks(now, other)
                 if now.is_looking:
-                    now = model.acts(now)
+                    now = model.act(now)
                 state = changed(state, now)
         assert all(machine.begun for machine in state), f"seed {seed}: {state}"
         begun += 1
@@ -313,8 +313,8 @@ class _ComparesNothing(Bootstrap):
 
     def _agree(self, others: list[tuple[Address, Present]]) -> Step:
         self._check_consistency(others)
-        obstacle = self._obstacle()
-        return Promise(self._all()) if obstacle is None else Wait(obstacle)
+        blocker = self._blocker()
+        return Promise(self._all()) if blocker is None else Wait(blocker)
 
 
 class _BeginsAlone(_ComparesNothing):
