@@ -311,7 +311,7 @@ def test_bootstrap_completes_without_disk_loss() -> None:
 class _ComparesNothing(Bootstrap):
     """A variant that promises as soon as it sees the expected number of nodes."""
 
-    def _agree(self, others: list[tuple[Address, Present]]) -> Step:
+    def _vote(self, others: list[tuple[Address, Present]]) -> Step:
         self._check_consistency(others)
         blocker = self._blocker()
         return Promise(self._all()) if blocker is None else Wait(blocker)
@@ -329,7 +329,7 @@ class _PromisesAgain(Bootstrap):
 
     def _await_votes(self, others: list[tuple[Address, Present]]) -> Step:
         step = super()._await_votes(others)
-        return self._agree(others) if isinstance(step, Wait) else step
+        return self._vote(others) if isinstance(step, Wait) else step
 
 
 def test_safety_holds_without_view_comparison() -> None:
