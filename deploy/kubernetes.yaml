@@ -1,4 +1,4 @@
-# Three nodes in Kubernetes. Replace the image, then: kubectl apply -f deploy/kubernetes.yaml
+# Three nodes. Replace the image, then: kubectl apply -f deploy/kubernetes.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -6,7 +6,7 @@ metadata:
   labels: {app: raft}
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true     # otherwise the readiness probe keeps the nodes from finding each other
+  publishNotReadyAddresses: true     # nodes must find each other before they are ready
   selector: {app: raft}
   ports:
     - {name: raft, port: 7000}
@@ -29,7 +29,7 @@ spec:
   serviceName: raft
   replicas: 3
   podManagementPolicy: Parallel
-  minReadySeconds: 40                # an update waits: names may lead to the former pod for 30 s
+  minReadySeconds: 40                # names may lead to the former pod for 30 s
   selector:
     matchLabels: {app: raft}
   template:

@@ -21,7 +21,7 @@ def find_configuration() -> str:
 
 def find_command() -> str:
     """Return the command that starts a node, without its program."""
-    (found,) = re.findall(r"^ExecStart=/opt/totora/bin/totora (.*)$", PAGE, re.MULTILINE)
+    (found,) = re.findall(r"^ExecStart=/opt/totora/bin/totora (.*)$", PAGE.replace("\\\n", ""), re.MULTILINE)
     return str(found)
 
 
