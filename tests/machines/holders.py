@@ -5,6 +5,7 @@ from functools import cached_property
 from typing import NamedTuple, TypedDict
 
 import msgspec
+from pydantic import create_model
 
 from totora import Replicated, command
 from totora.machines import Buckets, Objects
@@ -33,7 +34,12 @@ def restart(*replicas):
     return *copies, capture.losses
 
 
+def model(fields, name="Row"):
+    return create_model(name, **{key: (hint, *default, ...)[:2] for key, hint, *default in fields})
+
+
 RECORDS = {
+    "model": model,
     "dataclass": lambda fields: make_dataclass("Row", fields),
     "frozen dataclass": lambda fields: make_dataclass("Row", fields, frozen=True, slots=True),
     "struct": lambda fields: msgspec.defstruct("Row", fields, rename="upper"),
@@ -46,7 +52,7 @@ RECORDS = {
 def in_record(make):
     def wrap(hint, value):
         row = make([("id", int), ("it", hint)])
-        return list[row], [row(id=1, it=value)]
+        return list[row], [getattr(row, "model_construct", row)(id=1, it=value)]
 
     return wrap, lambda rows: rows[0]["it"] if isinstance(rows[0], dict) else rows[0].it
 

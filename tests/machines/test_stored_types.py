@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 import msgspec
 import pytest
 
+from tests.machines.holders import model
 from tests.storage.directory import files_of
 from tests.storage.typed_logs import directory, opened
 from totora import Baseline, ConfigurationError, Removed, Replicated, Since, command, evolved, migration
@@ -34,6 +35,7 @@ def struct(fields, **options):
 
 NAMED = {
     "dataclass": lambda fields: dataclasses.make_dataclass("Row", fields),
+    "model": model,
     "struct": struct,
     "closed struct": lambda fields: struct(fields, forbid_unknown_fields=True),
     "typed dict": typed_dict,

@@ -68,11 +68,12 @@ RECORDS = {
     "dataclass": "@dataclass\nclass Row:",
     "struct": "class Row(msgspec.Struct):",
     "typed dict": "class Row(TypedDict):",
+    "model": "class Row(BaseModel):",
     "named tuple": "class Row(NamedTuple):",
     "array struct": "class Row(msgspec.Struct, array_like=True):",
 }
 ALL = tuple(RECORDS)
-NAMED, POSITIONAL = ALL[:3], ALL[3:]
+NAMED, POSITIONAL = ALL[:4], ALL[4:]
 
 
 @dataclass(frozen=True)
@@ -101,6 +102,8 @@ def _replaced(source, changes):
 def _with_record(source, record):
     if record == "typed dict":
         source = source.replace(": int = 0", ": NotRequired[int]").replace(': str = ""', ": NotRequired[str]")
+    if record == "model":
+        source = "from pydantic import BaseModel" + source
     return source.replace("RECORD", RECORDS[record])
 
 
@@ -186,7 +189,7 @@ EDITS = {
     ),
     "add a required field": Edit({PAID: "    note: str\n" + PAID, "Row(guest": 'Row(note="", guest'}, ALL),
     "change the default of a field": Edit(
-        {PAID: "    paid: int = 5\n"}, ("dataclass", "struct", *POSITIONAL)
+        {PAID: "    paid: int = 5\n"}, ("dataclass", "struct", "model", *POSITIONAL)
     ),
     "change the type of a field": Edit({"    seats: int\n": "    seats: str\n"}, ALL),
     "add a `__post_init__` that checks a field": Edit({PAID: f"{POST_INIT}assert self.seats\n"}),

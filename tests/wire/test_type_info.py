@@ -6,13 +6,15 @@ from typing import NamedTuple, NewType, TypedDict
 import msgspec
 import pytest
 from msgspec import inspect as mi
+from pydantic import create_model
 
-from totora.machines.encoding.values import custom_types
+from totora.machines.encoding.values import custom_types, refused
 from totora.wire.types.schema_reader import schema_of
 from totora.wire.types.type_info import fields_of, types_in
 
 RECORDS = {
     "dataclass": make_dataclass,
+    "model": lambda name, fields: create_model(name, **dict(fields)),
     "struct": msgspec.defstruct,
     "named tuple": NamedTuple,
     "typed dict": lambda name, fields: TypedDict(name, dict(fields)),
@@ -25,4 +27,4 @@ def test_types_are_found_in_every_record(make):
     assert fields_of(user) == ("roles", "age")
     assert mi.SetType in map(type, types_in(dict[str, list[user | None]]))
     assert "roles: set[str]" in schema_of(user).declaration
-    assert custom_types(list[make("User", [("number", complex)])]) == [complex]
+    assert "complex" in refused(custom_types(list[make("User", [("number", complex)])]), "")

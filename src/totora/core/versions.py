@@ -19,6 +19,7 @@ if TYPE_CHECKING:  # Clients need only the constants.
 
 __all__ = [
     "KIND_RULES",
+    "MODEL_RULES",
     "RULES",
     "common_version",
     "known_here",
@@ -41,6 +42,9 @@ RULES: Final = 4
 
 KIND_RULES: Final = 2
 """The first rules by which replicas compare only the types of errors."""
+
+MODEL_RULES: Final = 4
+"""The first rules by which replicas compare results that are pydantic models."""
 
 
 def common_version(state: State) -> int:

@@ -10,17 +10,20 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
 from inspect import Parameter
 from types import MethodType
-from typing import Any, Final, get_args
+from typing import Any, get_args
 
 import msgspec
 
 from ..core.version_numbers import joined
+from ..core.versions import MODEL_RULES
 from ..errors import ConfigurationError
+from ..wire.types.decoding import decoder_of
 from ..wire.types.evolution import evolved
+from ..wire.types.models import encode, is_model
 from ..wire.types.schema import Schema
-from ..wire.types.schema_reader import schema_of
+from ..wire.types.schema_reader import schema_of, unsupported
 from ..wire.types.translation import ToStored
-from ..wire.types.type_info import types_in
+from ..wire.types.type_info import has_models, types_in
 from .encoding.generics import arguments, filled_in
 from .encoding.values import custom_types, format_type, may_change, refused, resolved
 from .own import is_ready_made
@@ -29,8 +32,6 @@ from .running import running_here
 from .steps import Steps, advance, steps_of
 
 __all__ = ["CallType", "result_schema"]
-
-_ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 class CallType:
@@ -106,7 +107,7 @@ def _with_stored_result(function: Callable[..., Any], returns: Any) -> Callable[
 
     def run(*values: Any) -> Any:
         result = function(*values)
-        encoded = _ENCODE(result)
+        encoded = encode(result)
         stored = translate(encoded)
         return result if stored == encoded else msgspec.Raw(stored)
 
@@ -158,6 +159,28 @@ def _with_names(function: Callable[..., Any], names: Sequence[str]) -> Callable[
     return run
 
 
+def _result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
+    """Raises ConfigurationError for an invalid annotation, or one with a model that is not supported."""
+    if models := list(filter(is_model, custom_types(returns))):
+        raise ConfigurationError(f"the result of {name} {refused(models, 'which cannot be sent')}")
+    try:
+        return decoder_of(returns)
+    except TypeError as error:
+        raise unsupported(f"the result of {name}:", returns, error) from error
+
+
+def _returning_models(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a command so that its result is not compared with the error that earlier releases make of a model."""
+
+    def run(*values: Any) -> Any:
+        running = running_here()
+        if running is not None and running.rules < MODEL_RULES:
+            running.omit_result()
+        return function(*values)
+
+    return run
+
+
 def _copying_result(
     function: Callable[..., Any], returns: Any, name: str, *, changes: bool
 ) -> Callable[..., Any]:
@@ -169,12 +192,14 @@ def _copying_result(
     """
     if returns is Any:
         return lambda *values: deepcopy(function(*values))
-    decode = msgspec.msgpack.Decoder(returns).decode
+    decode = _result_decoder(returns, name)
+    if changes and has_models(returns):
+        function = _returning_models(function)
 
     def run(*values: Any) -> Any:
         result = function(*values)
         try:
-            return decode(_ENCODE(result))
+            return decode(encode(result))
         except Exception as error:
             running = running_here()
             if running is not None and running.rules == 0:

@@ -9,19 +9,19 @@ from typing import Any
 
 from ..errors import ConfigurationError
 
+# Since Python 3.14, an annotation may name a class that is not defined yet.
 if sys.version_info >= (3, 14):
+    from functools import partial
+
     from annotationlib import Format
 
-    _UNRESOLVED: dict[str, Any] = {"annotation_format": Format.FORWARDREF}
+    function_signature = partial(inspect.signature, annotation_format=Format.FORWARDREF)
+    own_annotations = partial(inspect.get_annotations, format=Format.FORWARDREF)
 else:
-    _UNRESOLVED: dict[str, Any] = {}
+    function_signature = inspect.signature
+    own_annotations = inspect.get_annotations
 
-__all__ = ["function_signature", "require_arguments", "require_parameters"]
-
-
-def function_signature(function: Callable[..., Any]) -> inspect.Signature:
-    """`inspect.signature`, also if an annotation names a class that is not defined yet, as Python 3.14 allows."""
-    return inspect.signature(function, **_UNRESOLVED)
+__all__ = ["function_signature", "own_annotations", "require_arguments", "require_parameters"]
 
 
 def require_arguments(name: str, function: Callable[..., Any], *args: Any, **kwargs: Any) -> None:

@@ -15,6 +15,7 @@ from ...aio.past import execute
 from ...machines.encoding.state import state_of
 from ...machines.objects import Objects
 from ...types import LogIndex
+from ...wire.types.models import is_model
 from ..support.exits import Failed
 from ..support.options import INDEX, json_option
 from ..support.text import escape, to_json
@@ -80,8 +81,12 @@ def import_objects(name: str) -> list[Any]:
     return list(found) if isinstance(found, Iterable) else [found]
 
 
+def _other(value: Any) -> object:
+    return dict(value) if is_model(type(value)) else str(value)
+
+
 def _plain(value: Any) -> Any:
     """The value in the form of JSON. Bytes that are text become text."""
     return msgspec.to_builtins(
-        dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=str
+        dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=_other
     )

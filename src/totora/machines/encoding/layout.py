@@ -23,7 +23,8 @@ from msgspec import UNSET
 from msgspec import inspect as mi
 
 from ...wire.types.evolution import evolution_of
-from ...wire.types.type_info import RecordInfo, class_of
+from ...wire.types.models import is_model
+from ...wire.types.type_info import RecordInfo, class_of, type_info
 
 __all__ = ["Access", "Branch", "Layout", "Variant", "layout_of", "positions_by_class"]
 
@@ -139,7 +140,7 @@ def positions_by_class(values: Sequence[Any]) -> dict[type, Sequence[int]]:
 
 def layout_of(hint: Any) -> Layout:
     """Raises TypeError if msgspec does not support the annotation."""
-    return _Builder().layout(mi.type_info(hint))
+    return _Builder().layout(type_info(hint))
 
 
 _SCALARS: Final[dict[type, type]] = {
@@ -244,6 +245,8 @@ def _is_mutable(variant: Variant) -> bool:
     kind: Any = variant.kind
     if variant.record is None or issubclass(kind, tuple | dict):
         return kind in (list, dict, set, bytearray)
+    if is_model(kind):
+        return not kind.model_config.get("frozen")
     options = getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
     if options is not None:
         return not (options.frozen and options.eq)

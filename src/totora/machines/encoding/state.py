@@ -11,9 +11,12 @@ from typing import Any, ClassVar, Final, get_args, get_origin
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
+from ...wire.types.decoding import decoder_of
 from ...wire.types.defaults import encode_default
+from ...wire.types.models import encode
 from ...wire.types.schema_reader import schema_of
 from ...wire.types.translation import FromStored, ToStored
+from ...wire.types.type_info import has_models
 from ..containers.buckets import Buckets
 from .generics import arguments, filled_in
 from .layout import layout_of
@@ -35,7 +38,6 @@ __all__ = ["NOTHING_CHANGED", "PART", "Attribute", "AttributeChanges", "StateAtt
 
 _NOTHING: Final = object()
 _NOT_SAVED: Final = "which a snapshot cannot contain"
-_ENCODE: Final = msgspec.msgpack.Encoder().encode
 PART: Final = msgspec.msgpack.Decoder(tuple[str, str, msgspec.Raw])
 """Decodes a part of a snapshot: the name of the object, the name of the attribute, and the encoded value."""
 
@@ -52,10 +54,12 @@ class Attribute:
     __slots__ = (
         "_decode",
         "_default",
+        "_encode",
         "_in_pieces",
         "_kinds",
         "_to_stored",
         "_type",
+        "has_models",
         "hint",
         "label",
         "layout",
@@ -79,13 +83,15 @@ class Attribute:
             hint = dict[str, get_args(hint)[0]]  # type: ignore[misc]
         elif hint is Buckets:
             hint = dict[str, Any]
-        self.hint = hint
+        self.hint, self.has_models = hint, has_models(hint)
+        # A model that the annotation does not name would be restored as a dictionary.
+        self._encode = encode if self.has_models else msgspec.msgpack.Encoder().encode
         restored = self._default
         try:
-            decode = msgspec.msgpack.Decoder(hint).decode
+            decode = decoder_of(hint)
             self.layout = layout_of(hint)
             if not isinstance(restored, Buckets):
-                restored = decode(_ENCODE(restored))
+                restored = decode(self._encode(restored))
         except NameError as error:
             raise unresolved(self.label, error) from error
         except (TypeError, ValueError, NotImplementedError) as error:
@@ -158,7 +164,7 @@ class Attribute:
         try:
             if sort_sets and not self.has_one_encoding:
                 value = in_order(value)
-            return _ENCODE((owner, self.stored, value))
+            return self._encode((owner, self.stored, value))
         except RecursionError as error:
             raise SnapshotFailed(too_deep(self.label, value)) from error
         except (TypeError, ValueError, OverflowError) as error:
@@ -175,7 +181,7 @@ class Attribute:
                     yield None
             except (ValueError, RecursionError) as error:
                 raise self.failed(owner, error) from error
-            part = _ENCODE((owner, self.stored, msgspec.Raw(join(pieces))))
+            part = encode((owner, self.stored, msgspec.Raw(join(pieces))))
         yield part
 
     def _split(self, value: msgspec.Raw) -> Iterable[tuple[int, bytes | memoryview]]:

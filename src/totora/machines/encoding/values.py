@@ -13,7 +13,8 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...errors import ConfigurationError
-from ...wire.types.type_info import fields_of, types_in
+from ...wire.types.models import encode
+from ...wire.types.type_info import fields_of, model_problem, types_in
 
 __all__ = [
     "custom_types",
@@ -32,8 +33,6 @@ __all__ = [
 
 SHOWN_MAX: Final = 6
 """`shortened` shows only the number of items of a larger collection. `reprlib` would sort all of them."""
-
-_ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 def resolved(owner: Any, name: str) -> dict[str, Any]:
@@ -84,6 +83,8 @@ def custom_types(hint: Any) -> list[type]:
 def refused(kinds: Collection[type], why: str) -> str:
     """Describe that something may contain values of these types, why that is a problem, and what to use in their place."""
     names = ", ".join(sorted(map(format_type, kinds)))
+    if problem := next(filter(None, map(model_problem, kinds)), None):
+        return f"may contain values of type {names}, {why}: {problem}"
     classes = [get_origin(kind) or kind for kind in kinds]
     if all(_is_kind_of(each, Mapping) for each in classes):
         instead = "a dict"
@@ -178,7 +179,7 @@ def _is_frozen(kind: Any) -> bool:
 def in_order(value: Any) -> Any:
     """A copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
     if isinstance(value, set | frozenset):
-        return sorted(map(in_order, value), key=_ENCODE)
+        return sorted(map(in_order, value), key=encode)
     if isinstance(value, dict):
         return {key: in_order(inner) for key, inner in value.items()}
     if isinstance(value, list | tuple):

@@ -15,6 +15,7 @@ from zlib import crc32
 import msgspec
 
 from ...errors import SnapshotFailed
+from ...wire.types.models import encode
 from ..encoding.layout import Access, Branch, Layout, Variant
 from ..encoding.state import Attribute
 from ..encoding.values import in_order, too_deep
@@ -22,9 +23,8 @@ from .corrections import Link, Path, replaced, variant_for
 
 __all__ = ["MARKER", "SpanningTree", "has_cycle", "tree_suffix"]
 
-_ENCODE: Final = msgspec.msgpack.Encoder().encode
 
-MARKER: Final = _ENCODE(("with cycles, which only a later release of totora can read", "", None))
+MARKER: Final = encode(("with cycles, which only a later release of totora can read", "", None))
 """The part before a tree. Earlier releases would skip the links, but they refuse an unknown object."""
 
 DEPTH_MAX: Final = 200
@@ -86,7 +86,7 @@ def tree_suffix(attribute: Attribute) -> str:
     shape = [
         (each.kind.__name__, [one.stored for one in each.branches]) for each in attribute.layout.within()
     ]
-    return f"@{crc32(_ENCODE((attribute.schema.digest, shape))):08x}"
+    return f"@{crc32(encode((attribute.schema.digest, shape))):08x}"
 
 
 class SpanningTree:
@@ -199,7 +199,7 @@ def _children(value: Any, variant: Variant) -> Iterator[tuple[Any, Any, Any, Lay
     elif isinstance(value, dict):
         # The checksums of the tree must not depend on the order of the keys.
         keys = list(value)
-        ranks = keys if set(map(type, keys)) in ({str}, {int}) else list(map(_ENCODE, in_order(keys)))
+        ranks = keys if set(map(type, keys)) in ({str}, {int}) else list(map(encode, in_order(keys)))
         for at in sorted(range(len(keys)), key=ranks.__getitem__):
             yield at, keys[at], value[keys[at]], variant.branches[-1].layout
     else:

@@ -17,6 +17,9 @@ from typing import Any, Final
 
 import msgspec
 
+from ...errors import SnapshotFailed
+from ...wire.types.decoding import decoder_of
+from ...wire.types.models import encode, is_model
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.values import in_order
 from .corrections import FACTORIES, Correction, Path, Shared, conversion, variant_for
@@ -25,8 +28,6 @@ __all__ = ["Scan"]
 
 CHUNK_VALUES_MAX: Final = 1_024
 LOSSES_MAX: Final = 16
-
-_ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
 def _references(values: Iterable[Any]) -> list[int]:
@@ -183,6 +184,8 @@ class Scan:
     def _convert(self, chunk: _Chunk, indexes: Iterable[int]) -> None:
         for at in indexes:
             value = chunk.values[at]
+            if is_model(type(value)):  # Earlier releases keep the log of such a state, which is exact.
+                raise SnapshotFailed(f"{chunk.label} {_described(value)}")
             correction = None if chunk.is_hashed else conversion(chunk.path(at), value, chunk.layout)
             if correction is None:
                 self._lose(chunk, _described(value))
@@ -221,7 +224,7 @@ def _lost_field(records: Sequence[Any], variant: Variant) -> str | None:
     if not (others or variant.runs_code):
         return None
     try:
-        copies = msgspec.msgpack.decode(_ENCODE(records), type=list[variant.record])  # type: ignore[name-defined]
+        copies = decoder_of(list[variant.record])(encode(records))  # type: ignore[name-defined]
     except Exception:  # `__post_init__` may raise anything. The verification of the snapshot reports it.
         return None
     return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
@@ -235,6 +238,6 @@ def _differs(name: str, *groups: Sequence[Any]) -> bool:
     """Whether an attribute differs between records and their copies by more than corrections restore."""
     one, other = ([getattr(record, name, msgspec.UNSET) for record in group] for group in groups)
     try:
-        return one != other and _ENCODE(in_order(one)) != _ENCODE(in_order(other))
+        return one != other and encode(in_order(one)) != encode(in_order(other))
     except Exception:  # An attribute that is no field may be any object, with any `__eq__`.
         return True

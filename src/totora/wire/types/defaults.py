@@ -8,9 +8,10 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect as mi
 
+from .models import is_model, model_data
 from .type_info import fields_of, types_in
 
-__all__ = ["COMPUTED", "are_equal", "default_of", "encode_default", "format_default"]
+__all__ = ["COMPUTED", "are_equal", "default_of", "encode_default", "format_default", "is_constant"]
 
 COMPUTED: Final = b""
 """A default that may differ between calls or processes, such as that of `default_factory=uuid4`."""
@@ -26,7 +27,7 @@ def default_of(field: mi.Field) -> bytes | None:
     if factory is msgspec.NODEFAULT:
         return encode_default(field.default)
     try:
-        return encode_default(factory()) if _is_constant(factory) else COMPUTED
+        return encode_default(factory()) if is_constant(factory) else COMPUTED
     except Exception:  # The factory is a class of the user, which may need arguments or create itself.
         return COMPUTED
 
@@ -34,12 +35,12 @@ def default_of(field: mi.Field) -> bytes | None:
 def encode_default(value: object) -> bytes:
     """Encode a value in the same way in each process. Returns COMPUTED if that is not possible."""
     try:
-        return msgspec.msgpack.encode(value, order="deterministic")
+        return msgspec.msgpack.encode(value, enc_hook=model_data, order="deterministic")
     except (TypeError, ValueError, OverflowError, RecursionError):
         return COMPUTED
 
 
-def _is_constant(factory: Any) -> bool:
+def is_constant(factory: Any) -> bool:
     """Whether a factory always returns the same value. Others are never called, because they may have side effects."""
     if factory is msgspec.NODEFAULT or getattr(factory, "__origin__", factory) in _EMPTY:
         return True
@@ -49,10 +50,10 @@ def _is_constant(factory: Any) -> bool:
         return not (code.co_names or code.co_freevars or code.co_varnames or is_nested)
     if not isinstance(factory, type) or not fields_of(factory):
         return False
-    if hasattr(factory, "__post_init__") or hasattr(factory, "__attrs_post_init__"):
+    if is_model(factory) or hasattr(factory, "__post_init__") or hasattr(factory, "__attrs_post_init__"):
         return False
     fields = [field for info in types_in(factory)[:1] for field in getattr(info, "fields", ())]
-    return bool(fields) and all(_is_constant(field.default_factory) for field in fields)
+    return bool(fields) and all(is_constant(field.default_factory) for field in fields)
 
 
 def are_equal(one: bytes | None, other: bytes | None) -> bool:

@@ -20,6 +20,7 @@ from ...errors import ConfigurationError
 from .catalog import Catalog, Command, ObjectTypes
 from .schema import Schema
 from .schema_reader import schema_of
+from .type_info import has_models
 from .upgrade import Upgrade, command_remedy
 from .value_forms import Form, Forms, encode_forms
 
@@ -297,5 +298,5 @@ _PLAIN: Final = frozenset((plain_types(str).fingerprint, plain_types(bytes).fing
 
 def json_schema_digest(entry_type: Any) -> bytes:
     """Compute `EntryTypes.fingerprint`. Raises TypeError for types without a JSON schema."""
-    schema = msgspec.json.schema(entry_type)
+    schema = schema_of(entry_type) if has_models(entry_type) else msgspec.json.schema(entry_type)
     return hashlib.sha256(b"msgpack " + msgspec.json.encode(schema, order="deterministic")).digest()[:16]

@@ -34,7 +34,7 @@ def evolved(
     removed: Mapping[str, int] = _NOTHING,
     since: int = 1,
 ) -> Callable[[C], C]:
-    """Declare the changes of a dataclass, struct, attrs class, named tuple, typed dictionary or enum that is stored.
+    """Declare the changes of a stored dataclass, struct, attrs class, pydantic model, named tuple, typed dictionary or enum.
 
     added: the version of your program that added each field or enum member. Commands that use it raise
         VersionTooNew until every member runs that version. A field needs a constant default.

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import inspect as mi
 from msgspec import structs
 
-from .type_info import class_of, fields_of, walk
+from .type_info import class_of, fields_of, type_info, walk
 
 __all__ = ["VARIABLE", "LossCheck", "Losses", "losses_of"]
 
@@ -116,7 +116,8 @@ def losses_of(entry_type: Any, *, are_calls: bool = False) -> Losses:
     checks: dict[type, LossCheck] = {}
     rest: list[mi.Type] = []
     whole: list[mi.Type] = []
-    for member, info in zip(members, mi.multi_type_info(members), strict=True):
+    for member in members:
+        info = type_info(member)
         found = list(walk(info))
         whole += found
         if isinstance(info, mi.StructType) and not hasattr(info.cls, "__post_init__"):

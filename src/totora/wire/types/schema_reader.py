@@ -16,7 +16,7 @@ from ...errors import ConfigurationError
 from .defaults import COMPUTED, default_of
 from .evolution import Evolution, evolution_of
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
-from .type_info import RecordInfo, children, class_of, fields_of
+from .type_info import RecordInfo, children, class_of, fields_of, model_problem, type_info
 
 __all__ = ["schema_of", "unsupported"]
 
@@ -29,7 +29,7 @@ def schema_of(kind: Any, name: str = "type", *, allows_custom: bool = False) -> 
     """
     try:
         reader = _Reader(allows_custom)
-        root = reader.read(mi.type_info(kind))
+        root = reader.read(type_info(kind))
     except (TypeError, NotImplementedError, NameError) as error:
         raise unsupported(name, kind, error) from error
     return Schema(root, tuple(reader.records))
@@ -97,7 +97,7 @@ class _Reader:
             case mi.EnumType():
                 return _enum(info.cls)
             case mi.CustomType() if not self._allows_custom:
-                raise TypeError(f"it contains {info.cls!r}")
+                raise TypeError(model_problem(info.cls) or f"it contains {info.cls!r}")
             case _:
                 limits = _limits(info)
         # Keys belong to a dict, or to the frozendict of later Python versions.

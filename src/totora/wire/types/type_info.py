@@ -1,12 +1,14 @@
 """The walker over type annotations, and the fields of records.
 
-A record is a dataclass, a `msgspec.Struct`, an attrs class, a named tuple or a typed dictionary. Annotations are
-read by `msgspec.inspect`, so aliases, `NewType` and generics mean here what they mean in the encoding.
+A record is a dataclass, a `msgspec.Struct`, an attrs class, a pydantic model, a named tuple or a typed
+dictionary. Annotations are read by `msgspec.inspect`, so aliases, `NewType` and generics mean here what they
+mean in the encoding.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import sys
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any, TypeAlias, cast, get_origin
@@ -14,10 +16,87 @@ from typing import Any, TypeAlias, cast, get_origin
 import msgspec
 from msgspec import inspect as mi
 
-__all__ = ["RecordInfo", "children", "class_of", "classes_in", "fields_of", "types_in", "walk"]
+from .models import is_model, model_hints
+
+__all__ = [
+    "RecordInfo",
+    "children",
+    "class_of",
+    "classes_in",
+    "fields_of",
+    "has_models",
+    "model_problem",
+    "type_info",
+    "types_in",
+    "walk",
+]
 
 RecordInfo: TypeAlias = mi.StructType | mi.DataclassType | mi.TypedDictType | mi.NamedTupleType
-"""The type of a record. msgspec describes attrs classes as dataclasses."""
+"""The type of a record. attrs classes and models are described as dataclasses."""
+
+
+def type_info(hint: Any) -> mi.Type:
+    """`msgspec.inspect.type_info`, with models as records. One that has a `model_problem` stays a custom type."""
+    models: dict[type, mi.Type] = {}
+
+    def expand(part: Any) -> Any:
+        if isinstance(part, tuple):
+            return tuple(map(expand, part))
+        if isinstance(part, mi.Field):
+            return msgspec.structs.replace(part, type=expand(part.type))
+        if isinstance(part, mi.CustomType) and is_model(part.cls):
+            if part.cls not in models:
+                models[part.cls] = part if model_problem(part.cls) else _model_info(part.cls)
+            return models[part.cls]
+        return part
+
+    root: mi.Type = expand(mi.type_info(hint))
+    for info in walk(root) if "pydantic" in sys.modules else ():
+        for name in info.__struct_fields__:  # `walk` continues with the expanded parts.
+            setattr(info, name, expand(getattr(info, name)))
+    return root
+
+
+def _model_info(model: Any) -> mi.DataclassType:
+    fields = []
+    for name, hint in model_hints(model).items():
+        declared = model.model_fields[name]
+        field = mi.Field(name, name, mi.type_info(hint), declared.is_required())
+        if declared.default_factory is not None:
+            field.default_factory = declared.default_factory
+        elif not field.required:
+            field.default = declared.default
+        fields.append(field)
+    return mi.DataclassType(model, tuple(fields))
+
+
+def model_problem(kind: Any) -> str | None:
+    """Why a model is not supported; None: it is, apart from the models inside it, or this is no model."""
+    try:
+        hints = model_hints(kind) if is_model(kind) else {}
+    except TypeError as error:
+        return str(error)
+    for name, hint in hints.items():
+        try:
+            _check_field(mi.type_info(hint))
+        except (TypeError, NotImplementedError) as error:
+            return f"{kind.__name__}.{name}: {error}"
+    return None
+
+
+def _check_field(field: mi.Type) -> None:
+    for info in walk(field):
+        if isinstance(info, mi.CustomType) and not is_model(info.cls):
+            raise TypeError(f"{info.cls!r} cannot be encoded: use a plain type such as str")
+        # A model is first decoded without its types, and then a record is an unhashable dictionary.
+        keys = walk(info.key_type) if isinstance(info, mi.DictType) else ()
+        if any(isinstance(key, RecordInfo | mi.CustomType) for key in keys):
+            raise TypeError("records cannot be keys inside a model: use a list of pairs")
+
+
+def has_models(hint: Any) -> bool:
+    """Whether an annotation contains a supported model."""
+    return "pydantic" in sys.modules and any(map(is_model, classes_in(hint)))
 
 
 def children(info: mi.Type) -> Iterator[mi.Type]:
@@ -45,7 +124,7 @@ def walk(info: mi.Type) -> Iterator[mi.Type]:
 def types_in(hint: Any) -> list[mi.Type]:
     """`walk` for an annotation. One that msgspec refuses contains nothing. Raises NameError for an unknown name."""
     try:
-        return list(walk(mi.type_info(hint)))
+        return list(walk(type_info(hint)))
     except (TypeError, ValueError, NotImplementedError):
         return []
 
@@ -75,6 +154,8 @@ def fields_of(kind: type) -> tuple[str, ...]:
 def _fields_of(kind: Any) -> tuple[str, ...]:
     if issubclass(kind, msgspec.Struct):
         return tuple(kind.__struct_fields__)
+    if is_model(kind):
+        return tuple(kind.model_fields)
     if dataclasses.is_dataclass(kind):
         return tuple(field.name for field in dataclasses.fields(kind))
     if issubclass(kind, tuple):

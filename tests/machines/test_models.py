@@ -1,0 +1,236 @@
+"""What is special about pydantic models (docs/guide/pydantic.md). The tests over all kinds of records have the rest."""
+
+import enum
+import subprocess
+import sys
+from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, Any, Generic, Literal, TypeVar
+from uuid import UUID, uuid4
+
+import msgspec
+import pydantic
+import pytest
+from pydantic import BaseModel, Field, RootModel, create_model
+
+from support.ports import free_addresses
+from tests.machines.holders import holder, restart
+from totora import Client, ConfigurationError, InvalidRequest, Node, Replicated, command, evolved, query
+from totora.aio.api.execution import Execution
+from totora.aio.api.machine_api import codec_of
+from totora.errors import SnapshotFailed
+from totora.machines import Objects
+from totora.machines.running import RUNNING
+from totora.objects import Dict, Set
+from totora.wire.entries import EntryCodec
+from totora.wire.results import encode_with_digests
+
+T = TypeVar("T")
+Color = enum.Enum("Color", "RED")
+CALLS = []
+
+
+class Seat(BaseModel, frozen=True):
+    row: int = 0
+
+
+class Page(BaseModel, Generic[T]):
+    items: list[T]
+
+
+class Folder(BaseModel):
+    parent: "Folder | None" = None
+    children: "list[Folder]" = []
+
+
+@dataclass
+class Box:
+    seat: Seat
+
+
+class Order(BaseModel):
+    id: UUID = Field(default_factory=lambda: CALLS.append("factory") or uuid4())
+    cents: Annotated[int, pydantic.AfterValidator(lambda euros: CALLS.append("validator") or euros * 100)]
+
+    def model_post_init(self, context):
+        CALLS.append("post init")
+
+
+class Orders(Replicated):
+    rows: list[Order]
+
+    @command
+    def add(self, order: Order, seat: Seat = Seat()) -> Order:  # noqa: B008 - it is frozen
+        self.rows.append(order)
+        return order
+
+    @query
+    def find(self, order: Order) -> list[Order]:
+        return [each for each in self.rows if each == order]
+
+
+def row(hint, default=..., **config):
+    return create_model("Row", it=(hint, default), __config__=config)
+
+
+def carried(value, kind):
+    return EntryCodec(kind).decode(EntryCodec(type(value)).encode(value))
+
+
+def test_validation_runs_only_at_the_caller(tmp_path):
+    CALLS.clear()
+    order, nodes = Order(cents=49), free_addresses(1)
+    for count in (1, 2):
+        orders, by_name = Orders(), Dict(Order)
+        node = Node(1, nodes, objects=[Orders(), Dict(Order)], data_dir=tmp_path)
+        with node, Client(nodes, objects=[orders, by_name]):
+            assert orders.add.wait(order) == order
+            assert orders.find.wait(order) == [order] * count
+            by_name.put.wait(str(count), order)
+            assert by_name.get.wait("1") == order
+    assert CALLS == ["factory", "validator", "post init"]
+
+
+SUPPORTED = {
+    "constraints": row(list[Annotated[pydantic.PositiveInt, Field(lt=9)]] | None)(it=[1]),
+    "broken constraint": row(pydantic.PositiveInt).model_construct(it=-1),
+    "scalars": row(tuple[Decimal, date, bytes, Color, Literal["a"]])(
+        it=("1.50", "2020-01-02", b"\xff", 1, "a")
+    ),
+    "date types": row(list[pydantic.PastDate | None])(it=["2020-01-02"]),
+    "json": row(pydantic.JsonValue)(it={"a": [1]}),
+    "union": row(list[int | str])(it=[1, "1"]),
+    "keys": row(dict[tuple[int, UUID], set[Seat]])(it={(1, UUID(int=1)): {Seat(), Seat(row=1)}}),
+    "dataclass": row(Box)(it=Box(Seat())),
+    "excluded": row(int, Field(0, exclude=True))(it=1),
+    "serializer": row(Annotated[int, pydantic.PlainSerializer(hex)])(it=1),
+    "aliases": create_model("Row", a=(int, Field(alias="b")), b=(int, Field(alias="a")))(a=1, b=2),
+    "generic": Page[Seat](items=[Seat(), Seat(row=0)]),
+    "root": RootModel[list[Seat]]([Seat()]),
+    "recursive": Folder(children=[Folder()]),
+    "no fields": create_model("Row")(),
+}
+
+
+@pytest.mark.parametrize("value", SUPPORTED.values(), ids=SUPPORTED)
+def test_model_arrives_unchanged(value):
+    restored, losses = restart(holder(rows=(list[type(value)], [value])))
+    assert losses == []
+    for copy in (carried(value, type(value)), *restored.rows):
+        assert (type(copy), copy, copy.model_fields_set) == (type(value), value, value.model_fields_set)
+
+
+class Private(BaseModel):
+    _token: str = ""
+
+
+REFUSED = {
+    "Private._token is a private attribute": row(list[Private]),
+    "Row has extra='allow'": row(int, extra="allow"),
+    "Row.it.*use_enum_values": row(Color | None, use_enum_values=True),
+    "Page is generic": Page,
+    "Row refers to the unknown name 'Missing'": row("Missing"),
+    "Row.it.*union": row(Seat | Folder),
+    "union.*Seat": Seat | Folder,
+    "Row.it.*HttpUrl": row(pydantic.HttpUrl),
+    "Row.it.*SecretStr": row(pydantic.SecretStr | None),
+    "Row.it.*Path": row(list[Path]),
+    "Row.it.*keys": row(dict[Seat, int]),
+}
+
+
+def shop(argument=int, result=int, state=int):
+    class Shop(Replicated):
+        rows: list[state]
+
+        @command
+        def put(self, value: argument) -> result: ...
+
+    return Shop()
+
+
+@pytest.mark.parametrize("use", ["argument", "result", "state", "value"])
+@pytest.mark.parametrize("error", REFUSED)
+def test_unsupported_model_is_refused_at_the_start(error, use, tmp_path):
+    def start(kind):
+        objects = [Dict(kind) if use == "value" else shop(**{use: kind})]
+        with Node(1, free_addresses(1), objects=objects, data_dir=tmp_path):
+            pass
+
+    with pytest.raises(ConfigurationError, match=error):
+        start(REFUSED[error])
+
+
+@pytest.mark.parametrize(
+    ("value", "error"),
+    [
+        ({"items": []}, "instance of `Page"),
+        (Page[Seat].model_construct(items=[{"row": 1}]), "instance of `Seat`"),
+        (Page[Seat].model_construct(), "no value for the field 'items'"),
+        (Page[Seat](items=[Seat.model_construct(row="1")]), "got `str` in `Seat.row`"),
+        (Page[Seat](items=[create_model("Sofa", __base__=Seat, width=(int, 2))()]), "without 'width'"),
+        (Page[Seat].model_validate({"items": [], "more": 1}, extra="allow"), "extra field 'more'"),
+    ],
+)
+def test_invalid_argument_is_refused(value, error):
+    codec = codec_of(None, Objects([shop(argument=Page[Seat])]).signature)
+    with pytest.raises(InvalidRequest, match=error):
+        codec.encode(codec.entry_type(value))
+
+
+def test_unset_fields_survive_a_rename():
+    new = evolved(renamed={"line": "row"})(create_model("Seat", line=(int, 5), tags=(list[str], [])))
+    one, other = carried(Seat(), new), carried(Seat(row=0), new)
+    assert (one.line, one.model_fields_set, other.model_fields_set) == (0, set(), {"line"})
+    assert one.tags is not other.tags
+    assert carried(one, Seat).model_fields_set == set()
+
+
+def test_missing_field_is_not_computed():
+    with pytest.raises(ValueError, match="missing required field `id`"):
+        EntryCodec(Order).decode(msgspec.msgpack.encode({"cents": 1}))
+
+
+def test_unset_fields_do_not_count_in_comparisons():
+    encode = Set(Seat)._values.encode
+    assert encode(Seat()) == encode(Seat(row=0))
+    _, digests = encode_with_digests([Seat(), Seat(row=0), Seat(row=1)], is_canonical=True)
+    assert digests[0] == digests[1] != digests[2]
+
+
+def test_cycle_is_restored():
+    root = Folder()
+    root.children.append(Folder(parent=root))
+    restored, _ = restart(holder(root=(Folder, root)))
+    assert restored.root.children[0].parent is restored.root
+
+
+def test_earlier_rules_keep_the_digest_of_an_untyped_model():
+    _, digests = encode_with_digests([[Seat()], object()])
+    assert digests[0] == digests[1]
+
+
+@pytest.mark.parametrize("rules", [3, 4])
+def test_typed_model_is_compared_from_rules_4(rules, monkeypatch):
+    objects, execution = Objects([Orders()]), Execution()
+    execution.rules = rules
+    monkeypatch.setitem(RUNNING, execution, None)
+    assert objects.apply(objects.signature.command(Order(cents=1))).cents == 100
+    assert execution.has_omitted_result == (rules == 3)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [(Any, Box(Seat())), (row(Any), {"it": Seat()}), (Seat, create_model("Sofa", __base__=Seat)())],
+)
+def test_model_is_not_saved_as_another_class(hint, value):
+    value = hint(**value) if isinstance(value, dict) else value
+    with pytest.raises(SnapshotFailed, match=r"Shop\.rows.*(Seat|Sofa)"):
+        restart(holder(rows=(list[hint], [value])))
+
+
+def test_pydantic_is_not_imported():
+    program = "import sys, totora.objects as o; o.Dict(list[int]); sys.exit('pydantic' in sys.modules)"
+    assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
