@@ -1,4 +1,4 @@
-"""Tests of the active version of the state machine (docs/design/machine-versions.md)."""
+"""Tests of the active version of the state machine (docs/design/rules.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests of the versions that a program declares, and of their effect on the entry type (docs/design/machine-versions.md)."""
+"""Tests of the versions that a program declares, and of their effect on the entry type (docs/design/rules.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests of rolling upgrades of a program (docs/design/machine-versions.md).
+"""Tests of rolling upgrades of a program (docs/design/rules.md).
 
 Replicas of two versions apply each command with the same result.
 """

@@ -1,7 +1,7 @@
 """The version of the state machine and the rules that are in force. They change at the same position in the log on all replicas.
 
 `Batch.machine_version` contains the version of the state machine. It never decreases. The leader raises it when it can reach
-every member and all of them know the later version (docs/design/machine-versions.md).
+every member and all of them know the later version (docs/design/rules.md).
 
 `Batch.rules` contains the version of this library's rules, by which nodes execute the entries of the batch. The rules change when
 a release corrects the result of a state machine (docs/design/rules.md).

@@ -1,4 +1,4 @@
-"""Bugs in the choice of the version of a state machine (docs/design/machine-versions.md)."""
+"""Bugs in the choice of the version of a state machine (docs/design/rules.md)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BUGS: Final = (
     Bug(
         "version_without_the_learners",
         "A version of a state machine is used once all members support it, including learners.",
-        "design/machine-versions.md",
+        "design/rules.md",
         [
             (
                 versions.common_version,
@@ -31,7 +31,7 @@ BUGS: Final = (
     Bug(
         "version_forgotten_by_the_next_leader",
         "The version in use never decreases.",
-        "design/machine-versions.md",
+        "design/rules.md",
         [
             (
                 versions.next_version,
@@ -45,7 +45,7 @@ BUGS: Final = (
     Bug(
         "version_of_who_is_gone_counted",
         "A member that is not connected counts with the version that it had.",
-        "design/machine-versions.md",
+        "design/rules.md",
         [(Raft._dispatch, "state.machine_versions.pop(event.peer, None)", "pass")],
         tests=["test_unreachable_member_blocks_activation"],
         unlikely=ONE,
@@ -53,7 +53,7 @@ BUGS: Final = (
     Bug(
         "later_versions_taken",
         "A node refuses entries of a version that it does not support.",
-        "design/machine-versions.md",
+        "design/rules.md",
         [
             (
                 replication._check_batches,
@@ -67,7 +67,7 @@ BUGS: Final = (
     Bug(
         "commands_of_a_later_version_carried_out",
         "Commands of a version that is not yet in use have no effect on any replica.",
-        "design/machine-versions.md",
+        "design/rules.md",
         [(Applier._know_version, "self._codec.of_version(version)", "self._codec")],
         tests=["test_premature_command_is_invalid_on_all_nodes"],
         unlikely=ONE,

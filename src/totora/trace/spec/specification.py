@@ -34,7 +34,7 @@ Differences from the module:
 11. *Snapshots* (section 7) are local to each server. In the specification, a log always begins with its first entry. A server may
     replace its log with a committed log at any time if its own log is shorter or differs (InstallSnapshot). The new log is then
     on its disk.
-12. *Versions of the state machine* (docs/design/machine-versions.md) are in the log. One version is in force at each index.
+12. *Versions of the state machine* (docs/design/rules.md) are in the log. One version is in force at each index.
 
 This module contains the rules for terms, votes and roles, `log_rules` those for logs, and `message_rules` those for messages. The
 five properties of Figure 3 are also checked. They follow from the rules, so they detect errors in the rules.
