@@ -194,8 +194,8 @@ def removed_in_use() -> object:
     ("make", "why"),
     [
         (unknown_name, "Bad has no attribute 'items'"),
-        (name_in_use, r"Bad\.stock is said to be renamed or removed, and is used"),
-        (removed_in_use, r"Bad\.stock is said to be renamed or removed, and is used"),
+        (name_in_use, r"Bad\.stock is declared as renamed or removed, and is used"),
+        (removed_in_use, r"Bad\.stock is declared as renamed or removed, and is used"),
     ],
 )
 def test_invalid_declaration_is_rejected(make: Callable[[], object], why: str) -> None:

@@ -345,7 +345,7 @@ class Reading:
         self._cluster.apply(Put("key", value), at=at)
         self.value = value
 
-    def go_on(self, seconds: float, *, until: Callable[[], bool] = lambda: False) -> None:
+    def proceed(self, seconds: float, *, until: Callable[[], bool] = lambda: False) -> None:
         for _ in range(round(seconds / 0.004)):
             if until():
                 return
@@ -397,7 +397,7 @@ def test_lease_under_pause() -> None:
             cut_off(cluster, old)
             reading.put("2", at=cluster.leader())
             cluster.resume(old)
-            reading.go_on(0.1)
+            reading.proceed(0.1)
 
 
 def test_lease_under_pause_with_clock_drift() -> None:
@@ -406,9 +406,9 @@ def test_lease_under_pause_with_clock_drift() -> None:
     for seed in range(4):
         with leased(seed, leader=1, n1=-99_999, n2=99_999, n3=99_999) as (cluster, reading):
             cut_off(cluster, 1)
-            reading.go_on(2, until=lambda: {cluster.role(2), cluster.role(3)} & {"leader"} != set())
+            reading.proceed(2, until=lambda: {cluster.role(2), cluster.role(3)} & {"leader"} != set())
             reading.put("2", at=cluster.leader())
-            reading.go_on(0.3)
+            reading.proceed(0.3)
 
 
 def test_lease_under_pause_with_restarted_voters() -> None:
@@ -418,9 +418,9 @@ def test_lease_under_pause_with_restarted_voters() -> None:
             cluster.lose_power(2, 3)
             cut_off(cluster, 1)
             cluster.start(2, 3)
-            reading.go_on(2, until=lambda: {cluster.role(2), cluster.role(3)} & {"leader"} != set())
+            reading.proceed(2, until=lambda: {cluster.role(2), cluster.role(3)} & {"leader"} != set())
             reading.put("2", at=cluster.leader())
-            reading.go_on(0.3)
+            reading.proceed(0.3)
 
 
 def test_lease_under_pause_with_delayed_timeout_now() -> None:
@@ -435,7 +435,7 @@ def test_lease_under_pause_with_delayed_timeout_now() -> None:
             cluster.advance(0.3)
             assert reading.is_at_once
             cluster.cut(2, 1, one_way=True).cut(3, 1, one_way=True).release(1, 2, one_way=True)
-            reading.go_on(0.6)
+            reading.proceed(0.6)
             assert cluster.role(3) == "follower"
             assert cluster.status(3).term == cluster.status(1).term
 

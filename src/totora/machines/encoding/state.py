@@ -282,7 +282,7 @@ def _check_changes(kind: str, names: set[str], changes: AttributeChanges) -> Non
     for name in gone:
         if name in names or gone.count(name) > 1:
             raise ConfigurationError(
-                f"{kind}.{name} is said to be renamed or removed, and is used: choose another name for the new attribute"
+                f"{kind}.{name} is declared as renamed or removed, and is used: choose another name for the new attribute"
             )
 
 

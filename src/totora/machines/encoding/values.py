@@ -114,7 +114,6 @@ def is_limited(hint: Any) -> bool:
 
 
 def format_type(hint: Any) -> str:
-    """The name of a type as in source code."""
     return (
         hint.__name__ if isinstance(hint, type) and not get_args(hint) else str(hint).replace("typing.", "")
     )
