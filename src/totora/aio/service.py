@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import threading
 from collections.abc import Callable, Generator, Iterable, Mapping
@@ -168,7 +169,8 @@ class Service:
             objects=objects,
             settings=replace(self.settings, transport="tcp"),
         )
-        stack.enter_context(node)
+        with _without_event("volatile"):
+            stack.enter_context(node)
         stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
         self._test = ClusterConfig({1: node.address}), objects
         stack.callback(self._end_test)
@@ -242,6 +244,19 @@ def _variable(name: str, value: str) -> Generator[None]:
             os.environ.pop(name, None)
         else:
             os.environ[name] = before
+
+
+@contextmanager
+def _without_event(event: str) -> Generator[None]:
+    def is_wanted(record: logging.LogRecord) -> bool:
+        return getattr(record, "event", None) != event
+
+    logger = logging.getLogger("totora")
+    logger.addFilter(is_wanted)
+    try:
+        yield
+    finally:
+        logger.removeFilter(is_wanted)
 
 
 def _refuse_read(message: str) -> None:

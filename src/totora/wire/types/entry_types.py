@@ -66,6 +66,9 @@ class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
     values: Forms = b""
     recent: Annotated[bytes, msgspec.Meta(max_length=RECENT_MAX * RECENT_BYTES)] = b""
 
+    def short_digests(self) -> set[bytes]:
+        return {self.short[start : start + SHORT_BYTES] for start in range(0, len(self.short), SHORT_BYTES)}
+
     def follows(self, other: CommandDigests, *, same_version: bool) -> bool:
         """Whether the latest commands of the other program are those of a version of this one."""
         starts = range(0, 1 if same_version else len(self.recent), RECENT_BYTES)
@@ -189,16 +192,25 @@ class EntryTypes:
             return ", though both say that they are of the same version"
         if not own.short or not other.short:
             return ""
-        known = {
-            other.short[position : position + SHORT_BYTES]
-            for position in range(0, len(other.short), SHORT_BYTES)
-        }
+        known = other.short_digests()
         commands = self._of_version(1)
-        for name, command in commands.items():
+        for name, command in (self._of_objects_in(other) | commands).items():
             if command.schema.digest[:SHORT_BYTES] not in known:
                 what = "where an entry is" if len(commands) == 1 else "which has the command"
                 return f", {what} {_declaration(name, command.schema)}"
         return ", which lacks some of its commands"
+
+    def includes_objects_of(self, client: CommandDigests) -> bool:
+        """Whether a client has some of these objects, with the same commands, and no others."""
+        digests = (command.schema.digest for command in self._of_objects_in(client).values())
+        return bool(self.objects) and _joined(digests) == client.first
+
+    def _of_objects_in(self, other: CommandDigests) -> dict[str, Command]:
+        """The commands of version 1 of the objects of which the other program has at least one command."""
+        known, commands = other.short_digests(), self._of_version(1)
+        shared = (name for name, command in commands.items() if command.schema.digest[:SHORT_BYTES] in known)
+        objects = {name.rpartition(".")[0] for name in shared}
+        return {name: command for name, command in commands.items() if name.rpartition(".")[0] in objects}
 
     def name_in(self, plain: object) -> str | None:
         """The name of the command in an entry, which is given as lists and dictionaries; None: it has no name."""

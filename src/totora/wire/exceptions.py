@@ -1,0 +1,199 @@
+"""Encodes an exception of a state machine, and recreates it in another process.
+
+A message names classes, but only those that the receiver has imported are used. Nothing is unpickled.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from enum import Enum
+from traceback import walk_tb
+from types import FrameType, FunctionType
+from typing import Any, Final, get_type_hints
+
+import msgspec
+
+from ..errors import RemoteError, describe_error
+from .types.type_info import classes_in
+
+__all__ = ["ANY_EXCEPTION", "Raised", "decode_exception", "encode_exception"]
+
+ANY_EXCEPTION: Final = "*"
+"""In a set of packages: exceptions of all other imported modules keep their class too."""
+
+FRAMES_MAX: Final = 8
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_PLAIN: Final = (str, int, float, bool, bytes, type(None))
+_CONTAINERS: Final[dict[str, type]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, dict)}
+_KNOWN_PACKAGES: Final = frozenset(("builtins", "datetime", "decimal", "totora", "uuid"))
+
+
+class Raised(msgspec.Struct, frozen=True, array_like=True):
+    """An outcome that is an error.
+
+    position: its position in the batch.
+    kind: the class of the exception, as `module:name`; "": the entry was not a valid command.
+    text: the message for users.
+    arguments: the encoded `args`; None: they cannot be encoded.
+    fields: the encoded attributes; None: they are not plain data, or the node runs release 0.1.0.
+    typed: both with their types (`_tagged`); None: all are plain, or the node runs a release before 0.3.0.
+    frames: the innermost lines of the user's code in the traceback.
+    """
+
+    position: int
+    kind: str
+    text: str
+    arguments: bytes | None = None
+    fields: bytes | None = None
+    typed: bytes | None = None
+    frames: str = ""
+
+
+class RemoteTraceback(Exception):
+    """The `__cause__` of a recreated exception, which shows where it was raised."""
+
+    def __str__(self) -> str:
+        return f"raised on the node:\n{self.args[0]}"
+
+
+def encode_exception(position: int, error: Exception) -> Raised:
+    """Arguments and attributes may be any objects. What cannot be encoded is left out."""
+    arguments = fields = typed = None
+    with suppress(Exception):
+        arguments = _ENCODE(error.args)
+    with suppress(Exception):
+        encoded = _ENCODE(vars(error))
+        fields = encoded if msgspec.msgpack.decode(encoded) == vars(error) else None
+    with suppress(Exception):
+        typed = _typed(error, has_fields=fields is not None)
+    kind = _name_of(type(error))
+    return Raised(position, kind, describe_error(error), arguments, fields, typed, _frames_of(error))
+
+
+def _name_of(kind: type) -> str:
+    return f"{kind.__module__}:{kind.__qualname__}"
+
+
+def _typed(error: Exception, *, has_fields: bool) -> bytes | None:
+    state = object.__getstate__(error)
+    slots = state[1] if isinstance(state, tuple) else {}
+    attributes = vars(error) | slots
+    if has_fields and not slots and all(type(each) in _PLAIN for each in (*error.args, *attributes.values())):
+        return None
+    encoded = {}
+    for name, value in attributes.items():
+        with suppress(Exception):
+            encoded[name] = msgspec.Raw(_ENCODE(_tagged(value)))
+    return _ENCODE((list(map(_tagged, error.args)), encoded))
+
+
+def _tagged(value: Any) -> Any:
+    """A plain value as it is, and any other as a pair of its type and its content."""
+    kind = type(value)
+    if kind in _PLAIN:
+        return value
+    if kind in _CONTAINERS.values():
+        return kind.__name__, list(map(_tagged, value.items() if kind is dict else value))
+    return _name_of(kind), _ENCODE(value)
+
+
+def _frames_of(error: Exception) -> str:
+    if isinstance(error.__cause__, RemoteTraceback):  # A node sends a stored result again.
+        return str(error.__cause__.args[0])
+    frames = [each for each in walk_tb(error.__traceback__) if not _module_of(each[0]).startswith("totora.")]
+    return "\n".join(
+        f'  File "{_file_of(frame)}", line {line}, in {frame.f_code.co_name}'
+        for frame, line in frames[-FRAMES_MAX:]
+    )
+
+
+def _module_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__"))
+
+
+def _file_of(frame: FrameType) -> str:
+    """The path from the top package on, which is the same on all hosts."""
+    parts = frame.f_code.co_filename.replace("\\", "/").split("/")
+    depth = _module_of(frame).count(".") + 1 + (parts[-1] == "__init__.py")
+    return "/".join(parts[-depth:]).encode(errors="replace").decode()
+
+
+def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
+    """Recreate an exception, or return a RemoteError with its text.
+
+    packages: those whose exceptions and records are created, besides the ones of Python and totora.
+    """
+    error: Exception = RemoteError(raised.text)
+    packages |= _KNOWN_PACKAGES
+    kind = _imported(raised.kind)
+    # Without attributes, only its constructor can create it.
+    is_allowed = ANY_EXCEPTION in packages and (raised.typed or raised.fields)
+    if kind is not None and issubclass(kind, Exception) and (is_allowed or _package_of(kind) in packages):
+        with suppress(Exception):  # The class may differ from that of the node.
+            error = _recreated(kind, raised, packages)
+    if raised.frames:
+        BaseException.__setattr__(error, "__cause__", RemoteTraceback(raised.frames))
+    return error
+
+
+def _package_of(kind: type) -> str:
+    return kind.__module__.partition(".")[0]
+
+
+def _imported(name: str) -> type | None:
+    """Find a class without `getattr`, with which lazy modules would import something."""
+    module, _, path = name.partition(":")
+    found: Any = sys.modules.get(module)
+    try:
+        for part in path.split("."):
+            found = object.__getattribute__(found, "__dict__")[part]
+    except (AttributeError, KeyError):
+        return None
+    return found if issubclass(type(found), type) else None
+
+
+def _recreated(kind: type[Exception], raised: Raised, packages: frozenset[str]) -> Exception:
+    if raised.typed is not None:
+        arguments, attributes = msgspec.msgpack.decode(raised.typed)
+        packages |= set(map(_package_of, (kind, *_declared_in(kind))))
+        arguments = [_untagged(each, packages) for each in arguments]
+        attributes = {name: _untagged(each, packages) for name, each in attributes.items()}
+    else:
+        arguments = msgspec.msgpack.decode(raised.arguments or b"")
+        if raised.fields is None:
+            return kind(*arguments)
+        attributes = msgspec.msgpack.decode(raised.fields)
+    if isinstance(kind.__init__, FunctionType):
+        # Skip a constructor written in Python, because its parameters often differ from `args`.
+        error = kind.__new__(kind, *arguments)
+        attributes["args"] = arguments
+    else:
+        error = kind(*arguments)
+    for name, value in attributes.items():
+        BaseException.__setattr__(error, name, value)  # Also for slots and frozen dataclasses.
+    return error
+
+
+def _declared_in(kind: type[Exception]) -> list[type]:
+    """The records in the annotations of an exception and of its constructor."""
+    found: list[type] = []
+    for owner in kind, kind.__init__:
+        with suppress(NameError, TypeError):
+            found += (each for hint in get_type_hints(owner).values() for each in classes_in(hint))
+    return found
+
+
+def _untagged(value: Any, packages: frozenset[str]) -> Any:
+    """The reverse of `_tagged`. A value of another package, or whose class has changed, becomes plain data."""
+    if not isinstance(value, list):
+        return value
+    name, content = value
+    if name in _CONTAINERS:
+        return _CONTAINERS[name](_untagged(each, packages) for each in content)
+    kind = _imported(name)
+    if kind is not None and (issubclass(kind, Enum) or _package_of(kind) in packages):
+        with suppress(NameError, TypeError, ValueError):
+            return msgspec.msgpack.decode(content, type=kind)
+    return msgspec.msgpack.decode(content)

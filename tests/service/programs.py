@@ -1,0 +1,80 @@
+"""Programs that fork or patch their process: `python -m tests.service.programs NAME`."""
+
+import asyncio
+import multiprocessing
+import sys
+from importlib import import_module
+
+
+def new_shop():
+    return import_module("tests.service.shop").Shop()  # gevent may have to patch first.
+
+
+def in_children(*functions):
+    children = [multiprocessing.get_context("fork").Process(target=each) for each in functions]
+    for child in children:
+        child.start()
+    for child in children:
+        child.join()
+        assert child.exitcode == 0
+
+
+def patch():
+    import_module("gevent.monkey").patch_all()
+
+
+def in_greenlets(shop):
+    gevent = import_module("gevent")
+    gevent.joinall([gevent.spawn(shop.work, str(n)) for n in range(5)], raise_error=True)
+    assert asyncio._get_running_loop() is None, "Django would refuse to use its database"
+    with shop.locks.lock("a"), gevent.Timeout(0.01, exception=False):
+        shop.locks.lock("a").acquire.wait()
+    shop.locks.lock("a").acquire.wait().release.wait()
+    shop.check(5)
+
+
+def fork():
+    shop = new_shop()
+
+    def child():
+        held.release.wait()  # It belongs to the parent.
+        shop.work("child")
+        in_children(lambda: shop.work("grandchild"))
+
+    with shop.service.testing():
+        with shop.locks.lock("parent") as held:
+            in_children(child, lambda: asyncio.run(shop.work_in_task("task")))
+            assert shop.locks.lock("parent").holders.wait()
+        shop.check(3)
+
+
+def gevent():
+    patch()
+    shop = new_shop()
+    with shop.service.testing():
+        in_greenlets(shop)
+
+
+def fork_then_gevent():
+    """As `gunicorn --preload -k gevent` does, with the certificates of the environment."""
+    shop = new_shop()
+    shop.visits.add.wait()
+    in_children(lambda: (patch(), in_greenlets(shop)))
+
+
+def gevent_then_fork():
+    patch()
+    shop = new_shop()
+    shop.visits.add.wait()
+    in_children(lambda: in_greenlets(shop))
+
+
+def node():
+    """Run the node with this ID and directory until the input ends."""
+    id, nodes, folder = sys.argv[2:]
+    with import_module("totora").Node(int(id), nodes, objects=new_shop().service.objects, data_dir=folder):
+        sys.stdin.read()
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()

@@ -1,0 +1,75 @@
+"""The declaration of an application, and checks that work in any thread, event loop or process."""
+
+import asyncio
+
+from support.waiting import HANG_S
+from totora import Replicated, Service, Settings, command, query
+from totora.objects import Counter, Dict, Locks, Queue
+
+
+class Taken(Exception):
+    def __init__(self, seat):
+        super().__init__(f"{seat} is taken")
+        self.seats = {seat}
+
+
+class Seats(Replicated):
+    taken: list[str]
+    rows: int = 3
+
+    def prepare(self):
+        self.index = set(self.taken)
+
+    @command
+    def take(self, seat: str) -> int:
+        if seat in self.taken:
+            raise Taken(seat)
+        self.taken.append(seat)
+        return len(self.taken)
+
+    @query
+    def all(self) -> list[str]:
+        return self.taken
+
+    def is_free(self, seat):
+        return seat not in self.taken
+
+
+class Shop:
+    def __init__(self, **options):
+        self.seats, self.locks, self.numbers = Seats(), Locks(), Dict(int)
+        self.jobs, self.visits = Queue(str), Counter()
+        self.service = Service(
+            self.seats,
+            self.locks,
+            self.numbers,
+            self.jobs,
+            self.visits,
+            settings=Settings(request_timeout_s=HANG_S),
+            **options,
+        )
+
+    def work(self, name):
+        """Use each kind of call once. The key "sum" counts the runs, if the lock works."""
+        self.seats.take.wait(name)
+        with self.locks.lock("sum"):
+            self.numbers.put.wait("sum", (self.numbers.get.wait("sum") or 0) + 1)
+        assert next(self.numbers.watch("sum", revision=0)).value == 1
+        assert "sum" in dict(self.numbers.items())
+        self.jobs.put.wait(name)
+        with next(iter(self.jobs)) as task:
+            assert task.deliveries == 1
+
+    async def work_in_task(self, name):
+        await self.seats.take(name)
+        async with self.locks.lock("sum"):
+            await self.numbers.put("sum", (await self.numbers.get("sum") or 0) + 1)
+        assert (await anext(self.numbers.watch("sum", revision=0))).value == 1
+        assert "sum" in [key async for key, _ in self.numbers.items()]
+        await asyncio.create_task(self.jobs.put(name))
+        async with await anext(aiter(self.jobs)) as task:
+            assert task.deliveries == 1
+
+    def check(self, runs):
+        assert self.numbers.get.wait("sum") == len(self.seats.all.wait()) == runs
+        assert list(self.jobs.items()) == list(self.locks.items()) == []

@@ -1,0 +1,98 @@
+"""Exceptions keep their class and the types of their values, and no message causes an import."""
+
+import sys
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from http import HTTPStatus
+from subprocess import CalledProcessError
+from types import ModuleType
+from uuid import UUID
+
+import pytest
+from msgspec.structs import replace
+
+from totora import RemoteError
+from totora.wire.exceptions import ANY_EXCEPTION, decode_exception, encode_exception
+
+PACKAGES = frozenset((ANY_EXCEPTION, "tests"))
+
+
+@dataclass(frozen=True)
+class Booking:
+    id: UUID
+
+
+class Plain(Exception):
+    def __init__(self, value):
+        super().__init__("refused", value)
+        self.value = value
+
+    @dataclass(slots=True)
+    class Nested(Exception):
+        value: object
+
+
+@dataclass(frozen=True)
+class Frozen(Exception):
+    value: object
+
+
+def sent(error, **changed):
+    return decode_exception(replace(encode_exception(0, error), **changed), PACKAGES)
+
+
+VALUES = [
+    1,
+    float("nan"),
+    b"a",
+    None,
+    UUID(int=1),
+    Decimal("1.50"),
+    HTTPStatus.CONFLICT,
+    Booking(UUID(int=2)),
+]
+VALUES += [date(2030, 1, 2), datetime(2030, 1, 2, tzinfo=UTC), timedelta(seconds=1), ("list", ())]
+
+
+@pytest.mark.parametrize("kind", [Plain, Plain.Nested, Frozen, KeyError])
+def test_values_keep_their_types(kind):
+    for one in VALUES:
+        for value in one, [one], (one,), {one}, frozenset((one,)), {one: [one]}:
+            error = kind(value)
+            arrived = sent(sent(error))
+            assert type(arrived) is kind
+            assert repr(arrived.args) == repr(error.args)
+            assert repr(getattr(arrived, "value", 0)) == repr(getattr(error, "value", 0))
+
+
+def test_class_of_another_package():
+    error = CalledProcessError(3, ("a", Booking(UUID(int=0))))
+    arrived = decode_exception(encode_exception(0, error), PACKAGES - {"tests"})
+    assert type(arrived) is CalledProcessError
+    assert arrived.cmd == ("a", {"id": str(UUID(int=0))}), "records of unrelated packages are not created"
+
+
+def test_unencodable_attribute_is_left_out():
+    error = Plain(UUID(int=1))
+    error.other = object()
+    assert vars(sent(error)) == {"value": UUID(int=1)}
+
+
+@pytest.mark.parametrize(
+    "kind", ["unloaded:E", "lazy:E", "builtins:print", "builtins:SystemExit", ":", "sys:path.x"]
+)
+def test_unknown_class_imports_nothing(kind, tmp_path, monkeypatch):
+    (tmp_path / "unloaded.py").write_text("class E(Exception): ...")
+    monkeypatch.syspath_prepend(tmp_path)
+    lazy = ModuleType("lazy")
+    lazy.__getattr__ = lambda name: getattr(__import__("unloaded"), name)
+    monkeypatch.setitem(sys.modules, "lazy", lazy)
+    assert type(sent(KeyError(1), kind=kind)) is RemoteError
+    assert "unloaded" not in sys.modules
+
+
+def test_stored_result_keeps_remote_line():
+    with pytest.raises(ValueError, match="invalid") as raised:
+        int("a")
+    assert "in test_stored_result_keeps_remote_line" in str(sent(sent(raised.value)).__cause__)
