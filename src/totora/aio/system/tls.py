@@ -104,7 +104,7 @@ def share_authority(first: ssl.SSLContext, second: ssl.SSLContext) -> bool:
 class _Files:
     """PEM files, and the latest contexts that `load` has made from them. Raises ConfigurationError."""
 
-    def __init__(self, paths: Sequence[_Path], load: Callable[[], Sequence[_FileContext]]) -> None:
+    def __init__(self, paths: Sequence[_Path], load: Callable[[], Sequence[ssl.SSLContext]]) -> None:
         self._paths, self._load = paths, load
         self._state = self._read_state()
         self.contexts = self._loaded()
@@ -112,7 +112,8 @@ class _Files:
     def _loaded(self) -> Sequence[ssl.SSLContext]:
         contexts = self._load()
         for index, context in enumerate(contexts):
-            context.files, context.index = self, index
+            # A subclass of SSLContext would fail once gevent has replaced that class.
+            vars(context)["_totora_files"] = self, index
         return contexts
 
     def _read_state(self) -> list[tuple[int, int, int] | None]:
@@ -133,16 +134,10 @@ class _Files:
         return self.contexts
 
 
-class _FileContext(ssl.SSLContext):
-    """A context that knows the files it was made from."""
-
-    files: _Files
-    index: int
-
-
 def current_context(context: ssl.SSLContext) -> ssl.SSLContext:
     """The context for the next connection. A context of this module is replaced if its files have changed."""
-    return context.files.newest()[context.index] if isinstance(context, _FileContext) else context
+    origin: tuple[_Files, int] | None = getattr(context, "_totora_files", None)
+    return context if origin is None else origin[0].newest()[origin[1]]
 
 
 def tls_contexts(
@@ -180,7 +175,7 @@ def tls_server_context(
     return _Files(paths, lambda: [_load(certificate, key, authority, is_server=True)]).contexts[0]
 
 
-def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[_FileContext]:
+def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[ssl.SSLContext]:
     """The contexts of a node as a server and as a client. Raises ConfigurationError."""
     server = _load(certificate, key, authority, is_server=True)
     client = _load(certificate, key, authority, is_server=False)
@@ -190,14 +185,14 @@ def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[_Fi
     return server, client
 
 
-def _load(certificate: _Path, key: _Path, authority: _Path | None, *, is_server: bool) -> _FileContext:
+def _load(certificate: _Path, key: _Path, authority: _Path | None, *, is_server: bool) -> ssl.SSLContext:
     """Make one context. Raises ConfigurationError."""
 
     def has_no_password() -> NoReturn:
         # Otherwise OpenSSL would ask for a password at the terminal, and a service would wait for ever.
         raise ConfigurationError(f"tls: the key {fspath(key)} is encrypted: give one without a password")
 
-    context = _FileContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     _check_readable("certificate", certificate)
     _check_readable("key", key)
