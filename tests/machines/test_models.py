@@ -21,7 +21,7 @@ from totora import Client, ConfigurationError, InvalidRequest, Node, Replicated,
 from totora.aio.api.execution import Execution
 from totora.aio.api.machine_api import codec_of
 from totora.errors import SnapshotFailed
-from totora.machines import Objects
+from totora.machines import Buckets, Objects
 from totora.machines.running import RUNNING
 from totora.objects import Dict, Set
 from totora.wire.entries import EntryCodec
@@ -198,6 +198,15 @@ def test_unset_fields_do_not_count_in_comparisons():
     assert encode(Seat()) == encode(Seat(row=0))
     _, digests = encode_with_digests([Seat(), Seat(row=0), Seat(row=1)], is_canonical=True)
     assert digests[0] == digests[1] != digests[2]
+
+
+@pytest.mark.parametrize("kind", [dict, Buckets])
+@pytest.mark.parametrize("items", [[], [("a", Seat())]])
+def test_snapshot_with_a_model_needs_this_release(kind, items):
+    hint = dict[str, Seat] if kind is dict else Buckets[Seat]
+    capture = Objects([holder(seats=(hint, kind(items)))]).capture()
+    capture.parts()
+    assert capture.needs_new_release == bool(items)
 
 
 def test_cycle_is_restored():

@@ -31,7 +31,7 @@ class CustomCapture:
     """The snapshot of a custom state machine, with the interface of `Capture`."""
 
     losses: Sequence[str] = ()
-    has_cycles = False
+    needs_new_release = False
 
     def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
         parts = machine.snapshot()

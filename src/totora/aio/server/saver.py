@@ -162,8 +162,10 @@ class StateSaver:
         if job.state is None:
             job.state = self._applier.capture(job.results_after)
         if not job.state.capture.step():
-            if job.must_be_compatible and job.state.capture.has_cycles:
-                raise SnapshotFailed("the state has a cycle: upgrade totora on all members first")
+            if job.must_be_compatible and job.state.capture.needs_new_release:
+                raise SnapshotFailed(
+                    "the state has a cycle or a pydantic model: upgrade totora on all members first"
+                )
             job.pieces = job.state.pieces()
             self._resume(job)
 

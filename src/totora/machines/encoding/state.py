@@ -59,7 +59,6 @@ class Attribute:
         "_kinds",
         "_to_stored",
         "_type",
-        "has_models",
         "hint",
         "label",
         "layout",
@@ -83,9 +82,9 @@ class Attribute:
             hint = dict[str, get_args(hint)[0]]  # type: ignore[misc]
         elif hint is Buckets:
             hint = dict[str, Any]
-        self.hint, self.has_models = hint, has_models(hint)
+        self.hint = hint
         # A model that the annotation does not name would be restored as a dictionary.
-        self._encode = encode if self.has_models else msgspec.msgpack.Encoder().encode
+        self._encode = encode if has_models(hint) else msgspec.msgpack.Encoder().encode
         restored = self._default
         try:
             decode = decoder_of(hint)

@@ -13,6 +13,7 @@ from typing import Any, Final
 from zlib import crc32
 
 from ...errors import SnapshotFailed
+from ...wire.types.models import is_model
 from ..containers.buckets import Buckets
 from ..encoding.large_dicts import LARGE_COUNT, large_part
 from ..encoding.state import PART, Attribute, state_of
@@ -78,9 +79,9 @@ class Capture:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 
     @property
-    def has_cycles(self) -> bool:
-        """Whether an attribute contains itself, after the last step. Earlier releases refuse such a snapshot."""
-        return bool(self._trees)
+    def needs_new_release(self) -> bool:
+        """Whether the state has a cycle or a pydantic model, after the last step. Earlier releases refuse both."""
+        return bool(self._trees) or self._scan.has_models
 
     @property
     def checksums(self) -> dict[str, int]:
@@ -153,6 +154,8 @@ class Capture:
             for bucket in buckets.frozen():
                 yield from self._capture_value(attribute, (*path, next(iter(bucket))), bucket)
         else:
+            # These values are scanned only after the last step.
+            self._scan.has_models |= any(is_model(each.kind) for each in attribute.layout.within())
             self._parts.append(self._each_bucket(attribute, path, buckets.frozen()))
 
     def _each_bucket(

@@ -103,6 +103,7 @@ class Scan:
 
     losses: a sentence for each kind of value that no correction restores.
     incomparable: the objects and attributes whose decoded values may differ between equal replicas.
+    has_models: whether a value is a pydantic model.
     originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
     """
 
@@ -111,6 +112,7 @@ class Scan:
         self.losses: Final[list[str]] = []
         self.incomparable: Final[set[Path]] = set()
         self.originals: dict[int, object] = {}
+        self.has_models = False
         self._seen: dict[int, tuple[Path | None, str]] = {}
         self._alive: list[object] = []
         """The objects in `_seen`, whose IDs must not be used again."""
@@ -152,6 +154,7 @@ class Scan:
         kind = type(chunk.values[0])
         if kind is msgspec.UnsetType:
             return ()
+        self.has_models |= is_model(kind)
         if kind is defaultdict:
             self.check_defaults(chunk.values, chunk.root)
         variant = variant_for(chunk.layout, kind)
