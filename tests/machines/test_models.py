@@ -25,6 +25,7 @@ from totora.machines import Buckets, Objects
 from totora.machines.running import RUNNING
 from totora.objects import Dict, Set
 from totora.wire.entries import EntryCodec
+from totora.wire.exceptions import decode_exception, encode_exception
 from totora.wire.results import encode_with_digests
 
 T = TypeVar("T")
@@ -207,6 +208,11 @@ def test_snapshot_with_a_model_needs_this_release(kind, items):
     capture = Objects([holder(seats=(hint, kind(items)))]).capture()
     capture.parts()
     assert capture.needs_new_release == bool(items)
+
+
+def test_exception_carries_a_model():
+    raised = encode_exception(0, ValueError(Seat(row=2)))
+    assert decode_exception(raised, frozenset(["tests"])).args == (Seat(row=2),)
 
 
 def test_cycle_is_restored():

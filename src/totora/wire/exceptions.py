@@ -15,6 +15,8 @@ from typing import Any, Final, get_type_hints
 import msgspec
 
 from ..errors import RemoteError, describe_error
+from .types.decoding import decoder_of
+from .types.models import encode
 from .types.type_info import classes_in
 
 __all__ = ["ANY_EXCEPTION", "Raised", "decode_exception", "encode_exception"]
@@ -96,7 +98,7 @@ def _tagged(value: Any) -> Any:
         return value
     if kind in _CONTAINERS.values():
         return kind.__name__, list(map(_tagged, value.items() if kind is dict else value))
-    return _name_of(kind), _ENCODE(value)
+    return _name_of(kind), encode(value)
 
 
 def _frames_of(error: Exception) -> str:
@@ -195,5 +197,5 @@ def _untagged(value: Any, packages: frozenset[str]) -> Any:
     kind = _imported(name)
     if kind is not None and (issubclass(kind, Enum) or _package_of(kind) in packages):
         with suppress(NameError, TypeError, ValueError):
-            return msgspec.msgpack.decode(content, type=kind)
+            return decoder_of(kind)(content)
     return msgspec.msgpack.decode(content)
