@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from totora import NotYet, RaftError, Unavailable
+from totora.aio.server import applier
 from totora.machines.objects import Objects
 from totora.objects import Locks, Queue
 from totora.sim import Cluster
@@ -89,3 +90,19 @@ def test_dead_workers_use_no_deliveries(cluster, deliveries_max):
     assert task.deliveries == 1
     cluster.call(lambda _: task.give_back())
     assert cluster.call(lambda _: alive.dead_letters.count()) == (deliveries_max or 0), "a claimed job counts"
+
+
+def test_leases_end_after_an_overload(cluster, monkeypatch):
+    lock, leader = cluster.attach(Locks()).lock("x", ttl_s=TTL_S), cluster.leader()
+
+    async def work(_):
+        held = await lock.acquire(timeout_s=float("inf"))
+        waiter = asyncio.create_task(give_up(lock.acquire, "cancel", 0.2))
+        await asyncio.sleep(0.1)
+        with monkeypatch.context() as patch:
+            patch.setattr(applier, "PENDING_CALLS_MAX", 0)
+            await held.release()
+            await waiter
+
+    cluster.call(work, at=leader)
+    assert cluster.advance(2).machine(leader).objects["leases"].ttls == {}

@@ -8,12 +8,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from ..aio.api.backend import timeout_ns_of
 from ..aio.api.futures import new_future, settle
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ..machines.replicated import Call
 from ..ports import Clock
 from ..types import FAR_NS
-from .holding import OUTAGE_S, PAUSE_NS, Held, LeaseKeeper, alarm, pause
+from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause
 
 __all__ = ["Acquisition"]
 
@@ -43,7 +44,7 @@ class Acquisition:
     request: Callable[[float], Awaitable[tuple[int, Any]]]
     result_of: Call[[int], Any]
     claim: Callable[[int, float], Awaitable[bool]] | None = None
-    decline: Callable[[int, float], Awaitable[bool]] | None = None
+    decline: End | None = None
     retries: bool
     is_reversible: bool = True
 
@@ -55,7 +56,7 @@ class Acquisition:
         Raises NotYet after the timeout, and the errors of `request`.
         """
         clock = self.keeper.replica.caller.clock
-        deadline_ns = FAR_NS if timeout_s is None else clock.now_ns() + round(timeout_s * 1e9)
+        deadline_ns = FAR_NS if timeout_s is None else clock.now_ns() + timeout_ns_of(timeout_s)
         while True:
             try:
                 return await self._attempt(clock, deadline_ns)
@@ -67,7 +68,7 @@ class Acquisition:
     async def _attempt(self, clock: Clock, deadline_ns: int) -> tuple[Held, Any] | None:
         since_ns = clock.now_ns()
         until_ns = deadline_ns if self.retries else min(deadline_ns, since_ns + self.ttl_ns)
-        timeout_s = self._long_timeout_s if self.is_reversible else (until_ns - since_ns) / 1e9
+        timeout_s = self.ttl_ns / 1e9 + OUTAGE_S if self.is_reversible else (until_ns - since_ns) / 1e9
         sent = asyncio.ensure_future(self.request(timeout_s))
         try:
             await _wait(clock, sent, until_ns if self.is_reversible else FAR_NS)
@@ -81,14 +82,10 @@ class Acquisition:
             return held, await self._result(clock, held, result, deadline_ns)
         except BaseException as error:  # Also GeneratorExit, if nobody awaits this call.
             if not sent.get_loop().is_closed():
-                undone = sent.get_loop().create_task(self._undo(sent))
+                undone = sent.get_loop().create_task(self._undo(clock, sent))
                 if isinstance(error, NotYet | asyncio.CancelledError):
                     await _wait(clock, undone, clock.now_ns() + UNDO_NS)
             raise
-
-    @property
-    def _long_timeout_s(self) -> float:
-        return self.ttl_ns / 1e9 + OUTAGE_S
 
     async def _result(self, clock: Clock, held: Held, result: Any, deadline_ns: int) -> Any:
         """Wait for the result, unless the request has returned it. Raises LeaseLost."""
@@ -114,12 +111,12 @@ class Acquisition:
         is_claimed = await _repeat(clock, held, max(deadline_ns, clock.now_ns() + CLAIM_NS), self.claim)
         return result if is_claimed else None
 
-    async def _undo(self, sent: asyncio.Future[tuple[int, Any]]) -> None:
+    async def _undo(self, clock: Clock, sent: asyncio.Future[tuple[int, Any]]) -> None:
         """End the lease that a request returns. If that fails, the lease expires."""
         with suppress(Exception):  # A request that failed has no lease.
             lease, _ = await sent
             if lease:
-                await (self.decline or self.keeper.end)(lease, self._long_timeout_s)
+                await self.keeper.give_back(clock, lease, self.ttl_ns, self.decline)
 
 
 async def _repeat(

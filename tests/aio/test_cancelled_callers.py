@@ -1,0 +1,52 @@
+"""Callers on another event loop that are cancelled keep no lock and no job."""
+
+import asyncio
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, eventually_in_thread, run
+from totora import Client, Node
+from totora.aio.api import lifecycle
+from totora.objects import Locks, Queue, acquiring
+
+TTL_S = 3_600
+
+
+@pytest.mark.parametrize("take", [lambda jobs: jobs.take(), lambda jobs: anext(aiter(jobs))])
+def test_job_in_transit_is_given_back(take):
+    jobs = Queue(str, ttl_s=TTL_S, deliveries_max=1)
+
+    async def cancel():
+        taking = asyncio.create_task(take(jobs))
+        await asyncio.sleep(0)
+        # Block this loop, so that the job cannot arrive.
+        eventually_in_thread("the call has ended", lambda: not node._portal._pending)
+        taking.cancel()
+        await asyncio.wait([taking])
+
+    with Node(1, free_addresses(1), objects=[jobs]) as node:
+        jobs.put.using(timeout_s=HANG_S).wait("job")
+        run(cancel())
+        assert jobs.take.wait(timeout_s=HANG_S).deliveries == 1
+
+
+def test_waiter_leaves_before_its_client_stops(monkeypatch):
+    monkeypatch.setattr(acquiring, "UNDO_NS", round(HANG_S * 1e9))
+    monkeypatch.setattr(lifecycle, "CLEANUP_S", HANG_S)
+    locks, remote, nodes = Locks(), Locks(), free_addresses(1)
+
+    async def cancel():
+        waiting = asyncio.create_task(remote.lock("x", ttl_s=TTL_S).acquire())
+        await eventually("it waits", lambda: remote._keeper._held)
+        waiting.cancel()
+        await asyncio.wait([waiting])
+
+    async def connect_and_cancel():
+        with Client(nodes, objects=[remote]):
+            await cancel()
+
+    with Node(1, nodes, objects=[locks]):
+        with locks.lock("x", ttl_s=TTL_S):
+            run(connect_and_cancel())
+        assert locks.lock("x").holders.wait() == []
