@@ -92,7 +92,7 @@ def test_short_and_occasional_delays_change_nothing():
         await block(lambda: [leader], 8, each_s=0.12)
         for _ in range(3):
             await block(lambda: [leader], 2.4, each_s=0.6)
-            await asyncio.sleep(2)
+            await asyncio.sleep(10)
         await block(world.hosts.values, 20, each_s=20)
         await asyncio.sleep(2)
         assert not logged(world, "slow")
@@ -176,3 +176,16 @@ def test_slow_calls_are_named_in_every_role():
             assert samples(cluster.host(id), "totora_slow_calls") == {"str": 2, "float": 1}
             assert f"node {id} took 0.20 s to execute str" in cluster.status(id).slow
         assert len(logged(cluster.world, "slow_call")) == 6
+
+
+@pytest.mark.parametrize("pause_s", [1, 1.5])
+def test_leader_that_blocks_with_pauses_hands_over(pause_s):
+    async def scenario(world):
+        leader, *_ = await started(world)
+        for _ in range(int(10 / (0.3 + pause_s))):
+            await block(lambda: [leader], 0.3)
+            await asyncio.sleep(pause_s)
+        assert leader.role == "follower"
+        assert "slow event loop" in leader.running.status().why
+
+    World(1).run(scenario)

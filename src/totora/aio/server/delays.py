@@ -18,8 +18,11 @@ SECOND_NS: Final = 1_000_000_000
 HISTORY_MAX: Final = 120
 
 SLOW_NS: Final = 150_000_000
-WINDOW: Final = 5
-"""A part is slow after a delay of `SLOW_NS` in each of this many seconds, and until as many have passed without one."""
+WINDOW: Final = 10
+SLOW_SECONDS: Final = 5
+"""A part is slow after a delay of `SLOW_NS` in this many of `WINDOW` seconds, and until none of them has one."""
+
+OUTLIERS: Final = 2
 
 CALL_SHOWN_NS: Final = 60 * SECOND_NS
 """For this time, a slow call stays in the status, and calls with the same name are not logged."""
@@ -83,16 +86,16 @@ class Delays:
 
     @property
     def sustained_ns(self) -> int:
-        """The delay that occurred in each of the last seconds. 0: the node was not slow in all of them."""
-        delay_ns = max(map(min, self._recent.values()))
+        """The delay that occurred in `SLOW_SECONDS` of the last seconds. 0: it is too short to count."""
+        delay_ns = max(sorted(delays)[-SLOW_SECONDS] for delays in self._recent.values())
         return delay_ns if delay_ns >= SLOW_NS else 0
 
     @property
     def worst_ns(self) -> int:
-        """The longest delay of the last seconds, apart from one outlier. Very long if too little was measured."""
-        if len(self.history) < WINDOW:
+        """The longest delay of the last seconds, apart from outliers. Very long if too little was measured."""
+        if len(self.history) < SLOW_SECONDS:
             return NUMBER_MAX
-        return max(sorted(delays)[-2] for delays in self._recent.values())
+        return max(sorted(delays)[-1 - OUTLIERS] for delays in self._recent.values())
 
     def describe_parts(self) -> list[str]:
         """A sentence for each slow part. Like `describe_calls`, it may be called from any thread."""
@@ -149,11 +152,12 @@ class Delays:
     def _update(self, part: str, delay_ns: int) -> None:
         recent = self._recent[part]
         recent.append(delay_ns)
-        if min(recent) >= SLOW_NS:
-            median_ns = sorted(recent)[WINDOW // 2]
+        long_ns = sorted(each for each in recent if each >= SLOW_NS)
+        if len(long_ns) >= SLOW_SECONDS:
+            median_ns = long_ns[len(long_ns) // 2]
             if part not in self.slow:
                 self._log("warning", "slow", part=PARTS[part], delay_s=median_ns / 1e9)
             self.slow[part] = median_ns
-        elif part in self.slow and max(recent) < SLOW_NS:
+        elif part in self.slow and not long_ns:
             del self.slow[part]
             self._log("info", "slow_ended", part=PARTS[part])
