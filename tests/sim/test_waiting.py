@@ -177,3 +177,18 @@ def test_idle_etcd_watch_survives_compaction(cluster):
     cluster.call(lambda _: asyncio.gather(*(etcd.put("b", "") for _ in range(9)), etcd.compact(10)))
     cluster.call(lambda _: etcd.put(b"a\xff\xff", "new"))
     assert watch.result(within=0.1).kv.value == b"new"
+
+
+def test_idle_watch_continues_at_another_node(monkeypatch):
+    monkeypatch.setattr(dictionary, "CHANGES_MAX", 512)
+    with Cluster(1, machine=lambda: Objects([Dict(str)])) as cluster:
+        cluster.start().leader()
+        table = cluster.attach(Dict(str))
+        watch = table.watch("config/")
+        cluster.spawn(lambda _: anext(watch))
+        for _ in range(6):
+            cluster.advance(0.05)
+            cluster.call(lambda _: asyncio.gather(*(table.put("other", "") for _ in range(100))))
+        cluster.advance(0.05).stop(1).start(1).leader()  # Now it knows as little as another node.
+        cluster.call(lambda _: table.put("config/color", "red"))
+        assert cluster.call(lambda _: anext(watch)).value == "red"
