@@ -6,6 +6,8 @@ import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from support.waiting import HANG_S
 from totora.cli.support import log_printer
 from totora.cli.support.log_printer import LogPrinter
@@ -25,8 +27,10 @@ def blocked_printer(monkeypatch, stream, close_s):
     return printer
 
 
-def test_each_line_is_printed_or_counted(monkeypatch):
+@pytest.mark.parametrize("is_blocking", [True, False])
+def test_each_line_is_printed_or_counted(monkeypatch, is_blocking):
     read_end, write_end = os.pipe()
+    os.set_blocking(write_end, is_blocking)
     with open(read_end) as reader, ThreadPoolExecutor() as pool, open(write_end, "w") as writer:
         printer = blocked_printer(monkeypatch, writer, HANG_S)
         lines = pool.submit(reader.readlines)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import select
 import sys
 import threading
 import time
@@ -78,6 +79,13 @@ class LogPrinter(logging.Handler):
         for stream, line in iter(self._lines.get, None):
             data = f"{line}\n".encode(stream.encoding, "backslashreplace")
             with suppress(OSError):  # The reader has gone, or the disk is full.
-                while data:
-                    # A blocked `print` would hold the lock of the stream, which the interpreter needs to exit.
-                    data = data[os.write(stream.fileno(), data) :]
+                _write(stream.fileno(), data)
+
+
+def _write(descriptor: int, data: bytes) -> None:
+    """A blocked `print` would hold the lock of the stream, which the interpreter needs to exit."""
+    while data:
+        try:
+            data = data[os.write(descriptor, data) :]
+        except BlockingIOError:  # Another process that shares the pipe has made it non-blocking.
+            select.select((), (descriptor,), ())
