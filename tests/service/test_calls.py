@@ -134,6 +134,11 @@ def test_some_objects(shop):
     assert shop.seats.all.wait() == ["A1"]
 
 
+def test_only_objects_of_a_later_version():
+    with Service(Seats(), Since(2, Counter())).testing(), closing(Service(Since(2, visits := Counter()))):
+        assert visits.add.wait() == visits.get.wait() == 1
+
+
 @pytest.mark.parametrize("other", [lambda: Counter("unknown"), lambda: Dict(str), lambda: Counter("Seats")])
 @pytest.mark.usefixtures("shop")
 def test_other_objects_are_refused(other):

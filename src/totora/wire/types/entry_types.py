@@ -279,14 +279,14 @@ def _declaration(name: str, schema: Schema) -> str:
     return text if len(text) <= DECLARATION_CHARS_MAX else f"{text[: DECLARATION_CHARS_MAX - 3]}..."
 
 
-def commands_of(first: Schema, later: Mapping[type, int], name: str) -> dict[str, Command]:
+def commands_of(first: Schema | None, later: Mapping[type, int], name: str) -> dict[str, Command]:
     """Return the commands of a state machine by name. Raises ConfigurationError if msgspec cannot encode one of them.
 
     first: the type of all entries of version 1. later: types that were added later, with the version that added each.
     name: the name of the type in error messages, for example "entry_type".
     """
-    members = first.members
-    if any(each.root is None or each.root.tag is None for each in members):
+    members = () if first is None else first.members
+    if first is not None and any(each.root is None or each.root.tag is None for each in members):
         # Entries without a tag have no names, so the whole type counts as one command.
         commands = {"": Command(first)}
     else:
