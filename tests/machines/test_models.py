@@ -20,6 +20,7 @@ from tests.machines.holders import holder, restart
 from totora import Client, ConfigurationError, InvalidRequest, Node, Replicated, command, evolved, query
 from totora.aio.api.execution import Execution
 from totora.aio.api.machine_api import codec_of
+from totora.aio.system.completeness import is_saved_completely
 from totora.errors import SnapshotFailed
 from totora.machines import Buckets, Objects
 from totora.machines.running import RUNNING
@@ -213,6 +214,14 @@ def test_snapshot_with_a_model_needs_this_release(kind, items):
 def test_exception_carries_a_model():
     raised = encode_exception(0, ValueError(Seat(row=2)))
     assert decode_exception(raised, frozenset(["tests"])).args == (Seat(row=2),)
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_complete"), [(Seat, True), (row(int, Field(default_factory=lambda: len(CALLS))), False)]
+)
+def test_restart_needs_no_replay_unless_a_model_uses_globals(kind, is_complete):
+    replica = shop(state=kind)
+    assert is_saved_completely({"Shop": replica}, [type(replica), kind]) == is_complete
 
 
 def test_cycle_is_restored():

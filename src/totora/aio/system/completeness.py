@@ -52,7 +52,7 @@ def _written_members(kind: type) -> set[str]:
 
 def _unsaved(kind: type, members: Mapping[str, object]) -> Iterator[object]:
     """The members of a class or its instance that are not part of the state."""
-    saved = {"_abc_impl", "_field_defaults", *getattr(kind, "_fields", ())}
+    saved = {"_abc_impl", "_field_defaults", "model_config", *getattr(kind, "_fields", ())}
     saved.update(state_of(kind).attributes if issubclass(kind, Replicated) else ())
     return (value for name, value in members.items() if name not in saved and not is_reserved(name))
 

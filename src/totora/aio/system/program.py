@@ -18,6 +18,8 @@ from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, Final
 from zipimport import zipimporter
 
+from ...wire.types.models import is_model
+
 __all__ = ["LIBRARIES", "LIBRARY_ONLY", "Walk", "fingerprint_of", "is_reserved", "names_in"]
 
 LIBRARY_ONLY: Final = 1
@@ -79,7 +81,7 @@ class Walk:
     def _visit_class(self, kind: type) -> None:
         if self._add_module(kind.__module__):
             self.classes.append(kind)
-            members = dict(vars(kind))
+            members = dict(vars(kind)) | (_model_members(kind) if is_model(kind) else {})
             if "_field_defaults" in members:
                 # That of a named tuple has no source, so its defaults would count even if they are computed.
                 members.pop("__new__", None)
@@ -139,6 +141,16 @@ class Walk:
             return False
         self.facts.add(str(zlib.crc32(self._source_of(name))))
         return True
+
+
+def _model_members(model: Any) -> dict[str, object]:
+    """The types, defaults and validators of the fields of a model, which take effect if a command creates one."""
+    members: dict[str, object] = {}
+    for name, field in model.model_fields.items():
+        members[name] = field.default_factory or field.default
+        members[f"{name} type"] = field.annotation.__name__ if type(field.annotation) is type else None
+        members |= {f"{name} {at}": getattr(each, "func", None) for at, each in enumerate(field.metadata)}
+    return members
 
 
 def is_reserved(name: str) -> bool:
