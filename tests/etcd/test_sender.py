@@ -10,7 +10,7 @@ from tests.etcd.serving import serving
 from totora import InvalidRequest
 from totora.etcd.server import sender
 from totora.etcd.store.limits import KEY_READS_MAX, SMALL_BYTES
-from totora.etcd.wire.kv import PutRequest, RangeRequest, RangeResponse
+from totora.etcd.wire.kv import PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest
 from totora.etcd.wire.protobuf import decode, encode
 from totora.etcd.wire.status import EtcdError
 
@@ -34,6 +34,33 @@ def test_reads_share_queries_and_get_their_own_answers():
             assert sizes == [KEY_READS_MAX, len(keys) - KEY_READS_MAX]
             with pytest.raises(InvalidRequest):
                 await read_keys([("", 0, b"")] * (KEY_READS_MAX + 1))
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("count", [1, 20, 128])
+def test_transaction_waits_for_the_buffer_of_its_connection(count, monkeypatch):
+    clients, start = [], sender.Pending.start
+    monkeypatch.setattr(sender.Pending, "start", lambda *args: clients.append(args[1]) or start(*args))
+
+    async def scenario():
+        reads = [RequestOp(RangeRequest(bytes(200)))] * count
+        async with serving() as [member], channel(member.address) as client:
+            for _ in range(2):  # The first one may wait until the member has caught up.
+                assert await client.statuses("KV/Txn", [framed(TxnRequest([], reads, reads))]) == {"0"}
+            assert [each is not None for each in clients] == [True, True]
+
+    run(scenario())
+
+
+def test_operation_with_two_requests_is_refused():
+    async def scenario():
+        txn = TxnRequest(success=[RequestOp(request_put=PutRequest(b"a"), request_txn=TxnRequest())])
+        async with serving() as [member], channel(member.address) as client:
+            assert await client.statuses("KV/Txn", [framed(txn)]) == {"3"}
+            with pytest.raises(EtcdError, match="only one request"):
+                await member.kv.txn([], [txn])
+            assert await member.kv.get("a") is None
 
     run(scenario())
 

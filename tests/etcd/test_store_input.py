@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 
 from tests.etcd.recorded.requests import ask, put, ranged, state
@@ -133,6 +135,15 @@ def test_query_cannot_change_keys(store: Store) -> None:
     assert ask(store, "txn_reads", txn(nested([], [sets(b"a")]))).code == Code.INTERNAL
     assert ask(store, "txn_reads", txn(nested([READ], []))).code == 0
     assert state(store) == before
+
+
+def test_query_cannot_change_keys_with_several_requests_in_one_operation(store: Store) -> None:
+    before = state(store)
+    requests = kv.RangeRequest(b"a"), kv.PutRequest(b"a"), kv.DeleteRangeRequest(b"a"), txn(READ)
+    for fields in product(*((None, each) for each in requests)):
+        for operation in kv.RequestOp(*fields), nested([kv.RequestOp(*fields)]):
+            ask(store, "txn_reads", txn(operation))
+            assert state(store) == before
 
 
 def test_open_ended_delete_can_precede_put(store: Store) -> None:

@@ -19,7 +19,7 @@ from .server.python_calls import PythonCalls
 from .store import Answer, Store
 from .store.rights import ROOT
 from .store.store import QUOTA_BYTES
-from .store.transactions import check_count, only_reads
+from .store.transactions import check_structure, only_reads
 from .store.watching import Cursor
 from .wire.kv import (
     CompactionRequest,
@@ -189,7 +189,7 @@ class Etcd(ReadyMade[Store]):
             success=list(map(_operation, success)),
             failure=list(map(_operation, failure)),
         )
-        check_count(message)
+        check_structure(message)
         return _decoded(
             TxnResponse, await self._call(options, "txn_reads" if only_reads(message) else "txn", message)
         )
