@@ -64,6 +64,7 @@ def supervised(
             supervisor.__file__,
             str(theirs.fileno()),
             str(grace_s),
+            "keep",
             *command,
         ]
         with subprocess.Popen(words, pass_fds=(theirs.fileno(),)) as process:
@@ -87,7 +88,7 @@ def test_exec_failure_is_reported() -> None:
         assert control.recv(100) == b"No such file or directory"
 
 
-@pytest.mark.parametrize("message", [b"5", b""], ids=["told to", "totora died"])
+@pytest.mark.parametrize("message", [b"stop 5\n", b""], ids=["told to", "totora died"])
 def test_descendants_are_terminated(message: bytes, tmp_path: Path) -> None:
     out = tmp_path / "out"
     with supervised("sh", "-c", JOB.format(out=out)) as (process, control):
@@ -106,7 +107,7 @@ def test_unresponsive_process_is_killed(tmp_path: Path) -> None:
         control,
     ):
         eventually_in_thread("it runs", lambda: out.exists() and out.read_text())
-        control.sendall(b"0.01")
+        control.sendall(b"stop 0.01\n")
         assert process.wait(HANG_S) == 143
         expect_gone([int(out.read_text())])
 

@@ -33,6 +33,7 @@ COMMANDS: Final = {
     "repair": "Replace the state of a node that has diverged.",
     "replay": "Show a trace step by step in the browser.",
     "restore": "Make a new cluster from a backup.",
+    "run": "Run a node for your objects, and your web server.",
     "serve": "Run a node with keys, locks and a job queue.",
     "simulate": "Test clusters under simulated faults.",
     "snapshot": "Take snapshots now.",
@@ -53,10 +54,11 @@ _MODULES: Final = {
 }
 """The modules of some commands. All others have a module of their own name in this package."""
 
-_HELP: Final = """Run a replicated log of text, or a service with keys, locks and jobs.
+_HELP: Final = """Replicate your Python objects, a log of text, or keys, locks and jobs.
 
 \b
 totora demo                          kill a leader, lose no data
+totora run MODULE:NAME --dev         run a node for your own objects
 export TOTORA_NODES=1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003
 totora node --id 1 --data data/1     run a node; likewise 2 and 3
 totora append FILE                   append lines

@@ -7,8 +7,6 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import click
@@ -18,6 +16,7 @@ from ...aio.remote.diagnosis import why_unavailable
 from ...errors import LeaseLost, NotYet, RaftError
 from ...objects.batteries import Batteries
 from ...objects.holding import Held
+from ..support.children import supervised
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import Seconds
@@ -34,9 +33,6 @@ SILENT_S: Final = 3.0
 GRACE_S: Final = 5.0
 """Time between SIGTERM and SIGKILL for the command. If the lock was lost, it is a tenth of the lease, because others can get
 the lock a fifth of the lease later."""
-
-_SUPERVISOR: Final = str(Path(__file__).parents[1] / "support" / "supervisor.py")
-
 
 _LOCK: Final = """Wait for the lock NAME, run COMMAND while holding it, and exit with the exit code of COMMAND.
 
@@ -185,22 +181,9 @@ async def _run(command: Sequence[str], held: Held) -> int:
     Raises Failed.
     """
     lost_grace_s = held.ttl_ns / 1e9 / 10
-    ours, theirs = socket.socketpair()
-    with ours:
-        with theirs:
-            supervisor = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-I", "-S", _SUPERVISOR, str(theirs.fileno()), str(lost_grace_s), *command),
-                env={**os.environ, "TOTORA_TOKEN": str(held.token)},
-                pass_fds=(theirs.fileno(),),
-            )
+    environ = {**os.environ, "TOTORA_TOKEN": str(held.token)}
+    async with supervised(command, environ, lost_grace_s, keep_orphans=True) as child:
         try:
-            code = await supervisor.wait()
-        except asyncio.CancelledError:
-            ours.sendall(str(GRACE_S if held.is_held else lost_grace_s).encode())
-            await supervisor.wait()
-            raise
-        ours.setblocking(False)
-        with suppress(BlockingIOError):
-            if why := ours.recv(1_024):
-                raise Failed(f"cannot run {command[0]!r}: {why.decode()}")
-    return code if code >= 0 else 128 - code
+            return await child.wait()
+        finally:
+            child.stop(GRACE_S if held.is_held else lost_grace_s)

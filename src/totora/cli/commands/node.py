@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import logging
 import signal
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
-from pathlib import Path
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, NoReturn, TypeAlias
 
 import click
 
@@ -16,29 +15,19 @@ from ...aio.node import Node
 from ...aio.system.descriptors import raise_limit
 from ...config import Settings
 from ...core.version_numbers import library_version
-from ...errors import ConfigurationError, RaftError
+from ...errors import ConfigurationError, RaftError, ReplayMismatch
 from ...machines.objects import Handle, Since
+from ...machines.replicated import Replicated
 from ...objects import Batteries
-from ...types import Address, NodeId
-from ..support.discovery import discovered, listed
+from ..support.children import first_of
 from ..support.exits import Failed, Interrupted
-from ..support.listeners import ListenerOptions, listener_options
+from ..support.listeners import ListenerOptions
 from ..support.log_printer import LogPrinter
-from ..support.options import (
-    INDEX,
-    Seconds,
-    Security,
-    bind_option,
-    discovery_options,
-    json_option,
-    nodes_option,
-    require_encryption,
-    security_options,
-)
+from ..support.node_options import NodeOptions, etcd_options, node_options
+from ..support.options import Security, require_encryption
 from ..support.running import run
 
-__all__ = ["node", "serve"]
-
+__all__ = ["DISCOVERY_AND_JSON_HELP", "exiting_on_signal", "node", "run_node", "serve"]
 
 STORE_RULES: Final = 3
 """The first rules of `core.versions.RULES` that include the store for etcd's API."""
@@ -46,126 +35,126 @@ STORE_RULES: Final = 3
 _Server: TypeAlias = AbstractAsyncContextManager[object]
 """Opens an additional port of a node."""
 
+_RUNS: Final = """Run one node until SIGTERM or Ctrl-C, and log its events on stderr.
+"""
 
-def _node_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The options of both commands."""
-    for option in reversed(
-        (
-            click.option("--id", "node_id", type=INDEX, metavar="N", help="ID of this node."),
-            nodes_option(required=False),
-            discovery_options,
-            click.option(
-                "--data",
-                type=click.Path(path_type=Path),
-                metavar="DIRECTORY",
-                help="Data directory, created if necessary. Without it, the log is only in memory.",
-            ),
-            bind_option,
-            click.option(
-                "--transport",
-                type=click.Choice(["tcp", "udp"]),
-                default="tcp",
-                show_default=True,
-                help="Transport between nodes. All nodes need the same one.",
-            ),
-            click.option(
-                "--priority",
-                type=click.IntRange(0, 100),
-                metavar="P",
-                default=0,
-                show_default=True,
-                help="Leader priority. The up-to-date member with the highest one becomes the leader.",
-            ),
-            click.option(
-                "--snapshot-bytes",
-                type=click.IntRange(min=1),
-                metavar="N",
-                help="Remove old entries, but keep at least the last N bytes of the log. Default: totora node removes none.",
-            ),
-            click.option(
-                "--join",
-                is_flag=True,
-                help="Wait to be added to an existing cluster with totora members add. Ignored once it is a member.",
-            ),
-            listener_options(
-                "http",
-                "Serve metrics, health checks and a page with the state of the cluster on this address. "
-                "A loopback address is only encrypted with --http-cert.",
-                # Browsers and Prometheus would need certificates.
-                encrypts_loopback=False,
-            ),
-            security_options,
-            json_option,
-            click.pass_context,
-        )
-    ):
-        command = option(command)
-    return command
+_SERVES: Final = """
+The node has a dictionary (totora kv), locks and elections (totora lock, totora elect), a job queue and barriers. Python
+services use them with totora.objects.Batteries. With --etcd, the node also serves clients of etcd, such as etcdctl and Patroni.
+"""
+
+DISCOVERY_AND_JSON_HELP: Final = """
+With --discover and --expect, the command is the same on all hosts. The ID is taken from the hostname (1 for web-0), unless --id
+is given. N nodes that find each other form a cluster. A node that finds an existing cluster waits to be added to it (totora
+members add). A node that has a cluster in its --data connects to that.
+
+--json: events on stdout, as objects with at (seconds since 1970), level, event and node, and the fields of the event, for example
+peer, term, leader, address and cause.
+"""
 
 
-def _etcd_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The options of `totora serve` for etcd's API."""
-    for option in reversed(
-        (
-            listener_options(
-                "etcd",
-                "Also serve etcd's API (version 3) on this address. Without --etcd-cert, it uses the certificates of the node.",
-                encrypts_loopback=True,
-            ),
-            click.option(
-                "--etcd-advertise",
-                metavar="URLS",
-                help="Where clients reach this member, for etcd's list of members, separated by commas. "
-                "Default: the address of --etcd.",
-            ),
-            click.option(
-                "--etcd-name", metavar="NAME", help="Name in etcd's list of members. Default: node-<id>."
-            ),
-            click.option(
-                "--etcd-token-ttl",
-                type=Seconds(),
-                metavar="SECONDS",
-                help="Lifetime of the token of a login. Default: until the password changes.",
-            ),
-            click.option(
-                "--etcd-quota-bytes",
-                type=click.IntRange(1, 1 << 62),
-                metavar="N",
-                help="Maximum size of etcd's keys and values, with their history. Default: 2 GiB.",
-            ),
-        )
-    ):
-        command = option(command)
-    return command
+@click.command(help=_RUNS + DISCOVERY_AND_JSON_HELP)
+@node_options
+def node(**values: Any) -> None:
+    """See `_RUNS`."""
+    options = NodeOptions(**values)
+    with _own_directory(options):
+        run_node(options, None, Settings())
 
 
-def _served_objects(
-    security: Security,
-    etcd: ListenerOptions | None,
-    etcd_advertise: str | None,
-    etcd_name: str | None,
-    etcd_quota_bytes: int | None,
-    etcd_token_ttl: float | None,
-) -> tuple[list[Handle], _Server]:
-    """The objects of `totora serve`, and the server for etcd's API if there is one."""
-    from ...etcd.api import QUOTA_BYTES, Etcd  # Only this command needs it.
+@click.command(help=_RUNS + _SERVES + DISCOVERY_AND_JSON_HELP)
+@node_options
+@etcd_options
+@click.option(
+    "--etcd-quota-bytes",
+    type=click.IntRange(1, 1 << 62),
+    metavar="N",
+    help="Maximum size of etcd's keys and values, with their history. Default: 2 GiB.",
+)
+def serve(etcd_quota_bytes: int | None, **values: Any) -> None:
+    """See `_SERVES`."""
+    from ...etcd.api import QUOTA_BYTES, Etcd  # It takes long to load.
 
+    options = NodeOptions(**values)
     store = Etcd(quota_bytes=etcd_quota_bytes or QUOTA_BYTES)
-    # Members with an earlier release do not know the store. Its requests fail until all members are upgraded.
-    objects: list[Handle] = [Batteries(), Since(library_version(STORE_RULES), store)]
-    if etcd is None:
-        if etcd_advertise or etcd_name or etcd_token_ttl:
+    with _own_directory(options):
+        # Members with an earlier release do not know the store. Its requests fail until all members are upgraded.
+        run_node(options, [Batteries(), Since(library_version(STORE_RULES), store)], Settings())
+
+
+def run_node(
+    options: NodeOptions,
+    objects: Sequence[Replicated | Handle] | None,
+    defaults: Settings,
+    companion: Callable[[Node[Any]], Coroutine[Any, Any, int]] | None = None,
+) -> NoReturn:
+    """Run a node until SIGTERM or Ctrl-C, and raise SystemExit. Otherwise raises the error that stopped it.
+
+    objects: None: a log of text.
+    companion: runs while the node does. If it returns an exit code, the node stops.
+    """
+    id, members = options.members()
+    settings, security, bind = options.settings(defaults), options.security, options.bind
+    if isinstance(members, Discovery):
+        addresses = [*members.names, members.own_address()]
+        bind = bind or members.listens_at()
+    else:
+        addresses = list(members.values())
+    require_encryption([*addresses, bind] if bind else addresses, security, udp=settings.transport == "udp")
+    raise_limit()
+    monitor, etcd_server = _monitor(security, options.http), _etcd_server(options, objects or ())
+
+    async def running() -> int:
+        node: Node[Any] = Node(
+            id,
+            members,
+            entry_type=str if objects is None else None,
+            objects=objects,
+            data_dir=options.data,
+            join=options.join,
+            bind=bind,
+            tls=security.contexts(),
+            insecure_plaintext=security.insecure_plaintext,
+            settings=settings,
+        )
+        # Liveness probes need an answer while the node looks for the others or opens its log.
+        async with monitor(node), node, etcd_server:
+            return await (_stopped(node) if companion is None else first_of(_stopped(node), companion(node)))
+
+    with _reporting(LogPrinter(id, options.as_json)), exiting_on_signal():
+        raise SystemExit(run(running, "in order"))
+
+
+async def _stopped(node: Node[Any]) -> int:
+    """Wait until the node stops by itself. Raises the cause, or returns the exit code 0."""
+    cause = await node.stopped()
+    if isinstance(cause, RaftError | OSError):
+        raise cause
+    if cause is not None:
+        raise RuntimeError("the node has stopped because of the error above") from cause
+    return 0
+
+
+def _etcd_server(options: NodeOptions, objects: Sequence[Replicated | Handle]) -> _Server:
+    """The server for etcd's API. Raises UsageError."""
+    if options.etcd is None:
+        if options.etcd_advertise or options.etcd_name or options.etcd_token_ttl:
             raise click.UsageError("--etcd-advertise, --etcd-name and --etcd-token-ttl need --etcd HOST:PORT")
-        return objects, nullcontext()
-    server = store.listen(
-        etcd.address,
-        tls=etcd.context(security),
-        insecure_plaintext=security.insecure_plaintext,
-        advertise=etcd_advertise,
-        name=etcd_name,
-        token_ttl_s=etcd_token_ttl,
+        return nullcontext()
+    from ...etcd.api import Etcd
+
+    groups = (each.objects if isinstance(each, Since) else [each] for each in objects)
+    stores = [each for group in groups for each in group if isinstance(each, Etcd)]
+    if len(stores) != 1:
+        raise click.UsageError("--etcd needs one totora.etcd.Etcd() among the objects of the service")
+    return stores[0].listen(
+        options.etcd.address,
+        tls=options.etcd.context(options.security),
+        insecure_plaintext=options.security.insecure_plaintext,
+        advertise=options.etcd_advertise,
+        name=options.etcd_name,
+        token_ttl_s=options.etcd_token_ttl,
     )
-    return objects, server
 
 
 def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node[Any]], _Server]:
@@ -178,119 +167,38 @@ def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node
     return lambda node: Monitor(node).listen(http.address, tls=tls, insecure_plaintext=allowed)
 
 
-def _run_node(
-    context: click.Context,
-    node_id: NodeId | None,
-    nodes: dict[NodeId, Address] | None,
-    discover: list[Address] | None,
-    expect: int | None,
-    advertise: Address | None,
-    data: Path | None,
-    bind: Address | None,
-    transport: Literal["tcp", "udp"],
-    priority: int,
-    snapshot_bytes: int | None,
-    join: bool,
-    security: Security,
-    as_json: bool,
-    http: ListenerOptions | None,
-    **etcd_options: Any,
-) -> None:
-    """Run `totora node` or `totora serve` until SIGTERM or Ctrl-C; raises SystemExit then.
-
-    Otherwise raises the error that stopped the node.
-    """
-    members: dict[NodeId, Address] | Discovery
-    if discover is None:
-        id, members = listed(node_id, nodes, expect, advertise)
-        addresses = list(members.values())
-    else:
-        # --nodes in the environment is meant for other commands.
-        source = context.get_parameter_source("nodes")
-        id, members = discovered(
-            node_id,
-            discover,
-            expect,
-            advertise,
-            has_list=source == click.core.ParameterSource.COMMANDLINE,
-            has_data=data is not None,
-            udp=transport == "udp",
-            join=join,
-        )
-        addresses = [*members.names, members.own_address()]
-        bind = bind or members.listens_at()
-    require_encryption(addresses if bind is None else [*addresses, bind], security, udp=transport == "udp")
-    raise_limit()
-    monitor = _monitor(security, http)
-    etcd_server: _Server = nullcontext()
-    contents: dict[str, Any] = {"entry_type": str}
-    if context.command.name == "serve":
-        objects, etcd_server = _served_objects(security, **etcd_options)
-        contents = {"objects": objects}
-
-    async def running() -> None:
-        node: Node[Any] = Node(
-            id,
-            members,
-            **contents,
-            data_dir=data,
-            join=join,
-            bind=bind,
-            tls=security.contexts(),
-            insecure_plaintext=security.insecure_plaintext,
-            settings=Settings(transport=transport, priority=priority, snapshot_bytes=snapshot_bytes),
-        )
-        # Liveness probes need an answer while the node looks for the others or opens its log.
-        async with monitor(node), node, etcd_server:
-            cause = await node.stopped()
-            if isinstance(cause, RaftError | OSError):
-                raise cause
-            if cause is not None:
-                raise RuntimeError("a node stops for no other reason") from cause
-
-    with _reporting(LogPrinter(id, as_json), f"{data} was not written by totora {context.command.name}"):
-        run(running, "in order")
-
-
 @contextmanager
-def _reporting(printer: LogPrinter, foreign: str) -> Generator[None]:
-    """Print the events of the node that runs in this block, and turn its end into that of the process.
-
-    foreign: says that the data directory belongs to another program.
-    """
+def _reporting(printer: LogPrinter) -> Generator[None]:
+    """Print the events of the node that runs in this block."""
     logging.root.addHandler(printer)
     logging.getLogger("totora").setLevel(logging.INFO)
     try:
         yield
-    except Interrupted as interrupted:
-        # SIGTERM is how service managers stop a node, so it is a success.
-        raise SystemExit(0 if interrupted.number == signal.SIGTERM else 128 + interrupted.number) from None
-    except ConfigurationError as error:
-        if "entries of another type" not in str(error):
-            raise
-        # The error describes how to change the types of a program.
-        raise Failed(f"{foreign}: start the program that wrote it, or use another directory") from error
+    except ReplayMismatch as error:
+        raise Failed(f"{error} or --accept-replay {error.index}") from error
     finally:
         logging.root.removeHandler(printer)
         printer.finish()
 
 
-_RUNS: Final = """Run one node until SIGTERM or Ctrl-C, and log its events on stderr.
-"""
+@contextmanager
+def exiting_on_signal() -> Generator[None]:
+    """Exit without a message after a signal. SIGTERM is how service managers stop a node, so it is a success."""
+    try:
+        yield
+    except Interrupted as interrupted:
+        raise SystemExit(0 if interrupted.number == signal.SIGTERM else 128 + interrupted.number) from None
 
-_SERVES: Final = """
-The node has a dictionary (totora kv), locks and elections (totora lock, totora elect), a job queue and barriers. Python
-services use them with totora.objects.Batteries. With --etcd, the node also serves clients of etcd, such as etcdctl and Patroni.
-"""
 
-_MORE: Final = """
-With --discover and --expect, the command is the same on all hosts. The ID is taken from the hostname (1 for web-0), unless --id
-is given. N nodes that find each other form a cluster. A node that finds an existing cluster waits to be added to it (totora
-members add). A node that has a cluster in its --data connects to that.
-
---json: events on stdout, as objects with at (seconds since 1970), level, event and node, and the fields of the event, for example
-peer, term, leader, address and cause.
-"""
-
-node: Final = click.command("node", help=_RUNS + _MORE)(_node_options(_run_node))
-serve: Final = click.command("serve", help=_RUNS + _SERVES + _MORE)(_etcd_options(_node_options(_run_node)))
+@contextmanager
+def _own_directory(options: NodeOptions) -> Generator[None]:
+    """Replace the error that describes how to change the types of a program, for commands that have none."""
+    try:
+        yield
+    except ConfigurationError as error:
+        if "entries of another type" not in str(error):
+            raise
+        raise Failed(
+            f"{options.data} was not written by totora {click.get_current_context().command.name}: "
+            "start the program that wrote it, or use another directory"
+        ) from error

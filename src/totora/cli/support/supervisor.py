@@ -1,10 +1,14 @@
-"""Runs a command for `totora lock` or `totora elect`, and stops all its processes when totora asks for it or dies.
+"""Runs a command for `totora lock`, `elect` or `run`, and stops all its processes when totora asks for it or dies.
 
-python supervisor.py CONTROL GRACE COMMAND...
+python supervisor.py CONTROL GRACE keep|stop COMMAND...
 
-CONTROL is the number of an open socket. When a number of seconds arrives there, all processes of the command get SIGTERM, and
-after that time SIGKILL. When the socket is closed, the same happens with GRACE seconds: totora has died, and another process
-gets its lock when the lease has expired. Otherwise this process ends with the command, and with its exit code.
+CONTROL is the number of an open socket, on which lines arrive:
+
+    signal NUMBER    the first process of the command gets this signal
+    stop SECONDS     all its processes get SIGTERM, and after that time SIGKILL
+
+If the socket is closed, totora has died, which counts as `stop GRACE`. Otherwise this process ends with the
+command, and with its exit code. The third argument says what happens to the processes that remain then.
 
 This file is run as a script and must not import totora, so that it starts quickly.
 """
@@ -17,9 +21,12 @@ import socket
 import sys
 import threading
 import time
+from contextlib import suppress
 
 POLL_INTERVAL_S = 0.02
 PR_SET_CHILD_SUBREAPER = 36
+
+FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
 IGNORED_BY_PYTHON = (signal.SIGPIPE, signal.SIGXFSZ)
 """The command gets the default action for these signals, as in a shell."""
@@ -77,15 +84,32 @@ def stop_all(adopts: bool, first: int, grace_s: float) -> None:
         time.sleep(POLL_INTERVAL_S)
 
 
+def forward_signals(control: socket.socket, first: int, received: set[int]) -> str | None:
+    """Forward signals until the command must stop. Returns the seconds for that; None: totora has died.
+
+    received: the signals that this process got. They went to the whole process group, as Ctrl-C does, and
+        are not repeated, because many servers end at once after a second one.
+    """
+    for line in control.makefile():
+        request, value = line.split()
+        if request == "stop":
+            return value
+        with suppress(ProcessLookupError):
+            if int(value) not in received or os.getpgid(first) != os.getpgrp():
+                os.kill(first, int(value))
+        received.discard(int(value))
+    return None
+
+
 def main() -> None:
     control = socket.socket(fileno=int(sys.argv[1]))
     control.set_inheritable(False)
-    grace, *command = sys.argv[2:]
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):
-        # The terminal also sends these signals to the command. A handler is used because the command would inherit ignored
-        # signals.
-        signal.signal(number, lambda *_: None)
+    grace, orphans, *command = sys.argv[2:]
+    received: set[int] = set()
+    for each in FORWARDED:
+        signal.signal(each, lambda number, _: received.add(number))
     adopts = adopt_orphans()
+    received.clear()  # The command has not got these.
     try:
         if adopts or os.isatty(0):
             first = os.posix_spawnp(command[0], command, os.environ, setsigdef=IGNORED_BY_PYTHON)
@@ -103,12 +127,14 @@ def main() -> None:
             except ChildProcessError:
                 return  # `stop_all` has ended the last process. The main thread exits next.
             if pid == first and not stopping.is_set():
+                if orphans == "stop":
+                    stop_all(adopts, first, float(grace))
                 code = os.waitstatus_to_exitcode(status)
                 os._exit(code if code >= 0 else 128 - code)
 
     stopping = threading.Event()
     threading.Thread(target=wait, daemon=True).start()
-    requested = control.recv(32)
+    requested = forward_signals(control, first, received)
     stopping.set()
     stop_all(adopts, first, float(requested or grace))
     os._exit(128 + signal.SIGTERM)

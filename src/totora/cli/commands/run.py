@@ -1,0 +1,159 @@
+"""`totora run`: runs a node for the user's `Service`, and the web server beside it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+import click
+import msgspec
+
+from ...aio.node import Node
+from ...aio.service import Service
+from ...config import checked_nodes, is_loopback
+from ...environment import DEV_NODES, ClusterConfig, variable_of
+from ...types import Address, NodeId, format_address
+from ..support import running
+from ..support.children import run_server
+from ..support.exits import Failed
+from ..support.node_options import NodeOptions, etcd_options, node_options
+from ..support.options import Seconds
+from ..support.reloader import DevDirectory, run_with_reloads
+from ..support.user_code import import_named
+from .node import DISCOVERY_AND_JSON_HELP, exiting_on_signal, run_node
+
+__all__ = ["run"]
+
+_HELP: Final = """Run a node for the Service MODULE:NAME, and after -- a command such as your web server.
+
+\b
+totora run shop.state:service --dev -- python manage.py runserver
+totora run shop.state:service --id 1 --data data -- gunicorn shop.wsgi
+
+COMMAND starts after the node and ends before it. It gets the nodes and certificates in TOTORA_* variables, and the signals
+TERM, INT, HUP, QUIT, USR1 and USR2. Its exit code is that of totora run. If the node fails, COMMAND is stopped.
+
+Options take precedence over the arguments of the Service, and these over variables.
+"""
+
+_CLUSTER_OPTIONS: Final = ("node_id", "discover", "join", *ClusterConfig.__struct_fields__)
+
+
+def _load(context: click.Context, parameter: click.Parameter, name: str) -> Service | None:
+    """Import the service and set the variables, before click reads them. None: a child process imports it."""
+    if not context.params["dev"]:
+        os.environ.pop(DEV_NODES, None)
+        service = _import_service(name)
+        os.environ.update(_variables(service.config))
+        return service
+    for field in ClusterConfig.__struct_fields__:
+        os.environ.pop(variable_of(field), None)
+    if (directory := DevDirectory.inherited()) is None:
+        return None
+    with directory.reporting_imports():
+        return _import_service(name)
+
+
+def _import_service(name: str) -> Service:
+    found = import_named(name)
+    if not isinstance(found, Service):
+        raise Failed(f"{name} is not a Service: declare service = totora.Service(...) with your objects")
+    return found
+
+
+@click.command(help=_HELP + DISCOVERY_AND_JSON_HELP)
+@click.argument("service", metavar="MODULE:NAME", callback=_load)
+@click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
+@click.option(
+    "--dev",
+    is_flag=True,
+    is_eager=True,
+    help="Ignore any configured cluster, run one node on loopback, and restart it when its code changes. "
+    "Its data is temporary, or in the subdirectory dev of --data.",
+)
+@click.option(
+    "--grace",
+    "grace_s",
+    type=Seconds(),
+    metavar="SECONDS",
+    default=60.0,
+    show_default=True,
+    help="How long COMMAND may take to end before it is killed.",
+)
+@node_options
+@etcd_options
+def run(service: Service | None, command: Sequence[str], dev: bool, grace_s: float, **values: Any) -> None:
+    """See `_HELP`."""
+    options = NodeOptions(**values)
+    if service is None:
+        _run_reloader(options, command, grace_s)
+    elif dev and (directory := DevDirectory.inherited()) is not None:
+        _run_dev_node(service, options, directory)
+    elif options.data is None:
+        raise click.UsageError("give --data DIRECTORY, or --dev for a temporary node")
+    else:
+        server = partial(_run_command, command, grace_s, options) if command else None
+        run_node(options, service.objects, service.settings, server)
+
+
+async def _run_command(command: Sequence[str], grace_s: float, options: NodeOptions, node: Node[Any]) -> int:
+    """Run the command as a client of the cluster."""
+    id, listed = options.members()
+    members = {each.id: (each.host, each.port) for each in node.membership().members}
+    nodes = listed if isinstance(listed, dict) else members or {id: listed.own_address()}
+    config = ClusterConfig(nodes, insecure_plaintext=options.security.insecure_plaintext)
+    if options.security.files is not None:
+        cert, key, ca = (str(file.absolute()) for file in options.security.files)
+        config = msgspec.structs.replace(config, tls_cert=cert, tls_key=key, tls_ca=ca)
+    return await run_server(command, {**os.environ, **_variables(config)}, grace_s)
+
+
+def _variables(config: ClusterConfig) -> dict[str, str]:
+    fields = msgspec.structs.asdict(config) | {"nodes": config.nodes and _format_nodes(config.nodes)}
+    return {variable_of(name): str(value) for name, value in fields.items() if value is not None}
+
+
+def _format_nodes(nodes: dict[NodeId, Address]) -> str:
+    return ",".join(f"{id}={format_address(address)}" for id, address in nodes.items())
+
+
+def _run_reloader(options: NodeOptions, command: Sequence[str], grace_s: float) -> None:
+    """The first process of --dev."""
+    context = click.get_current_context()
+    for option in context.command.params:
+        if option.name in _CLUSTER_OPTIONS and context.params[option.name]:
+            raise click.UsageError(f"--dev runs a cluster of its own: omit {option.opts[0]}")
+    address = options.bind or _free_address()
+    for host, _ in (address, *(each.address for each in (options.http, options.etcd) if each)):
+        if not is_loopback(host):
+            raise click.UsageError(f"--dev listens only on loopback, not on {host}")
+    nodes = os.environ[DEV_NODES] = os.environ[variable_of("nodes")] = _format_nodes({1: address})
+    click.echo(f"totora run: to use this node in another terminal: export {DEV_NODES}={nodes}", err=True)
+    with exiting_on_signal():
+        raise SystemExit(running.run(partial(run_with_reloads, command, grace_s), "in order"))
+
+
+def _free_address() -> Address:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return "127.0.0.1", probe.getsockname()[1]
+
+
+def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirectory) -> None:
+    """The second process of --dev."""
+
+    async def report_start(node: Node[Any]) -> int:
+        directory.set_status("started")
+        return await asyncio.Future[int]()
+
+    # In the data directory of a real cluster, the node would find the other members and connect to them.
+    data = directory.data if options.data is None else options.data / "dev"
+    options = replace(options, node_id=1, nodes=checked_nodes(os.environ[DEV_NODES]), data=data)
+    # These indexes are those of the configured cluster.
+    settings = replace(service.settings, accept_replay=0, skip_entries=())
+    with directory.reporting_refusal():
+        run_node(options, service.objects, settings, report_start)

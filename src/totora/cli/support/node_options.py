@@ -1,0 +1,179 @@
+"""The options of the commands that run a node: `totora node`, `totora serve` and `totora run`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Literal
+
+import click
+from click.core import ParameterSource
+
+from ...aio.api.discovery_names import Discovery
+from ...config import Settings
+from ...types import Address, LogIndex, NodeId
+from .discovery import discovered, listed
+from .listeners import ListenerOptions, listener_options
+from .options import (
+    INDEX,
+    Seconds,
+    Security,
+    bind_option,
+    discovery_options,
+    json_option,
+    nodes_option,
+    security_options,
+)
+
+__all__ = ["NodeOptions", "etcd_options", "node_options"]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeOptions:
+    """The values of `node_options` and `etcd_options`."""
+
+    node_id: NodeId | None
+    nodes: dict[NodeId, Address] | None
+    discover: list[Address] | None
+    expect: int | None
+    advertise: Address | None
+    data: Path | None
+    bind: Address | None
+    transport: Literal["tcp", "udp"]
+    priority: int
+    snapshot_bytes: int | None
+    accept_replay: LogIndex | None
+    skip_entries: tuple[LogIndex, ...]
+    join: bool
+    security: Security
+    as_json: bool
+    http: ListenerOptions | None
+    etcd: ListenerOptions | None = None
+    etcd_advertise: str | None = None
+    etcd_name: str | None = None
+    etcd_token_ttl: float | None = None
+
+    def members(self) -> tuple[NodeId, dict[NodeId, Address] | Discovery]:
+        """The ID of this node, and how it finds the others. Raises UsageError."""
+        if self.discover is None:
+            return listed(self.node_id, self.nodes, self.expect, self.advertise)
+        return discovered(
+            self.node_id,
+            self.discover,
+            self.expect,
+            self.advertise,
+            has_list=_is_given("nodes"),  # The variable is meant for other commands.
+            has_data=self.data is not None,
+            udp=self.transport == "udp",
+            join=self.join,
+        )
+
+    def settings(self, defaults: Settings) -> Settings:
+        """These settings with the changes that the command line asks for."""
+        names = filter(_is_given, ("transport", "priority", "snapshot_bytes", "accept_replay"))
+        skipped = (*defaults.skip_entries, *self.skip_entries)
+        return replace(defaults, skip_entries=skipped, **{name: getattr(self, name) for name in names})
+
+
+def _is_given(name: str) -> bool:
+    return click.get_current_context().get_parameter_source(name) == ParameterSource.COMMANDLINE
+
+
+def node_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that all three commands have."""
+    for option in reversed(
+        (
+            click.option("--id", "node_id", type=INDEX, metavar="N", help="ID of this node."),
+            nodes_option(required=False),
+            discovery_options,
+            click.option(
+                "--data",
+                type=click.Path(path_type=Path),
+                metavar="DIRECTORY",
+                help="Data directory, created if necessary. Without it, totora node and totora serve keep the log only in memory.",
+            ),
+            bind_option,
+            click.option(
+                "--transport",
+                type=click.Choice(["tcp", "udp"]),
+                default="tcp",
+                show_default=True,
+                help="Transport between nodes. All nodes need the same one.",
+            ),
+            click.option(
+                "--priority",
+                type=click.IntRange(0, 100),
+                metavar="P",
+                default=0,
+                show_default=True,
+                help="Leader priority. The up-to-date member with the highest one becomes the leader.",
+            ),
+            click.option(
+                "--snapshot-bytes",
+                type=click.IntRange(min=1),
+                metavar="N",
+                help="Remove old entries, but keep at least the last N bytes of the log. Default: totora node removes none.",
+            ),
+            click.option(
+                "--accept-replay",
+                type=INDEX,
+                metavar="N",
+                help="Accept that new code gives the entries up to N another outcome. Give it to all nodes.",
+            ),
+            click.option(
+                "--skip-entry",
+                "skip_entries",
+                type=INDEX,
+                metavar="N",
+                multiple=True,
+                help="Do not execute entry N, which stops every node. Give it to all nodes. Can be repeated.",
+            ),
+            click.option(
+                "--join",
+                is_flag=True,
+                help="Wait to be added to an existing cluster with totora members add. Ignored once it is a member.",
+            ),
+            listener_options(
+                "http",
+                "Serve metrics, health checks and a page with the state of the cluster on this address. "
+                "A loopback address is only encrypted with --http-cert.",
+                # Browsers and Prometheus would need certificates.
+                encrypts_loopback=False,
+            ),
+            security_options,
+            json_option,
+        )
+    ):
+        command = option(command)
+    return command
+
+
+def etcd_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options for etcd's API."""
+    for option in reversed(
+        (
+            listener_options(
+                "etcd",
+                "Also serve etcd's API (version 3) on this address. Without --etcd-cert, it uses the certificates of the node.",
+                encrypts_loopback=True,
+            ),
+            click.option(
+                "--etcd-advertise",
+                metavar="URLS",
+                help="Where clients reach this member, for etcd's list of members, separated by commas. "
+                "Default: the address of --etcd.",
+            ),
+            click.option(
+                "--etcd-name", metavar="NAME", help="Name in etcd's list of members. Default: node-<id>."
+            ),
+            click.option(
+                "--etcd-token-ttl",
+                type=Seconds(),
+                metavar="SECONDS",
+                help="Lifetime of the token of a login. Default: until the password changes.",
+            ),
+        )
+    ):
+        command = option(command)
+    return command

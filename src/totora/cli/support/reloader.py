@@ -1,0 +1,177 @@
+"""`totora run --dev`: runs the node in a child process, and restarts it when its code changes.
+
+The child is the same command line, with a temporary directory in the variable `DIRECTORY`. There it
+reports which files it has imported, and whether it has started.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import shutil
+import sys
+import traceback
+from collections.abc import Generator, Iterable, Sequence
+from contextlib import AsyncExitStack, aclosing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final
+
+import click
+
+from ...aio.system.program import LIBRARIES
+from ...errors import ConfigurationError
+from .children import first_of, run_server, supervised
+from .exits import Failed
+from .text import escape
+
+__all__ = ["DevDirectory", "run_with_reloads"]
+
+DIRECTORY: Final = "TOTORA_DEV_DIRECTORY"
+POLL_S: Final = 0.2
+NODE_GRACE_S: Final = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class DevDirectory:
+    """The temporary directory that both processes share."""
+
+    path: Path
+
+    @classmethod
+    def inherited(cls) -> DevDirectory | None:
+        """The directory if this process is the node, otherwise None."""
+        return cls(Path(os.environ[DIRECTORY])) if DIRECTORY in os.environ else None
+
+    @property
+    def data(self) -> Path:
+        return self.path / "data"
+
+    @contextmanager
+    def reporting_imports(self) -> Generator[None]:
+        """Report the source files of the user after this block, also those whose import has failed."""
+        files: list[object] = []
+        try:
+            yield
+        except Failed as failure:
+            error = failure.__cause__ or failure
+            files += (frame.filename for frame in traceback.extract_tb(error.__traceback__))
+            files.append(getattr(error, "filename", None))  # That of a SyntaxError.
+            raise
+        finally:
+            for name, module in list(sys.modules.items()):
+                if name.partition(".")[0] not in LIBRARIES:
+                    files.append(getattr(module, "__dict__", {}).get("__file__"))
+            own = [file for file in files if isinstance(file, str) and "site-packages" not in file]
+            (self.path / "sources").write_text(json.dumps(own))
+
+    def sources(self) -> list[str]:
+        return list(json.loads(self._read("sources") or "[]"))
+
+    @contextmanager
+    def reporting_refusal(self) -> Generator[None]:
+        """Report if the node in this block may have refused its data."""
+        try:
+            yield
+        except (ConfigurationError, Failed):
+            self.set_status("refused")
+            raise
+
+    def set_status(self, status: str) -> None:
+        (self.path / "status").write_text(status)
+
+    def status(self) -> str:
+        return self._read("status")
+
+    def _read(self, name: str) -> str:
+        return (self.path / name).read_text() if (self.path / name).exists() else ""
+
+
+async def run_with_reloads(command: Sequence[str], grace_s: float) -> int:
+    """Run the node, and the command if there is one. Returns the exit code. Raises Failed."""
+    with TemporaryDirectory(prefix="totora-dev-") as path:
+        async with aclosing(_Reloader(DevDirectory(Path(path)))) as reloader:
+            code = await reloader.restart()
+            while code is None:
+                # Clients refuse another cluster than their first one, so a reset also restarts the command.
+                server = [run_server(command, os.environ, grace_s)] if command else []
+                code = await first_of(*server, reloader.reload_until_reset())
+            return code
+
+
+class _Reloader:
+    """The process of the node, and the versions of the files that it has imported."""
+
+    def __init__(self, directory: DevDirectory) -> None:
+        self._directory = directory
+        self._process = AsyncExitStack()
+        self._versions: dict[str, tuple[int, int] | None] = {}
+
+    async def aclose(self) -> None:
+        await self._process.aclose()
+
+    async def restart(self) -> int | None:
+        """Start a new process. Returns None when its node runs, or its exit code."""
+        await self._process.aclose()
+        directory = self._directory
+        directory.set_status("starting")
+        before = _versions_of(self._versions)
+        command = [sys.executable, "-P", "-m", "totora.cli", *sys.argv[1:]]
+        environ = {**os.environ, DIRECTORY: str(directory.path)}
+        # Ctrl-C must not stop the node before the server.
+        node = await self._process.enter_async_context(
+            supervised(command, environ, NODE_GRACE_S, new_session=True)
+        )
+        while node.process.returncode is None and directory.status() != "started":  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S / 10)
+        self._versions = _versions_of(directory.sources()) | before
+        return node.process.returncode
+
+    async def reload_until_reset(self) -> None:
+        """Restart the node after each change. Returns when it had to start with an empty state."""
+        while True:
+            _print(f"{await self._changed_file()} has changed: restarting the node")
+            if await self.restart() is None:
+                continue
+            if self._directory.status() == "refused" and await self._reset():
+                _print("the new code does not fit the old data: the state is empty now")
+                return
+            _print("the node does not run: waiting for the next change")
+
+    async def _changed_file(self) -> str:
+        while True:
+            await asyncio.sleep(POLL_S)
+            for file, version in _versions_of(self._versions).items():
+                if version != self._versions[file]:
+                    return file
+
+    async def _reset(self) -> bool:
+        """Start without the temporary data. It is kept if that fails too."""
+        data = self._directory.data
+        if not data.exists():
+            return False
+        old = data.rename(data.with_suffix(".old"))
+        if await self.restart() is None:
+            shutil.rmtree(old)
+            return True
+        shutil.rmtree(data, ignore_errors=True)
+        old.rename(data)
+        return False
+
+
+def _versions_of(files: Iterable[str]) -> dict[str, tuple[int, int] | None]:
+    return {file: _version_of(file) for file in files}
+
+
+def _version_of(file: str) -> tuple[int, int] | None:
+    try:
+        found = os.stat(file)
+    except OSError:
+        return None
+    return found.st_mtime_ns, found.st_size
+
+
+def _print(text: str) -> None:
+    click.echo(f"totora run: {escape(text)}", err=True)

@@ -1,0 +1,238 @@
+"""`totora run`: its options, the command beside the node, and --dev."""
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import urllib.request
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.shell import TOTORA, Ended, environment
+from tests.programs import Program
+
+pytestmark = pytest.mark.ci
+
+STATE = """
+from totora import LocalFailure, Replicated, Service, Settings, command
+
+class Total(Replicated):
+    value: int
+
+    @command
+    def add(self, n: int) -> int:
+        if n < 0:
+            raise LocalFailure("negative")
+        self.value += n
+        return self.value
+
+total = Total()
+service = Service(total, settings=Settings(request_timeout_s=60))
+"""
+
+SERVER = """
+import signal, subprocess
+from state import total
+
+signals = {signal.SIGHUP, signal.SIGUSR1, signal.SIGINT, signal.SIGTERM}
+worker = subprocess.Popen(["sleep", "600"], start_new_session=True)
+signal.pthread_sigmask(signal.SIG_BLOCK, signals)
+print("ready", worker.pid, flush=True)
+while True:
+    number = signal.sigwait(signals)
+    print(number.name, total.add.wait(1), worker.poll(), flush=True)
+    if number == signal.SIGTERM:
+        raise SystemExit(7)
+"""
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    Path("state.py").write_text(STATE)
+
+
+def free_address():
+    return "{}:{}".format(*free_addresses(1)[1])
+
+
+@pytest.fixture
+def node():
+    return "run", "state:service", "--id", "1", "--data", "data", "--nodes", f"1={free_address()}"
+
+
+def totora(*words, **variables):
+    with Program(["-m", "totora.cli", *words], environment(**variables), cwd=Path.cwd()) as program:
+        out, err = program.communicate(timeout=2 * HANG_S)
+        return Ended(program.wait(), out.decode(), err.decode())
+
+
+def adding(n):
+    return "--", sys.executable, "-c", f"from state import total; print(total.add.wait({n}))"
+
+
+@contextmanager
+def running(*words, **variables):
+    with (
+        open("out", "wb") as out,
+        subprocess.Popen(
+            [*TOTORA, *words], env=environment(**variables), stdout=out, stderr=out, start_new_session=True
+        ) as process,
+    ):
+        try:
+            yield process
+        finally:
+            process.kill()
+            sys.stdout.write(Path("out").read_text())
+
+
+def printed(text, count=1):
+    """Wait for the line that contains this text for the nth time."""
+
+    def found():
+        return [line for line in Path("out").read_text().split("\n")[:-1] if text in line][count - 1 :]
+
+    return eventually_in_thread(f"{text!r} is printed", found)[0]
+
+
+def wait_for_end(pid):
+    eventually_in_thread("the process ends", lambda: not is_running(pid))
+
+
+def is_running(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().split()[2] != "Z"
+    except OSError:
+        return False
+
+
+def test_signals_reach_the_server_once_and_it_ends_first(node):
+    with running(*node, "--", sys.executable, "-c", SERVER) as process:
+        worker = printed("ready ").split()[1]
+        os.killpg(process.pid, signal.SIGINT)  # As Ctrl-C does.
+        assert printed("SIGINT") == "SIGINT 1 None"
+        for count, number in enumerate((signal.SIGHUP, signal.SIGUSR1, signal.SIGTERM), 2):
+            process.send_signal(number)
+            assert printed(number.name) == f"{number.name} {count} None"
+        assert process.wait(HANG_S) == 7
+    assert not is_running(worker)
+    data = "--data", "data", "--objects", "state:service"
+    assert totora("state", *data).lines[-1].endswith(".value = 4")
+    assert "the same state" in totora("check-upgrade", *data).out
+
+
+@pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 1), (signal.SIGKILL, -9)])
+def test_server_that_ignores_sigterm_is_killed(node, number, code):
+    script = "trap '' TERM; echo ready $$; exec sleep 600"
+    with running(*node, "--grace", "0.01", "--", "sh", "-c", script) as process:
+        server = printed("ready ").split()[1]
+        process.send_signal(number)
+        assert process.wait(HANG_S) == code
+        wait_for_end(server)
+
+
+def test_failed_node_stops_the_server_and_entry_can_be_skipped(node):
+    failed = totora(*node, "--json", *adding(-1))
+    assert failed.code == 1
+    (index,) = (event["index"] for event in failed.objects if event["event"] == "local_failure")
+    assert totora(*node, "--skip-entry", str(index), *adding(2)).out == "2\n"
+
+
+def test_refused_release_starts_no_server_until_accepted(node):
+    with running(*node, "--grace", "0.01", "--", sys.executable, "-c", SERVER) as process:
+        worker = printed("ready ").split()[1]
+        process.send_signal(signal.SIGHUP)
+        printed("SIGHUP")
+    wait_for_end(worker)
+    Path("state.py").write_text(STATE.replace("+= n", "+= 10 * n"))
+    refused = totora(*node, "--", "echo", "started")
+    assert (refused.code, refused.out) == (1, ""), refused
+    assert totora(*node, *refused.err.split()[-2:], *adding(0)).out == "10\n"
+
+
+def test_arguments_of_the_service_configure_the_node():
+    nodes, etcd = f"1={free_address()}", free_address()
+    Path("state.py").write_text(
+        "from totora import Service\nfrom totora.etcd import Etcd\n"
+        f"service = Service(Etcd(), nodes='{nodes}')"
+    )
+    words = "run", "state:service", "--id", "1", "--data", "data", "--etcd", etcd
+    script = "echo ready $TOTORA_NODES $TOTORA_DEV_NODES; exec sleep 600"
+    with running(*words, "--", "sh", "-c", script, TOTORA_NODES="x", TOTORA_DEV_NODES="x") as process:
+        assert printed("ready ") == f"ready {nodes}"
+        with urllib.request.urlopen(f"http://{etcd}/version", timeout=HANG_S) as response:
+            assert "etcdserver" in json.load(response)
+        process.terminate()
+        assert process.wait(HANG_S) == 0
+
+
+def test_discovered_members_are_passed_on():
+    address = free_address()
+    options = f"--id 1 --data data --discover {address} --advertise {address} --expect 1".split()
+    assert totora("run", "state:service", *options, "--", "printenv", "TOTORA_NODES").out == f"1={address}\n"
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "message"),
+    [
+        ("state", 2, "is not MODULE:NAME"),
+        ("state:total", 1, "is not a Service"),
+        ("broken:service", 1, "division by zero (broken.py, line 1)"),
+        ("missing:service --dev", 1, "No module named 'missing'"),
+        ("state:service --id 1", 2, "give --data"),
+        ("state:service --id 1 --data data -- nobody-has-this", 1, "cannot run 'nobody-has-this'"),
+        ("state:service --id 1 --data data --etcd 127.0.0.1:{port}", 2, "among the objects"),
+        ("state:service --dev --join", 2, "omit --join"),
+        ("state:service --dev --bind 0.0.0.0:{port}", 2, "only on loopback"),
+    ],
+)
+def test_errors(words, code, message):
+    Path("broken.py").write_text("1 / 0")
+    words = words.format(port=free_addresses(1)[1][1]).split()
+    ended = totora("run", *words, TOTORA_NODES=f"1={free_address()}")
+    assert (ended.code, message in ended.err) == (code, True), ended
+
+
+def test_dev_ignores_the_cluster_and_keeps_given_data():
+    with socket.create_server(("127.0.0.1", 0)) as cluster:
+        nodes = f"1=127.0.0.1:{cluster.getsockname()[1]}"
+        Path("state.py").write_text(STATE.replace("(total,", f"(total, nodes='{nodes}',"))
+        words = "run", "state:service", "--dev", "--data", "data", *adding(2)
+        for expected in "2\n", "4\n":
+            ended = totora(*words, TOTORA_NODES=nodes, TOTORA_TLS_CA="missing")
+            assert (ended.code, ended.out) == (0, expected), ended
+        cluster.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            cluster.accept()
+    assert os.listdir("data") == ["dev"]
+
+
+def test_dev_reloads_and_resets_only_data_that_does_not_fit():
+    def edit(text):
+        Path("new").write_text(text)
+        Path("new").replace("state.py")
+
+    server = SERVER.replace(", signal.SIGTERM}", "}").replace("== signal.SIGTERM", "== signal.SIGINT")
+    with running("run", "state:service", "--dev", "--", sys.executable, "-c", server) as process:
+        printed("ready ")
+        process.send_signal(signal.SIGHUP)
+        assert printed("SIGHUP") == "SIGHUP 1 None"
+        edit(STATE + "(")
+        printed("waiting for the next change")
+        edit(STATE.replace("+= n", "+= 10 * n"))
+        process.send_signal(signal.SIGHUP)
+        assert printed("SIGHUP", 2) == "SIGHUP 11 None"
+        edit(STATE.replace("value", "renamed"))
+        printed("the state is empty now")
+        printed("ready ", 2)
+        os.killpg(process.pid, signal.SIGINT)
+        assert process.wait(HANG_S) == 7
+    assert printed("SIGINT") == "SIGINT 1 None"
+    assert not list(Path().glob("totora-dev-*"))
