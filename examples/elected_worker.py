@@ -12,7 +12,6 @@ import asyncio
 import os
 import sys
 
-from examples.inventory_service import members
 from totora import Client, LeaseLost
 from totora.objects import Batteries
 
@@ -33,7 +32,7 @@ async def work(batteries: Batteries, token: int) -> None:
 
 async def main(nodes: str) -> None:
     batteries = Batteries()
-    async with Client(members(nodes), objects=[batteries]):
+    async with Client(nodes, objects=[batteries]):
         election = batteries.locks.election("worker", note=f"process {os.getpid()}", ttl_s=2)
         while True:
             try:

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import sys
 
-from examples.inventory_service import members
 from totora import Client, Compacted
 from totora.objects import Batteries
 
@@ -46,7 +45,7 @@ class Flags:
 
 async def main(nodes: str) -> None:
     batteries = Batteries()
-    async with Client(members(nodes), objects=[batteries]):
+    async with Client(nodes, objects=[batteries]):
         await Flags(batteries).follow()
 
 

@@ -1,6 +1,6 @@
-"""A web service with a replicated stock. Run it on three machines: it works as long as two of them run.
+"""A FastAPI application with a replicated stock. On three hosts, it works as long as two of them run.
 
-ID=1 NODES=1=10.0.0.1:7001,2=10.0.0.2:7001,3=10.0.0.3:7001 uvicorn examples.inventory_service:app
+totora run examples.inventory_service:service --dev -- uvicorn examples.inventory_service:app
 curl -X POST 'localhost:8000/pears?count=5'
 curl -X DELETE 'localhost:8000/pears?count=2'
 curl localhost:8000/pears
@@ -8,14 +8,10 @@ curl localhost:8000/pears
 
 from __future__ import annotations
 
-import os
-from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
-
 from fastapi import FastAPI, HTTPException, Request
 from fastapi.responses import JSONResponse
 
-from totora import Address, Node, NodeId, NotAppended, RaftError, Replicated, command, query
+from totora import NotAppended, RaftError, Replicated, Service, command, query
 
 
 class SoldOut(Exception):
@@ -42,24 +38,9 @@ class Inventory(Replicated):
         return self.stock.get(sku, 0)
 
 
-def members(text: str) -> dict[NodeId, Address]:
-    """Parse a list of nodes such as `1=10.0.0.1:7001,2=10.0.0.2:7001`."""
-    pairs = (part.split("=") for part in text.split(","))
-    return {int(id): (address.rpartition(":")[0], int(address.rpartition(":")[2])) for id, address in pairs}
-
-
 inventory = Inventory()
-
-
-@asynccontextmanager
-async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
-    id, nodes = int(os.environ["ID"]), members(os.environ["NODES"])
-    # For nodes on several machines, also pass tls=, or insecure_plaintext=True in a trusted network.
-    async with Node(id, nodes, objects=[inventory], data_dir=os.environ.get("DATA", f"data/{id}")):
-        yield
-
-
-app = FastAPI(lifespan=lifespan)
+service = Service(inventory)
+app = FastAPI()
 
 
 @app.exception_handler(RaftError)

@@ -13,7 +13,6 @@ import os
 import sys
 from collections.abc import Sequence
 
-from examples.inventory_service import members
 from totora import Client, LeaseLost
 from totora.objects import Batteries
 
@@ -36,7 +35,7 @@ async def work(batteries: Batteries) -> None:
 
 async def main(nodes: str, what: str, jobs: Sequence[str]) -> None:
     batteries = Batteries()
-    async with Client(members(nodes), objects=[batteries]):
+    async with Client(nodes, objects=[batteries]):
         if what == "work":
             await work(batteries)
         for job in jobs:

@@ -17,3 +17,13 @@ def with_free_ports(text: str) -> str:
     free = [str(port) for _, port in free_addresses(max(1, len(ports))).values()]
     replacements = dict(zip(ports, free, strict=False))
     return PORT.sub(lambda found: replacements[found[0]], text)
+
+
+def block(page: str, language: str, word: str) -> str:
+    """The code block that contains this word."""
+    (found,) = (
+        text
+        for text in re.findall(rf"^```{language}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
+        if word in text
+    )
+    return str(found)

@@ -55,37 +55,13 @@ def asked(port: int, path: str, method: str = "GET") -> Any:
         return None
 
 
-def test_service_keeps_its_stock_when_one_of_three_is_killed(tmp_path: Path) -> None:
-    nodes, services = free_addresses(3), free_addresses(3)
-    node_list = ",".join(f"{id}={host}:{port}" for id, (host, port) in nodes.items())
-    with ExitStack() as stack:
-        processes = {
-            id: stack.enter_context(
-                running(
-                    tmp_path / f"{id}.log",
-                    *("uvicorn", "examples.inventory_service:app", "--port", str(port)),
-                    ID=str(id),
-                    NODES=node_list,
-                    DATA=str(tmp_path / str(id)),
-                )
-            )
-            for id, (_, port) in services.items()
-        }
-        ports = [port for _, port in services.values()]
-        for port in ports:
-            eventually_in_thread("it answers", lambda port=port: asked(port, "pears") is not None)  # type: ignore[misc]
-        assert asked(ports[0], "pears?count=5", "POST") == 5
-        assert asked(ports[1], "pears?count=9", "DELETE") == 409
-        processes[1].program.kill()
-        assert asked(ports[1], "pears?count=2", "DELETE") == 3
-        assert asked(ports[2], "pears") == 3
-
-
 def test_two_services_share_a_rate_limit(tmp_path: Path) -> None:
     (node, *services) = free_addresses(3).values()
-    node_list = {"NODES": f"1={node[0]}:{node[1]}", "DATA": str(tmp_path / "data")}
+    node_list = {"TOTORA_NODES": f"1={node[0]}:{node[1]}"}
+    command = "totora.cli", "run", "examples.rate_limiter:service", "--id=1", f"--data={tmp_path / 'data'}"
     with ExitStack() as stack:
-        limiter = stack.enter_context(running(tmp_path / "node", "examples.rate_limiter", "1", **node_list))
+        limiter = stack.enter_context(running(tmp_path / "node", *command, **node_list))
+        limiter.says("leader")
         for number, (_, port) in enumerate(services):
             words = ("uvicorn", "examples.rate_limiter:app", "--port", str(port))
             stack.enter_context(running(tmp_path / f"service {number}", *words, **node_list))

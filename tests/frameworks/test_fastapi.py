@@ -1,42 +1,35 @@
-"""An application of FastAPI with a node in its lifespan, in tests of its own."""
+"""The FastAPI example under its test client."""
 
-from __future__ import annotations
-
-from pathlib import Path
+from contextlib import closing
 
 import pytest
 
 from support.ports import free_addresses
+from totora import Node
 
 
-def test_application_starts_again_in_the_next_test(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its objects are those of the module; each test begins with an empty state if it has a directory of its own."""
+def test_each_test_has_an_empty_state():
     from fastapi.testclient import TestClient  # Here, because it takes each run of any test almost a second.
 
-    from examples.inventory_service import app
+    from examples.inventory_service import app, service
 
-    monkeypatch.setenv("ID", "1")
-    for folder, stock in ("one", 5), ("two", 5), ("one", 10):
-        monkeypatch.setenv("NODES", f"1=127.0.0.1:{free_addresses(1)[1][1]}")
-        monkeypatch.setenv("DATA", str(tmp_path / folder))
-        with TestClient(app) as client:
-            assert client.post("/pears?count=5").json() == stock
+    for _ in range(2):
+        with service.testing(), TestClient(app) as client:
+            assert client.post("/pears?count=5").json() == 5
             assert client.delete("/pears?count=11").status_code == 409
-            assert client.get("/pears").json() == stock
+            assert client.get("/pears").json() == 5
 
 
 @pytest.mark.ci
-def test_no_quorum_reports_request_had_no_effect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_request_without_majority_has_no_effect(monkeypatch):
     """The request waits for its whole timeout."""
     from fastapi.testclient import TestClient
 
-    from examples.inventory_service import app
+    from examples.inventory_service import Inventory, app, service
 
-    monkeypatch.setenv("ID", "1")
-    nodes = (f"{id}={host}:{port}" for id, (host, port) in free_addresses(2).items())
-    monkeypatch.setenv("NODES", ",".join(nodes))
-    monkeypatch.setenv("DATA", str(tmp_path))
-    with TestClient(app) as client:
+    nodes = free_addresses(2)
+    monkeypatch.setenv("TOTORA_NODES", "1={}:{}".format(*nodes[1]))
+    with Node(1, nodes, objects=[Inventory()]), closing(service), TestClient(app) as client:
         answer = client.post("/pears?count=5")
     assert answer.status_code == 503
     assert answer.json()["had_no_effect"], answer.text

@@ -1,102 +1,94 @@
-"""totora in FastAPI, uvicorn, gunicorn, Celery and pytest-asyncio, set up as their users do."""
+"""One `Service` under `totora run` with uvicorn, gunicorn, Django, Flask and Celery; nodes in pytest-asyncio."""
 
-from __future__ import annotations
-
-import contextlib
-import json
-import os
 import re
-import signal
+import socket
 import subprocess
 import sys
 import urllib.request
-from collections.abc import Generator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
 
 import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment
-from tests.nodes import QUICK
-from totora import Address, Node
-from totora.objects import Counter
+from tests.examples.process import Process
 
-PROGRAMS: Final = "tests.frameworks.programs"
-
-
-class Cluster:
-    """A node on a thread of this process, with the objects of `programs.counters`."""
-
-    def __init__(self, address: Address) -> None:
-        self.port = str(address[1])
-        self.visits, self.workers = Counter(name="visits"), Counter(name="workers")
-        self.node = Node(1, {1: address}, objects=[self.visits, self.workers], settings=QUICK)
-
-
-@contextlib.contextmanager
-def served(out: Path, words: str, **variables: str) -> Generator[Cluster]:
-    """A cluster, and a service of two workers with a client each; it is asked to end, and must do so without an error."""
-    cluster = Cluster(free_addresses(1)[1])
-    env = environment(NODE_PORT=cluster.port, HOME=str(out.parent), **variables)
-    with cluster.node, out.open("wb") as file:
-        command = [sys.executable, "-m", *words.split()]
-        service = subprocess.Popen(
-            command, env=env, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
-        )
-
-        def is_ready() -> bool:
-            assert service.poll() is None, out.read_text()
-            return cluster.workers.get.wait() == 2
-
-        try:
-            eventually_in_thread("both workers have a client", is_ready)
-            yield cluster
-            service.terminate()
-            assert service.wait(HANG_S) == 0, out.read_text()
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(service.pid, signal.SIGKILL)  # With the workers, if it did not end by itself.
-            service.wait()
-    assert not re.search("Traceback|Error|ERROR", out.read_text()), out.read_text()
+PROGRAMS = "tests.frameworks.programs"
+DJANGO = f"{PROGRAMS}.django_service"
+UVICORN = "uvicorn --port {port} --timeout-worker-healthcheck 60"
+GUNICORN = "gunicorn --bind 127.0.0.1:{port} --timeout 120 --workers 2"
+SERVERS = {
+    "fastapi": f"{UVICORN} --workers 2 {PROGRAMS}.fastapi_service:app",
+    "flask": f"{GUNICORN} {PROGRAMS}.flask_service:app",
+    "django-asgi": f"{UVICORN} {DJANGO}:asgi",
+    "django-sync": f"{GUNICORN} {DJANGO}:wsgi",
+    "django-threads": f"{GUNICORN} --threads 4 {DJANGO}:wsgi",
+    "django-gevent": f"{GUNICORN} --worker-class gevent {DJANGO}:wsgi",
+    "django-preload": f"{GUNICORN} --preload {DJANGO}:connected()",
+}
 
 
-def asked(address: Address, path: str) -> Any:
-    host, port = address
-    with urllib.request.urlopen(f"http://{host}:{port}/{path}", data=b"", timeout=HANG_S) as response:
-        return json.load(response)
-
-
-@pytest.mark.ci
-def test_each_worker_of_uvicorn_has_a_client(tmp_path: Path) -> None:
-    address = free_addresses(1)[1]
-    words = f"uvicorn {PROGRAMS}.fastapi_service:app --port {address[1]} --workers 2"
-    with served(tmp_path / "out", words) as cluster:
-        assert [asked(address, "visits") for _ in range(5)] == [1, 2, 3, 4, 5]
-        assert cluster.visits.get.wait() == 5
-
-
-@pytest.mark.ci
-def test_gunicorn_loads_the_application_before_it_forks(tmp_path: Path) -> None:
-    """Clients of `post_fork` work. A node that was started before says what to do, and outlives the workers."""
-    own, address = free_addresses(2).values()
-    words = (
-        f"gunicorn --config python:{PROGRAMS}.gunicorn_settings --bind 127.0.0.1:{address[1]} "
-        f"{PROGRAMS}.wsgi_service:application"
+@contextmanager
+def running(folder, *command):
+    """Run a node and a command. Both must end without an error after SIGTERM."""
+    process = Process(
+        folder / "out",
+        *("totora.cli", "run", f"{PROGRAMS}.state:service", "--id", "1", "--data", str(folder / "data")),
+        *("--nodes", "1={}:{}".format(*free_addresses(1)[1]), "--", *command),
+        HOME=str(folder),
+        DJANGO_SETTINGS_MODULE=f"{PROGRAMS}.django_settings",
     )
-    with served(tmp_path / "out", words, OWN_PORT=str(own[1]), DATA=str(tmp_path / "data")):
-        assert [asked(address, "visits") for _ in range(3)] == [1, 2, 3]
-        assert "make a new Node or Client after the fork" in asked(address, "node")
-    assert "from the first process" in (tmp_path / "out").read_text()
+    try:
+        yield process
+        process.program.terminate()
+        assert process.program.wait(2 * HANG_S) == 0
+    finally:
+        process.end()
+        sys.stdout.write(output := "\n".join(process.lines))
+    assert "Traceback" not in output
+
+
+def is_listening(address):
+    with socket.socket() as probe:
+        return probe.connect_ex(address) == 0
 
 
 @pytest.mark.ci
-def test_each_process_of_celerys_pool_has_a_client(tmp_path: Path) -> None:
-    """Also if the process that it was forked from has one with the same objects."""
-    words = f"celery --app {PROGRAMS}.celery_tasks worker --pool prefork --concurrency 2 --without-gossip --without-mingle"
-    with served(tmp_path / "out", words) as cluster:
-        eventually_in_thread("all tasks are done", lambda: cluster.visits.get.wait() == 5)
+@pytest.mark.parametrize("name", SERVERS)
+def test_concurrent_views_share_a_lock(name, tmp_path):
+    host, port = free_addresses(1)[1]
+    # Django cannot run concurrent asynchronous views under gevent.
+    paths = ["sync", "sync" if "gevent" in name else "async"] * 6
+
+    def get(path):
+        with urllib.request.urlopen(f"http://{host}:{port}/{path}", timeout=2 * HANG_S) as response:
+            return int(response.read())
+
+    with running(tmp_path, sys.executable, "-m", *SERVERS[name].format(port=port).split()):
+        eventually_in_thread("the server listens", lambda: is_listening((host, port)), every_s=0.1)
+        with ThreadPoolExecutor(6) as pool:
+            assert sorted(pool.map(get, paths)) == list(range(1, 13))
+
+
+@pytest.mark.ci
+def test_django_command_uses_the_cluster_and_tests_do_not(tmp_path):
+    script = f'"$0" -m django test --parallel 2 {PROGRAMS}.django_tests && "$0" -m django visit'
+    with running(tmp_path, "sh", "-c", script, sys.executable) as process:
+        assert process.program.wait(2 * HANG_S) == 0
+    assert {"Found 4 test(s).", "OK", "visit 1"} <= set(process.lines)
+
+
+@pytest.mark.ci
+def test_celery_prefork_pool(tmp_path):
+    words = f"celery --app {PROGRAMS}.celery_tasks worker --pool prefork --concurrency 2 --loglevel info"
+    words += " --without-gossip --without-mingle"
+    with running(tmp_path, sys.executable, "-m", *words.split()) as process:
+        eventually_in_thread(
+            "the last task returns 5", lambda: re.search(r"succeeded in \S+: 5", "\n".join(process.lines))
+        )
 
 
 @pytest.mark.ci

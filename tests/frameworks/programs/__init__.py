@@ -1,1 +1,1 @@
-"""Services as a user writes them, which the tests in the parent folder run. They find their cluster by the variable NODE_PORT."""
+"""Applications that share the declaration in `state`. This package is also a Django app."""

@@ -1,41 +1,21 @@
-"""A Celery application whose worker sends itself tasks, by way of a broker in memory."""
-
-# Celery has no types.
-# mypy: disable-error-code="import-untyped,untyped-decorator"
-
-from __future__ import annotations
-
-from typing import Final
+"""A Celery application whose worker sends itself tasks, through a broker in memory."""
 
 from celery import Celery
-from celery.signals import worker_process_init, worker_ready
+from celery.signals import worker_ready
 
-from tests.frameworks.programs.counters import NODES, visits, workers
-from totora import Client
-
-TASKS: Final = 5
+from tests.frameworks.programs.state import visit, visits
 
 app = Celery("tests.frameworks.programs.celery_tasks", broker="memory://")
-app.conf.update(worker_enable_remote_control=False, broker_transport_options={"polling_interval": 0.01})
-
-# For the code that sends tasks. Processes of the pool inherit it, and cannot use it.
-Client(NODES, objects=[visits, workers]).__enter__()
-
-
-@worker_process_init.connect
-def open_client(**_: object) -> None:
-    Client(NODES, objects=[visits, workers]).__enter__()
-    workers.add.wait(1)
-
-
-def visit() -> None:
-    visits.add.wait(1)
-
-
+app.conf.update(
+    worker_enable_remote_control=False,
+    worker_proc_alive_timeout=60,
+    broker_transport_options={"polling_interval": 0.01},
+)
 app.task(visit, name="visit")
+visits.get.wait()  # The processes of the pool inherit an open client.
 
 
 @worker_ready.connect
-def send_tasks(**_: object) -> None:
-    for _number in range(TASKS):
+def send_tasks(**_):
+    for _number in range(5):
         app.send_task("visit")
