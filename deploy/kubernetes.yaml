@@ -45,6 +45,7 @@ spec:
       containers:
         - name: raft
           image: your/totora         # built from deploy/Dockerfile, or your own service
+          # For your own service: [run, "shop.state:service", <the same options>, --, gunicorn, shop.wsgi]
           args: [serve, --discover, "raft:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
           ports:
             - {name: raft, containerPort: 7000}

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import re
+import sys
 from contextlib import ExitStack
 from pathlib import Path
+
+import pytest
 
 from support.waiting import eventually_in_thread
 from tests.examples.process import Process
@@ -14,17 +17,24 @@ PAGE = (ROOT / "docs/guide/tutorial.md").read_text()
 
 
 def numbers(processes: list[Process]) -> list[int]:
-    return [int(line.rpartition(" ")[2]) for process in processes for line in process.lines]
+    text = "\n".join(line for process in processes for line in process.lines)
+    return [int(number) for number in re.findall(r"the counter is at (\d+)", text)]
 
 
+@pytest.mark.ci
 def test_counter_survives_kill_9(tmp_path: Path) -> None:
     (code,) = re.findall(r"^```py\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
     assert len([line for line in code.splitlines() if line.strip()]) <= 20, "a reader types it"
-    (tmp_path / "counter.py").write_text(with_free_ports(code).replace("time.sleep(1)", "time.sleep(0.1)"))
+    (tmp_path / "counter.py").write_text(code.replace("time.sleep(1)", "time.sleep(0.1)"))
+    (nodes,) = re.findall(r"TOTORA_NODES=(.*)", with_free_ports(PAGE))
+    (command,) = re.findall(r"totora (run .*) \\$", PAGE, re.MULTILINE)
     with ExitStack() as stack:
 
         def start(id: int, run: int = 1) -> Process:
-            process = Process(tmp_path / f"{id}-{run}", "counter", str(id), cwd=tmp_path)
+            words = command.replace("$1", str(id)).replace("python", sys.executable).split()
+            process = Process(
+                tmp_path / f"{id}-{run}", "totora.cli", *words, cwd=tmp_path, TOTORA_NODES=nodes
+            )
             stack.callback(process.end)
             return process
 

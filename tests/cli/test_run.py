@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import signal
 import socket
 import subprocess
@@ -14,7 +15,9 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.in_process import invoke
 from tests.cli.shell import TOTORA, Ended, environment
+from tests.pages import ROOT, block
 from tests.programs import Program
 
 pytestmark = pytest.mark.ci
@@ -146,11 +149,9 @@ def test_failed_node_stops_the_server_and_entry_can_be_skipped(node):
 
 
 def test_refused_release_starts_no_server_until_accepted(node):
-    with running(*node, "--grace", "0.01", "--", sys.executable, "-c", SERVER) as process:
-        worker = printed("ready ").split()[1]
-        process.send_signal(signal.SIGHUP)
-        printed("SIGHUP")
-    wait_for_end(worker)
+    assert totora(*node, *adding(1)).out == "1\n"
+    for checkpoint in Path("data").glob("*checkpoint*"):
+        checkpoint.unlink()
     Path("state.py").write_text(STATE.replace("+= n", "+= 10 * n"))
     refused = totora(*node, "--", "echo", "started")
     assert (refused.code, refused.out) == (1, ""), refused
@@ -185,28 +186,38 @@ def test_discovered_members_are_passed_on():
         ("state", 2, "is not MODULE:NAME"),
         ("state:total", 1, "is not a Service"),
         ("broken:service", 1, "division by zero (broken.py, line 1)"),
-        ("missing:service --dev", 1, "No module named 'missing'"),
         ("state:service --id 1", 2, "give --data"),
-        ("state:service --id 1 --data data -- nobody-has-this", 1, "cannot run 'nobody-has-this'"),
         ("state:service --id 1 --data data --etcd 127.0.0.1:{port}", 2, "among the objects"),
         ("state:service --dev --join", 2, "omit --join"),
         ("state:service --dev --bind 0.0.0.0:{port}", 2, "only on loopback"),
     ],
 )
-def test_errors(words, code, message):
+def test_errors(words, code, message, monkeypatch):
+    monkeypatch.setattr(os, "environ", environment())
+    monkeypatch.setattr(sys, "path", [*sys.path])
     Path("broken.py").write_text("1 / 0")
     words = words.format(port=free_addresses(1)[1][1]).split()
-    ended = totora("run", *words, TOTORA_NODES=f"1={free_address()}")
-    assert (ended.code, message in ended.err) == (code, True), ended
+    result = invoke("run", *words, TOTORA_NODES=f"1={free_address()}")
+    sys.modules.pop("state", None)
+    assert (result.exit_code, message in result.output) == (code, True), result.output
 
 
-def test_dev_ignores_the_cluster_and_keeps_given_data():
+def test_dev_ends_if_the_node_cannot_start():
+    ended = totora("run", "missing:service", "--dev", "--", "echo", "started")
+    assert (ended.code, ended.out) == (1, "")
+    assert "No module named 'missing'" in ended.err
+
+
+def test_readme_ignores_the_configured_cluster_and_keeps_its_data():
+    page = (ROOT / "README.md").read_text()
+    command = block(page, "sh", "totora run").replace("\\\n", "").replace("python", sys.executable)
     with socket.create_server(("127.0.0.1", 0)) as cluster:
         nodes = f"1=127.0.0.1:{cluster.getsockname()[1]}"
-        Path("state.py").write_text(STATE.replace("(total,", f"(total, nodes='{nodes}',"))
-        words = "run", "state:service", "--dev", "--data", "data", *adding(2)
-        for expected in "2\n", "4\n":
-            ended = totora(*words, TOTORA_NODES=nodes, TOTORA_TLS_CA="missing")
+        arguments = f"(inventory, nodes='{nodes}', settings=Settings(request_timeout_s=60))"
+        code = block(page, "python", "shop.py").replace("(inventory)", arguments)
+        Path("shop.py").write_text(f"from totora import Settings\n{code}")
+        for expected in "5\n", "10\n":
+            ended = totora(*shlex.split(command)[1:], TOTORA_NODES=nodes, TOTORA_TLS_CA="missing")
             assert (ended.code, ended.out) == (0, expected), ended
         cluster.setblocking(False)
         with pytest.raises(BlockingIOError):

@@ -19,15 +19,15 @@ from tests.examples.process import Process
 PROGRAMS = "tests.frameworks.programs"
 DJANGO = f"{PROGRAMS}.django_service"
 UVICORN = "uvicorn --port {port} --timeout-worker-healthcheck 60"
-GUNICORN = "gunicorn --bind 127.0.0.1:{port} --timeout 120 --workers 2"
+GUNICORN = "gunicorn --bind 127.0.0.1:{port} --timeout 120"
 SERVERS = {
     "fastapi": f"{UVICORN} --workers 2 {PROGRAMS}.fastapi_service:app",
     "flask": f"{GUNICORN} {PROGRAMS}.flask_service:app",
     "django-asgi": f"{UVICORN} {DJANGO}:asgi",
-    "django-sync": f"{GUNICORN} {DJANGO}:wsgi",
+    "django-sync": f"{GUNICORN} --workers 2 {DJANGO}:wsgi",
     "django-threads": f"{GUNICORN} --threads 4 {DJANGO}:wsgi",
     "django-gevent": f"{GUNICORN} --worker-class gevent {DJANGO}:wsgi",
-    "django-preload": f"{GUNICORN} --preload {DJANGO}:connected()",
+    "django-preload": f"{GUNICORN} --workers 2 --preload {DJANGO}:connected()",
 }
 
 

@@ -10,7 +10,8 @@ import click
 from ...aio import upgrade_check
 from ..support.options import json_option
 from ..support.text import escape, to_json
-from .state import import_objects, objects_option, source_option
+from ..support.user_code import import_objects
+from .state import objects_option, source_option
 
 __all__ = ["check_upgrade"]
 

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Iterable
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -16,11 +13,11 @@ from ...machines.encoding.state import state_of
 from ...machines.objects import Objects
 from ...types import LogIndex
 from ...wire.types.models import is_model
-from ..support.exits import Failed
 from ..support.options import INDEX, json_option
 from ..support.text import escape, to_json
+from ..support.user_code import import_objects
 
-__all__ = ["import_objects", "objects_option", "source_option", "state"]
+__all__ = ["objects_option", "source_option", "state"]
 
 source_option = click.option(
     "--data",
@@ -36,7 +33,7 @@ objects_option = click.option(
     "name",
     metavar="MODULE:NAME",
     required=True,
-    help="Your objects: a list, or a function that returns one.",
+    help="Your Service, a list of objects, or a function that returns either.",
 )
 
 
@@ -65,20 +62,6 @@ def state(source: Path, index: LogIndex | None, name: str, as_json: bool) -> Non
     for key, attributes in states.items():
         for attribute, value in attributes.items():
             click.echo(f"{escape(key)}.{attribute} = {escape(msgspec.json.encode(value).decode())}")
-
-
-def import_objects(name: str) -> list[Any]:
-    """Import the objects. Raises Failed."""
-    module, colon, attribute = name.partition(":")
-    if not colon:
-        raise click.UsageError(f"--objects is MODULE:NAME, for example service:objects, not {name!r}")
-    sys.path.insert(0, "")
-    try:
-        found = getattr(import_module(module), attribute)
-        found = found() if callable(found) else found
-    except Exception as error:  # The module and the function are those of the user.
-        raise Failed(f"--objects {name}: {type(error).__name__}: {error}") from error
-    return list(found) if isinstance(found, Iterable) else [found]
 
 
 def _other(value: Any) -> object:

@@ -91,7 +91,7 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 "--data",
                 type=click.Path(path_type=Path),
                 metavar="DIRECTORY",
-                help="Data directory, created if necessary. Without it, totora node and totora serve keep the log only in memory.",
+                help="Data directory, created if necessary. Without it, node and serve keep the log only in memory.",
             ),
             bind_option,
             click.option(
