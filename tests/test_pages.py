@@ -126,6 +126,23 @@ def test_pages_have_snippets() -> None:
     assert len(list(snippets("console"))) >= 1
 
 
+def wide_lines(page: Path) -> Iterator[str]:
+    """Examples must fit the column of the site. Rows of tables and images cannot be wrapped."""
+    fenced = False
+    for number, line in enumerate(page.read_text().splitlines(), 1):
+        fenced ^= line.startswith("```")
+        limit = 90 if fenced else 94 if line.startswith("    ") else 100
+        if len(line) > limit and not line.startswith(("|", "![")):
+            yield f"{page.relative_to(ROOT)}:{number} has more than {limit} columns"
+
+
+def test_line_widths() -> None:
+    names = "README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"
+    pages = [*(ROOT / name for name in names), *(ROOT / "docs").rglob("*.md")]
+    wide = [line for page in pages for line in wide_lines(page)]
+    assert not wide, "\n".join(wide)
+
+
 def test_guide_names_every_command() -> None:
     from click import Context
 
