@@ -1,15 +1,18 @@
 """Requests on their way to the store: batches of reads, and waiting for memory."""
 
 import asyncio
+import tracemalloc
 
 import pytest
 
 from support.waiting import run
 from tests.etcd.channel import channel, framed
+from tests.etcd.recorded import requests as direct
 from tests.etcd.serving import serving
 from totora import InvalidRequest
 from totora.etcd.server import sender
-from totora.etcd.store.limits import KEY_READS_MAX, SMALL_BYTES
+from totora.etcd.store import Store
+from totora.etcd.store.limits import KEY_READS_MAX, RESERVE_MORE, SMALL_BYTES
 from totora.etcd.wire.kv import PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest
 from totora.etcd.wire.protobuf import decode, encode
 from totora.etcd.wire.status import EtcdError
@@ -36,6 +39,18 @@ def test_reads_share_queries_and_get_their_own_answers():
                 await read_keys([("", 0, b"")] * (KEY_READS_MAX + 1))
 
     run(scenario())
+
+
+def test_batch_does_not_copy_values_that_it_cannot_return():
+    store, size_bytes = Store(), 1 << 20
+    direct.put(store, b"a", bytes(size_bytes))
+    tracemalloc.start()
+    try:
+        [answer] = store.read_keys.direct([("", 0, encode(RangeRequest(b"a")))])
+        assert tracemalloc.get_traced_memory()[1] < size_bytes
+    finally:
+        tracemalloc.stop()
+    assert answer.code == RESERVE_MORE
 
 
 @pytest.mark.parametrize("count", [1, 20, 128])
