@@ -156,6 +156,23 @@ def test_commands_keep_call_order(caller, monkeypatch):
 
 
 @pytest.mark.parametrize("caller", ["node", "client"])
+@pytest.mark.parametrize("size_bytes", [1, 20_000])
+def test_burst_of_etcd_writes_keeps_call_order(caller, size_bytes, monkeypatch):
+    monkeypatch.setattr("totora.etcd.server.sender.IN_FLIGHT_BYTES_MAX", 50_000)
+    applied = record(monkeypatch, Objects, "start_command")
+
+    async def scenario():
+        async with running(caller) as objects:
+            etcd = objects["Etcd"]
+            burst = [etcd.put("a", bytes(size_bytes)) for _ in range(10)]
+            await asyncio.gather(*burst, etcd.put("a", "last"), objects["Marker"].mark())
+            assert (await etcd.get("a")).value == b"last"
+            assert "mark" in type(applied[-1][0]).__name__
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("caller", ["node", "client"])
 def test_options_reach_every_request(caller, monkeypatch):
     sent = record(monkeypatch, MachineApi, "apply", "query")
 
@@ -213,14 +230,15 @@ def test_delayed_commands_keep_timeouts_and_limit(first, monkeypatch):
     run(scenario())
 
 
-def test_timeout_ends_waiting():
+@pytest.mark.parametrize("timeout_s", [0.05, float("nan")])
+def test_timeout_ends_waiting(timeout_s):
     async def scenario():
         async with running("node") as objects:
             await objects["Locks"].lock("a", ttl_s=600).acquire()
             for name, arguments in WAITING.items():
                 method = await method_of(objects, name)
                 with pytest.raises((NotYet, totora.OutcomeUnknown, totora.Unavailable)):
-                    await method.using(timeout_s=0.05)(*arguments)
+                    await method.using(timeout_s=timeout_s)(*arguments)
 
     run(scenario())
 

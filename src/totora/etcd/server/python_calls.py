@@ -1,4 +1,4 @@
-"""`PythonCalls`: sends the requests of `Etcd` the same way as those of gRPC and JSON, with the same limits."""
+"""`PythonCalls`: sends the requests of `Etcd` in call order, with the size limits of gRPC and JSON."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class PythonCalls:
     def __init__(self, store: Store, user: str) -> None:
         self.caller: Final = store.caller
         self._store, self._user = store, User(user)
-        self._sender = Sender(store, store.quota_bytes)
+        self._sender = Sender(store, store.quota_bytes, keeps_order=True)
         self._reading: asyncio.Task[None] | None = None
         self._read_again_ns = 0
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import sys
 from collections.abc import Awaitable, Callable, Generator
 from contextvars import ContextVar
 from functools import partial
@@ -71,12 +72,14 @@ class Sender:
     """Sends requests to the state machine. Methods are called as in `Store`.
 
     quota_bytes: the store refuses writes that would make it larger.
+    keeps_order: send each request that fits into one entry at once. The node or client limits them.
     """
 
-    def __init__(self, store: Store, quota_bytes: int) -> None:
+    def __init__(self, store: Store, quota_bytes: int, *, keeps_order: bool = False) -> None:
         self._store = store
         self.quota_bytes = quota_bytes
-        self.small: Final = Admission(2 * IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
+        self.small_bytes_max: Final = PART_BYTES if keeps_order else SMALL_BYTES
+        self.small: Final = Admission(sys.maxsize if keeps_order else 2 * IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
         # Serializable reads must not wait behind requests that need a majority.
         self.serializable: Final = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
         self.uploads: Final = Admission(IN_FLIGHT_BYTES_MAX, SMALL_BYTES)
@@ -177,7 +180,7 @@ class Pending:
 
     def __init__(self, sender: Sender, send: _Send, request: bytes, if_small: Admission) -> None:
         self._sender, self._send, self._request = sender, send, request
-        self._admission = if_small if len(request) <= SMALL_BYTES else sender.uploads
+        self._admission = if_small if len(request) <= sender.small_bytes_max else sender.uploads
         self._reserved_bytes, self._attempts = SMALL_BYTES, 0
         self._deliver: Deliver | None = None
         self._timer: asyncio.TimerHandle | None = None
