@@ -24,7 +24,7 @@ def link(client: Client[Any]) -> ClientLink:
 
 def begin_with(client: Client[Any], address: Address) -> None:
     """Set the node that the client tries first. Otherwise, it is chosen at random."""
-    link(client)._connection._address_index = link(client)._addresses.index(address)
+    link(client)._connection._address_index = link(client)._connection._addresses.index(address)
 
 
 @asynccontextmanager

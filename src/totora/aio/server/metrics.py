@@ -54,38 +54,7 @@ def collect(
     received_bytes: Mapping[NodeId, int],
 ) -> Iterator[Metric]:
     """The metrics of a node at this moment."""
-    yield Metric(
-        "totora_node",
-        "info",
-        "The node and its cluster.",
-        (
-            Sample(
-                1,
-                {"node": str(status.id), "cluster": status.cluster_id or ""},
-                "_info",
-            ),
-        ),
-    )
-    yield Metric(
-        "totora_role",
-        "gauge",
-        "The role of the node: 1 for the current one.",
-        tuple(Sample(role == status.role, {"role": role}) for role in _ROLES),
-    )
-    yield _gauge("totora_has_leader", "Whether the node knows a leader.", status.leader is not None)
-    yield _gauge("totora_term", "The current term.", status.term)
-    yield _counter("totora_leader_changes", "Changes of the leader since the start.", measures.leader_changes)
-    yield _gauge(
-        "totora_diverged",
-        "Whether the node knows of a difference between replicas.",
-        status.diverged is not None,
-    )
-    yield _gauge(
-        "totora_quarantined",
-        "Whether the node differs from a majority, and answers no calls.",
-        status.quarantined,
-    )
-    yield _gauge("totora_directory_lost", "Whether the data directory was deleted.", status.directory_lost)
+    yield from _node(status, measures)
     yield from _log(status)
     yield histogram(
         "totora_write_duration_seconds",
@@ -121,6 +90,31 @@ def collect(
     yield _gauge(
         "totora_leader_lease_seconds", "Duration of the leader lease; 0: leases are off.", status.lease_s or 0
     )
+
+
+def _node(status: NodeStatus, measures: Measures) -> Iterator[Metric]:
+    labels = {"node": str(status.id), "cluster": status.cluster_id or ""}
+    yield Metric("totora_node", "info", "The node and its cluster.", (Sample(1, labels, "_info"),))
+    yield Metric(
+        "totora_role",
+        "gauge",
+        "The role of the node: 1 for the current one.",
+        tuple(Sample(role == status.role, {"role": role}) for role in _ROLES),
+    )
+    yield _gauge("totora_has_leader", "Whether the node knows a leader.", status.leader is not None)
+    yield _gauge("totora_term", "The current term.", status.term)
+    yield _counter("totora_leader_changes", "Changes of the leader since the start.", measures.leader_changes)
+    yield _gauge(
+        "totora_diverged",
+        "Whether the node knows of a difference between replicas.",
+        status.diverged is not None,
+    )
+    yield _gauge(
+        "totora_quarantined",
+        "Whether the node differs from a majority, and answers no calls.",
+        status.quarantined,
+    )
+    yield _gauge("totora_directory_lost", "Whether the data directory was deleted.", status.directory_lost)
 
 
 def _log(status: NodeStatus) -> Iterator[Metric]:

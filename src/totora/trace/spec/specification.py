@@ -1,7 +1,7 @@
 """`Specification`: an executable specification of Raft, which checks every step of every node.
 
 It follows the actions of the TLA+ module in appendix B of Ongaro's thesis and shares no code with the core. Each node records its
-steps (`trace.Step`): the event, the data that it wrote, the messages that it sent, and its new state. Each step must consist of
+steps (`Step`): the event, the data that it wrote, the messages that it sent, and its new state. Each step must consist of
 actions that are allowed in the state before it:
 
     Restart  Timeout  RequestVote  BecomeLeader  ClientRequest  AppendEntries  AdvanceCommitIndex  UpdateTerm
