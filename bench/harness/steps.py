@@ -32,12 +32,12 @@ async def cost_of(work: Awaitable[object]) -> Cost:
     loop, pid = asyncio.get_running_loop(), os.getpid()
     reset_peaks([pid])
     before_bytes = memory_bytes(pid)
-    longest_s, last_s, began_s = 0.0, time.thread_time(), time.process_time()
+    longest_s, last_s, began_s = 0.0, time.process_time(), time.process_time()
     timer: asyncio.TimerHandle
 
     def tick() -> None:
         nonlocal longest_s, last_s, timer
-        now_s = time.thread_time()
+        now_s = time.process_time()
         longest_s, last_s = max(longest_s, now_s - last_s), now_s
         timer = loop.call_later(TICK_S, tick)
 
@@ -46,5 +46,5 @@ async def cost_of(work: Awaitable[object]) -> Cost:
         await work
     finally:
         timer.cancel()
-    cpu_s, step_s = time.process_time() - began_s, max(longest_s, time.thread_time() - last_s)
+    cpu_s, step_s = time.process_time() - began_s, max(longest_s, time.process_time() - last_s)
     return Cost(cpu_s, step_s, max(0, peak_memory_bytes(pid) - before_bytes))
