@@ -34,6 +34,7 @@ from support.ports import free_addresses
 from totora import Node, Settings
 from totora.aio.server import checkpoints
 from totora.aio.system.loops import new_event_loop
+from totora.machines.steps import portions
 
 __all__ = ["WORKLOADS", "main", "measure"]
 
@@ -86,8 +87,14 @@ class _State:
     async def fill(self) -> None:
         await self._workload.values.delete("")  # A snapshot needs a command in the log.
         before_bytes = memory_bytes(os.getpid())
-        self._workload.fill()
+        cost = await cost_of(self._grow())
+        self._emit(waiters=0, bulk=f"{self._name}: filling", cpu_s=cost.cpu_s, **_worst([cost]))
         self._emit(waiters=0, state_mib=(memory_bytes(os.getpid()) - before_bytes) / MIB)
+
+    async def _grow(self) -> None:
+        """The longest step is that of the rare write for which a table must grow."""
+        for _ in portions(self._workload.fill()):
+            await asyncio.sleep(0)
 
     @asynccontextmanager
     async def waiters(self, count: int) -> AsyncGenerator[None]:

@@ -19,7 +19,8 @@ class Cost(NamedTuple):
     """The cost of some work.
 
     cpu_s: the processor time of all threads.
-    step_s: the most processor time that the event loop used between two runs of a timer, which is due every TICK_S.
+    step_s: the most processor time between two runs of a timer, which is due every TICK_S. Other threads
+        count, because one that holds the interpreter lock stops the event loop.
     grown_bytes: how far the memory of the process rose.
     """
 
@@ -32,7 +33,8 @@ async def cost_of(work: Awaitable[object]) -> Cost:
     loop, pid = asyncio.get_running_loop(), os.getpid()
     reset_peaks([pid])
     before_bytes = memory_bytes(pid)
-    longest_s, last_s, began_s = 0.0, time.process_time(), time.process_time()
+    longest_s = 0.0
+    last_s = began_s = time.process_time()
     timer: asyncio.TimerHandle
 
     def tick() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import deque
+from collections.abc import Iterator
 from typing import Final
 
 from bench.workloads.workload import TTL_S, Operation, Workload, drain
@@ -13,9 +15,9 @@ VALUE: Final = "x" * 16
 
 
 class DictWorkload(Workload):
-    def fill(self, ttl_ns: int = 0) -> None:
+    def fill(self, ttl_ns: int = 0) -> Iterator[object]:
         for key in self.keys():
-            self.values.machine.put.direct(key, self.values._values.encode(VALUE), ttl_ns)
+            yield self.values.machine.put.direct(key, self.values._values.encode(VALUE), ttl_ns)
 
     def operations(self) -> list[Operation]:
         values = self.values
@@ -49,7 +51,7 @@ class DictWorkload(Workload):
 
     async def _shorten_ttls(self, _: str) -> int:
         others = await self.values.size() - self.items
-        self.fill(ttl_ns=1)
+        deque(self.fill(ttl_ns=1), maxlen=0)
         return others
 
     async def _expire(self, others: int) -> None:
@@ -63,9 +65,9 @@ class SetWorkload(Workload):
         self.members, self.counter = Set(str), Counter()
         self.objects += [self.members, self.counter]
 
-    def fill(self) -> None:
+    def fill(self) -> Iterator[object]:
         for key in self.keys():
-            self.members.machine.add.direct(self.members._values.encode(key))
+            yield self.members.machine.add.direct(self.members._values.encode(key))
 
     def operations(self) -> list[Operation]:
         return [

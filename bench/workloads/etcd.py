@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterator
 from typing import Final
 
 from bench.workloads.workload import TTL_S, Operation, Workload, drain
@@ -24,9 +24,9 @@ class EtcdWorkload(Workload):
         self.etcd = Etcd()
         self.objects.append(self.etcd)
 
-    def fill(self) -> None:
+    def fill(self) -> Iterator[object]:
         for key in self.keys():
-            self.etcd.machine.put.direct(encode(kv.PutRequest(key.encode(), VALUE)))
+            yield self.etcd.machine.put.direct(encode(kv.PutRequest(key.encode(), VALUE)))
 
     async def wait(self, key: str) -> None:
         await anext(self.etcd.watch(f"idle/{key}/"))
@@ -57,6 +57,7 @@ class EtcdWorkload(Workload):
         )
         return [
             Operation("Etcd.items", lambda _: drain(etcd.items())),
+            Operation("Etcd: Range without a limit", lambda _: read("range", kv.RangeRequest(*ALL))),
             Operation("Etcd: Range by creation", lambda _: read("range", oldest)),
             Operation("Etcd: HashKV", lambda _: read("hash_kv", HashKVRequest())),
             Operation("Etcd.compact", etcd.compact, self._put),

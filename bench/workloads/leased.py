@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from bench.workloads.workload import TTL_NS, TTL_S, Operation, Workload, drain
 from totora.objects import Barriers, Held, Lock, Locks, Queue, Task
 
@@ -17,8 +19,11 @@ class LocksWorkload(Workload):
         self.objects.append(self.locks)
         self._leases: list[int] = []
 
-    def fill(self) -> None:
-        self._leases = [self.locks.machine.enter.direct(key, TTL_NS)[0] for key in self.keys()]
+    def fill(self) -> Iterator[object]:
+        for key in self.keys():
+            lease, _ = self.locks.machine.enter.direct(key, TTL_NS)
+            self._leases.append(lease)
+            yield lease
         self.locks.machine.enter.direct("idle", TTL_NS)
 
     async def wait(self, key: str) -> None:
@@ -66,9 +71,9 @@ class BarriersWorkload(Workload):
         self.barriers = Barriers()
         self.objects.append(self.barriers)
 
-    def fill(self) -> None:
+    def fill(self) -> Iterator[object]:
         for _ in range(self.items):
-            self.barriers.machine.arrive.direct("large", self.items + 1, TTL_NS)
+            yield self.barriers.machine.arrive.direct("large", self.items + 1, TTL_NS)
 
     async def wait(self, key: str) -> None:
         await self._arrive(f"idle/{key}", 2)
@@ -93,13 +98,13 @@ class QueueWorkload(Workload):
         self.jobs, self.empty = Queue(str, "jobs", ttl_s=TTL_S), Queue(str, "empty", ttl_s=TTL_S)
         self.objects += [self.jobs, self.empty]
 
-    def fill(self) -> None:
+    def fill(self) -> Iterator[object]:
         queue, encode = self.jobs.machine, self.jobs._values.encode
         for _ in range(self.items // 10):
             queue.put.direct(encode("job"))
-            self.jobs._letters.reject.direct(queue.take.direct(TTL_NS)[0], "rejected")
+            yield self.jobs._letters.reject.direct(queue.take.direct(TTL_NS)[0], "rejected")
         for key in self.keys():
-            queue.put.direct(encode(key))
+            yield queue.put.direct(encode(key))
 
     async def wait(self, key: str) -> None:
         await self.empty.take()

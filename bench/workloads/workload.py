@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterable, Awaitable, Callable
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -53,8 +53,8 @@ class Workload(ABC):
         return new_key.partition("+")[0]
 
     @abstractmethod
-    def fill(self) -> None:
-        """Build the state directly, without the log."""
+    def fill(self) -> Iterator[object]:
+        """Build the state directly, without the log. Yields after each item."""
 
     async def wait(self, key: str) -> None:
         """Wait for something that no operation causes."""

@@ -1,5 +1,6 @@
 """Tests of the benchmark of all operations."""
 
+import asyncio
 import inspect
 import json
 import time
@@ -61,3 +62,9 @@ def test_blocking_work_counts_as_one_step():
             pass
 
     assert run(cost_of(block())).step_s >= 0.01
+
+
+@pytest.mark.ci
+def test_thread_that_holds_the_interpreter_counts_as_a_step():
+    cost = run(cost_of(asyncio.to_thread(sum, range(5_000_000))))
+    assert cost.step_s >= cost.cpu_s / 2
