@@ -4,26 +4,31 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Generator
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
 
 from ..containers.buffer import BytesIO
-from ..steps import portions
 
-__all__ = ["LARGE_COUNT", "large_part"]
+__all__ = ["PIECE_ITEMS", "large_part"]
 
-LARGE_COUNT: Final = 4_096
-"""Dictionaries with fewer items are encoded at once."""
+PIECE_ITEMS: Final = 8
+"""So many items are encoded at once. Each can have 1 MiB. The header of so few is one byte."""
+
+STEP_BYTES: Final = 8 << 10
 
 
 def large_part(owner: str, name: str, value: dict[Any, Any]) -> Generator[None, None, bytes]:
     """The part of a snapshot with this attribute. The value must not change between the steps."""
     out = BytesIO()
     out.write(msgspec.msgpack.encode((owner, name, msgspec.Raw(_header(len(value))))))
-    for items in portions(value.items()):
-        out.write(memoryview(msgspec.msgpack.encode(dict(items)))[len(_header(len(items))) :])
-        yield
+    items, size_bytes = iter(value.items()), 0
+    while piece := dict(islice(items, PIECE_ITEMS)):
+        size_bytes += out.write(memoryview(msgspec.msgpack.encode(piece))[1:])
+        if size_bytes >= STEP_BYTES:
+            size_bytes = 0
+            yield
     return out.getvalue()
 
 

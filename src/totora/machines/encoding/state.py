@@ -208,13 +208,23 @@ class Attribute:
         except (ValueError, RecursionError) as error:
             raise self.failed(owner, error) from error
 
+    def _decode_whole(self, value: msgspec.Raw) -> Any:
+        """Decode a large dictionary in pieces, because msgspec holds the interpreter lock, and so stops the event loop."""
+        if get_origin(self.hint) is not dict:
+            return self._decode(value)
+        pieces = (self._decode(piece) for _, piece in self._split(value))
+        decoded = next(pieces)
+        for piece in pieces:
+            decoded.update(piece)
+        return decoded
+
     def restore(self, replica: object, value: msgspec.Raw, *, is_first: bool) -> Any:
         """Put the value of a part into the attribute, and return it. Raises ConfigurationError if it has another type.
 
         is_first: no earlier part has a bucket of this attribute, which may have become a dict since.
         """
         try:
-            decoded = self._decode(value)
+            decoded = self._decode_whole(value)
         except (ValueError, RecursionError) as error:
             raise ConfigurationError(
                 f"{self.label} is annotated as {self._type}, and the snapshot contains something else: {error}; "

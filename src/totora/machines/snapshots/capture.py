@@ -15,7 +15,7 @@ from zlib import crc32
 from ...errors import SnapshotFailed
 from ...wire.types.models import is_model
 from ..containers.buckets import Buckets
-from ..encoding.large_dicts import LARGE_COUNT, large_part
+from ..encoding.large_dicts import PIECE_ITEMS, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
@@ -134,9 +134,12 @@ class Capture:
         self._scan.originals = {}
 
     def _capture_value(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
-        is_large = type(value) is dict and len(value) >= LARGE_COUNT and attribute.has_one_encoding
+        is_large = type(value) is dict and len(value) > PIECE_ITEMS and attribute.has_one_encoding
         if is_large and is_ready_made(type(self.objects[path[0]])):
-            self._parts.append([(yield from large_part(path[0], attribute.stored, value))])
+            try:
+                self._parts.append([(yield from large_part(path[0], attribute.stored, value))])
+            except (TypeError, ValueError, OverflowError) as error:
+                raise attribute.failed(path[0], error) from error
             return
         for part in attribute.translated(attribute.part(path[0], value, sort_sets=self._sort_sets)):
             if part is not None:
