@@ -14,7 +14,7 @@ from totora.aio.server import applier, replica
 from totora.machines import steps
 from totora.machines.containers import pages
 from totora.machines.steps import Steps, in_steps
-from totora.objects import Dict, Set
+from totora.objects import Dict, Locks, Set
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 
@@ -139,9 +139,34 @@ def test_commands_wait_for_a_query_until_its_timeout():
             BLOCKED.clear()
             assert (await scan, await add) == ((0, 0), 1)
             BLOCKED[pair] = False
-            with pytest.raises(Unavailable):
-                await pair.scan.using(timeout_s=0.02)()
+            with pytest.raises(Unavailable, match="did not finish the query"):
+                await pair.scan.using(read=Stale(HANG_S), timeout_s=0.02)()
             assert await seen.add(1)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("method", "name", "times_out"),
+    [
+        ("add", "pair.add", False),
+        ("add_later", "pass_time", False),
+        ("scan", "pair.scan", False),
+        ("scan", "pair.scan", True),
+    ],
+)
+def test_long_operation_is_named_in_the_status(method, name, times_out):
+    async def scenario():
+        async with node_of(pair := Pair("pair")) as node:
+            await pair.add()
+            call = await block(pair, getattr(pair, method))
+            now_ns = node.clock.now_ns
+            node.clock.now_ns = lambda: now_ns() + 5 * applier.SLOW_NS
+            if times_out:
+                node._applier.expire(node._applier.calls.ready[0].deadline_ns)
+            BLOCKED.clear()
+            await asyncio.gather(call, pair.get(), return_exceptions=True)
+            assert any(line.endswith(f"to execute {name}") for line in node.status().slow)
 
     run(scenario())
 
@@ -217,6 +242,24 @@ def test_keys_expire_in_steps():
             put = table.put("kept", "")
             assert await most_per_iteration(put, lambda: table.machine.revision) == steps.STEP_ITEMS
             assert (await table.size(), await table.revision()) == (1, 2_002)
+
+    run(scenario())
+
+
+def test_holders_are_read_in_steps(monkeypatch):
+    holders = []
+    monkeypatch.setattr(steps, "STEP_ITEMS", 3)
+
+    async def scenario():
+        async with node_of(locks := Locks()):
+            tokens = [locks.machine.enter.direct("pool", 10**13, 30)[0] for _ in range(30)]
+            monkeypatch.setattr(
+                "totora.machines.builtin.locks.Holder",
+                lambda token, note: holders.append(token) or (token, note),
+            )
+            call = locks.semaphore("pool", 30).holders()
+            assert await most_per_iteration(call, lambda: len(holders)) <= 2 * steps.STEP_ITEMS
+            assert holders == tokens
 
     run(scenario())
 

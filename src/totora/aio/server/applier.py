@@ -66,7 +66,7 @@ SLICE_NS: Final = 5_000_000
 """A slice ends after this many entries or this time, whichever comes first. Then the event loop runs its other callbacks."""
 
 SLOW_NS: Final = 100_000_000
-"""A command or query is reported if it blocks the event loop for this time."""
+"""A command or query is reported if it keeps the state machine busy for this time."""
 
 WHOLE_MAX: Final = SLICE_STEPS_MAX
 """A batch with more entries is decoded in several steps."""
@@ -167,8 +167,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._outcomes: list[object] = []
         self._unfinished: Steps[None] | None = None
         """The rest of a command, or of the beginning of a batch. The state is not consistent until it ends."""
-        self._answering: tuple[object, Steps[object]] | None = None
-        """A query and its remaining steps. They must be dropped before the state changes."""
+        self._answering: tuple[object, Steps[object], int] | None = None
+        """A query, its remaining steps, and when it began. It must be dropped before the state changes."""
         self._until_ns = 0
         self._asked_ns = 0
         """The time that queries have taken since the last slice."""
@@ -357,8 +357,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._scheduled = False
             return
         # After an exception it stays scheduled forever, so a started entry is neither skipped nor executed twice.
-        if not self._has_queries:  # An unfinished query has timed out, or will begin again.
-            self._answering = None
+        if not self._has_queries:
+            self._drop_query()
         is_idle = self._execute_entries()
         if self._has_queries and self._unfinished is None:
             self._answer_queries()
@@ -447,8 +447,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 self.time.use_version(self.time.version)  # The initial state may depend on the rules.
         if batch.machine_version > self.time.version or batch.rules != self._rules:
             self._upgrade(batch)
-        if (yield from self.time.follow_in_steps(batch)) and self.calls.parked:
-            self.calls.parked.changed()
+        began_ns = self._clock.now_ns()
+        if (yield from self.time.follow_in_steps(batch)):
+            self._report_if_slow("pass_time", began_ns)
+            if self.calls.parked:
+                self.calls.parked.changed()
 
     def _begin_commands(self, batch: Batch) -> Steps[None]:
         yield from self._enter(batch)
@@ -535,11 +538,17 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _finish_command(
         self, payload: memoryview, steps: Steps[object], outer: BaseException | None
     ) -> Steps[None]:
+        began_ns = self._clock.now_ns()
         try:
             outcome = yield from marked_steps(self._run, steps)
         except Exception as error:
             outcome = self._failed(payload, error, outer)
         self._outcomes.append(outcome)
+        self._report_if_slow(self.name_of(payload), began_ns)
+
+    def _report_if_slow(self, name: str, began_ns: int) -> None:
+        if (duration_ns := self._clock.now_ns() - began_ns) >= SLOW_NS:
+            self.on_slow(name, duration_ns)
 
     def _apply_unless_skipped(self, command: T) -> object:
         if self.applied_index + 1 in self._skipped:
@@ -714,19 +723,27 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _ask(self, query: object) -> object:
         """Run the next step of a query. Raises Unfinished if there are more, and the errors of the query."""
-        answering, self._answering = self._answering, None
-        began_ns = self._clock.now_ns()
+        if self._answering and self._answering[0] is not query:
+            self._drop_query()
+        _, steps, began_ns = self._answering or (query, None, self._clock.now_ns())
+        self._answering = None
         if self.signature.has_objects:
             RUNNING[self._asking] = None
         try:
-            return advance(answering[1]) if answering and answering[0] is query else self._start_query(query)
+            return self._start_query(query) if steps is None else advance(steps)
         except Unfinished as unfinished:
-            self._answering = query, unfinished.steps
+            self._answering = query, unfinished.steps, began_ns
             raise
         finally:
             RUNNING.pop(self._asking, None)
-            if (duration_ns := self._clock.now_ns() - began_ns) >= SLOW_NS:
-                self.on_slow(type(query).__name__, duration_ns)
+            if self._answering is None:
+                self._report_if_slow(type(query).__name__, began_ns)
+
+    def _drop_query(self) -> None:
+        """An unfinished query has timed out, or will begin again."""
+        if self._answering:
+            (query, _, began_ns), self._answering = self._answering, None
+            self._report_if_slow(type(query).__name__, began_ns)
 
     def _expedite(self, index: LogIndex) -> None:
         """A caller waits for this entry, so do not wait for more entries to execute together."""

@@ -243,6 +243,8 @@ class Calls:
             elif call.refusal is not None:
                 self.parked.unsubscribe(call.number)
                 call.respond(call.refusal)
+            elif call.index <= applied_index and not self.is_held:
+                call.respond(Unavailable("the state machine was busy, and did not finish the query in time"))
             else:
                 call.respond(Unavailable(f"{behind}, and the query has to see {call.index}"))
         waiting: list[_Range | Query] = [*self._ranges, *self._queries, *self.ready]

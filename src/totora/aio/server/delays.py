@@ -112,7 +112,7 @@ class Delays:
         ]
 
     def add_call(self, name: str, duration_ns: int) -> None:
-        """A command or query has blocked the event loop for this time."""
+        """A command or query has kept the state machine busy for this time."""
         if duration_ns < SLOW_NS:
             return
         if name not in self._calls and len(self._calls) >= CALL_NAMES_MAX:

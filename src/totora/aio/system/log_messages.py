@@ -43,7 +43,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "disk_short": "is short of disk space or file descriptors, and tries again: {cause}",
     "slow": "has a slow {part}, with repeated delays of {delay_s:.2f} s",
     "slow_ended": "no longer has a slow {part}",
-    "slow_call": "took {duration_s:.2f} s to execute {call}, and could do nothing else meanwhile",
+    "slow_call": "took {duration_s:.2f} s to execute {call}, and other calls had to wait",
     "handing_over": "transfers its leadership to node {peer}, because it is {why} itself",
     "log_dropped": "dropped {count:,} lines of this log, because they were not read in time",
     "directory_lost": "serves only its status and backups: {cause}",

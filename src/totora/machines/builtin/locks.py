@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import starmap
+
 import msgspec
 
 from ..containers.fifo import Fifo
 from ..containers.pages import page_of
 from ..containers.sorted_keys import SortedKeys
 from ..replicated import command, query
+from ..steps import Steps, collect, in_steps
 from ..waiting import not_yet, wake
 from .leases import LeaseHolder
 
@@ -119,9 +123,10 @@ class Locks(LeaseHolder):
         return name is not None
 
     @query
-    def holders(self, name: str) -> list[Holder]:
+    @in_steps
+    def holders(self, name: str) -> Steps[list[Holder]]:
         """The holders of a lock, the earliest first."""
-        return self._holders(name)
+        return collect(self._holders(name))
 
     @query
     def next_holders(self, name: str, known: list[int]) -> list[Holder]:
@@ -129,7 +134,7 @@ class Locks(LeaseHolder):
 
         known: the tokens of the holders that the caller knows.
         """
-        holders = self._holders(name)
+        holders = list(self._holders(name))
         if [holder.token for holder in holders] == known:
             raise not_yet(self, f"the holders of {name!r} have not changed", key=name)
         return holders
@@ -141,6 +146,6 @@ class Locks(LeaseHolder):
         holders = ((name, Holder(lease, self.rooms[name].inside[lease])) for name, lease in named)
         return tuple(page_of(holders, lambda item: len(item[0]) + len(item[1].note)))
 
-    def _holders(self, name: str) -> list[Holder]:
+    def _holders(self, name: str) -> Iterator[Holder]:
         room = self.rooms.get(name)
-        return [] if room is None else [Holder(lease, note) for lease, note in room.inside.items()]
+        return starmap(Holder, () if room is None else room.inside.items())
