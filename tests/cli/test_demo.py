@@ -215,6 +215,7 @@ main()
 """
 
 
+@pytest.mark.ci
 def test_failure_exits_with_1_and_one_line(folder: Path) -> None:
     """The first line is missing on node 3."""
     ended = python("-c", FAULTY_DEMO, TMPDIR=str(folder))

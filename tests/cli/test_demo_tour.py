@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from tests.cli.shell import python, totora
 from tests.levels import by_level
 
@@ -17,6 +19,7 @@ main()
 """
 
 
+@pytest.mark.ci
 def test_tour_loses_nothing() -> None:
     """The members change from one node to SIZE nodes, to SIZE others, and to LEFT of them. The logs of these are checked."""
     ended = python("-c", TOUR)

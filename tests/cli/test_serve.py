@@ -182,6 +182,7 @@ def test_wait_timeout_is_explained() -> None:
         assert waiting.wait(HANG_S) == 143
 
 
+@pytest.mark.ci
 def test_lost_lock_terminates_command(tmp_path: Path) -> None:
     """The cluster has failed, so the lease will expire and others could get the lock."""
     out = tmp_path / "out"

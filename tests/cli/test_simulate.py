@@ -17,7 +17,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import AGAIN, SEED, InThreads, invoke
 from tests.cli.shell import Ended, started, totora
 from tests.cli.terminal import terminal
-from tests.levels import by_level, level
+from tests.levels import level
 from tests.mutants.example import BREAKS, BROKEN, seeded_bug_environment
 from totora.cli.simulate.view import replay_words
 from totora.sim.faults import FAULTS
@@ -91,6 +91,7 @@ def test_invalid_ledger_is_rejected(tmp_path: Path) -> None:
     assert ended.failed().startswith(f"totora simulate: {tmp_path / 'ledger'}: line 1: ")
 
 
+@pytest.mark.ci
 def test_hours_need_no_seeds() -> None:
     ended = simulate("--hours", "0.01", *SHORT, "--json")
     assert ended.code == 0
@@ -108,6 +109,7 @@ def test_minutes_limit_real_time() -> None:
 # -- violations
 
 
+@pytest.mark.ci
 def test_violation_is_reported_shrunk_and_replayed(tmp_path: Path) -> None:
     """The printed commands reproduce the same violation."""
     variables = seeded_bug_environment(tmp_path)
@@ -121,7 +123,7 @@ def test_violation_is_reported_shrunk_and_replayed(tmp_path: Path) -> None:
     assert re.search(rf"^violations  1: {BROKEN} \(1 run, seed {SEED}\)$", ended.out, re.MULTILINE)
     commands = re.findall(r"^  repeat: totora (simulate --replay .+)$", ended.out, re.MULTILINE)
     assert len(commands) == 2
-    for command in by_level(quick=commands[1:], ci=commands):
+    for command in commands:
         again = totora(*shlex.split(command), **variables)
         assert again.code == 1
         assert again.err == f"totora simulate: seed {SEED} breaks {BROKEN}\n"
@@ -153,6 +155,7 @@ def test_violation_as_json(tmp_path: Path) -> None:
 # -- one run
 
 
+@pytest.mark.ci
 def test_replay_writes_valid_trace(tmp_path: Path) -> None:
     """The trace is the same each time."""
     files = tmp_path / "one", tmp_path / "other"
@@ -313,6 +316,7 @@ def test_signal_stops_workers_and_prints_summary(number: signal.Signals, words: 
     assert (summary(again)["resumed"], summary(again)["played"]) == (played, played + 1)
 
 
+@pytest.mark.ci
 def test_sigkill_leaves_no_workers_and_resumable_ledger(tmp_path: Path) -> None:
     """The workers end with the command, however long their runs are."""
     ledger = tmp_path / "ledger"
@@ -355,6 +359,7 @@ def test_ctrl_c_clears_progress_line() -> None:
     assert "Traceback" not in shell.shown
 
 
+@pytest.mark.ci
 def test_broken_pipe_stops_command(tmp_path: Path) -> None:
     """The command ends when it prints the first violation. No worker remains, and nothing is printed on stderr."""
     variables = seeded_bug_environment(tmp_path)

@@ -165,6 +165,7 @@ def test_colour_can_be_disabled(cluster: Cluster, command: str, variables: dict[
 # -- demo
 
 
+@pytest.mark.ci
 def test_demo_is_drawn_in_place(tmp_path: Path) -> None:
     with terminal("demo", "--entries", "3000", variables={"TMPDIR": str(tmp_path)}) as shell:
         assert shell.end() == 0

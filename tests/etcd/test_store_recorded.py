@@ -19,6 +19,7 @@ def test_responses_match_etcd(file: int) -> None:
         assert answered(request, run(store, request)) == (request.status, request.answer), request
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("file", SHOWN)
 def test_answers_are_the_same_after_a_snapshot(file: int) -> None:
     """Every 250 requests, another object continues with a snapshot. Its watches see the same history."""

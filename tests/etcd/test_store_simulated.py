@@ -68,6 +68,7 @@ def test_replicas_stay_equal_under_faults(seed: int, monkeypatch: pytest.MonkeyP
             assert replica.compacted > 1, "the history is limited"
 
 
+@pytest.mark.ci
 def test_watches_continue_after_a_snapshot() -> None:
     """A node that was disconnected gets a snapshot instead of the log. Its watches miss nothing."""
     with Cluster(3, seed=1, machine=Store, settings=SHORT_LOGS) as cluster:

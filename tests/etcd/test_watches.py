@@ -234,6 +234,7 @@ def test_stalled_client_loses_no_events_and_blocks_no_others() -> None:
     run(scenario())
 
 
+@pytest.mark.ci
 def test_ten_thousand_watches() -> None:
     async def scenario() -> None:
         async with serving() as [member], subscribed(member.address, "Watch/Watch") as stream:

@@ -55,6 +55,7 @@ def asked(port: int, path: str, method: str = "GET") -> Any:
         return None
 
 
+@pytest.mark.ci
 def test_two_services_share_a_rate_limit(tmp_path: Path) -> None:
     (node, *services) = free_addresses(3).values()
     node_list = {"TOTORA_NODES": f"1={node[0]}:{node[1]}"}
@@ -98,6 +99,7 @@ def test_flags_reach_every_process(served: str, tmp_path: Path) -> None:
         follower.says("'new-checkout': False")
 
 
+@pytest.mark.ci
 def test_jobs_are_done_though_a_worker_is_killed(tmp_path: Path) -> None:
     """On a cluster of its own: a job of a dead worker comes back after its lease."""
     jobs = [f"mail {number}" for number in range(12)]
@@ -114,5 +116,6 @@ def test_jobs_are_done_though_a_worker_is_killed(tmp_path: Path) -> None:
         eventually_in_thread("all jobs are done", done)
 
 
+@pytest.mark.ci
 def test_notebook_runs() -> None:
     assert "{1: 4, 2: 4, 3: 4} now" in printed("examples.notebook")

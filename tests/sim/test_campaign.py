@@ -135,6 +135,7 @@ def test_summary_is_same_with_process_pool(expected: Summary) -> None:
         assert played(executor) == expected
 
 
+@pytest.mark.ci
 def test_summary_is_same_with_workers(expected: Summary) -> None:
     with workers(2) as executor:
         assert played(executor) == expected
@@ -185,6 +186,7 @@ def test_campaign_can_be_stopped(tmp_path: Path) -> None:
         assert len(list(ledger.played(campaign.plans))) == campaign.summary.played
 
 
+@pytest.mark.ci
 def test_example_runs_on_any_executor(tmp_path: Path, expected: Summary) -> None:
     """The example can use a Dask cluster. Here it uses threads, and then continues from the same ledger with processes."""
     spec = importlib.util.spec_from_file_location(
@@ -354,6 +356,7 @@ def test_ledger_is_locked(tmp_path: Path) -> None:
     Ledger(tmp_path / "ledger").close()
 
 
+@pytest.mark.ci
 def test_new_plan_version_or_seed_is_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The order of the fault names does not matter."""
     path = tmp_path / "ledger"

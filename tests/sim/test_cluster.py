@@ -556,6 +556,7 @@ def test_callback_cannot_advance_time() -> None:
 # -- random faults
 
 
+@pytest.mark.ci
 def test_chaos_reports_faults_and_heals() -> None:
     done: list[str] = []
 

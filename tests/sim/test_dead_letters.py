@@ -122,6 +122,7 @@ def test_without_a_limit_a_job_is_delivered_for_ever(cluster: Cluster) -> None:
     call(cluster, work)
 
 
+@pytest.mark.ci
 def test_dead_letters_survive_snapshots_and_restarts(cluster: Cluster) -> None:
     jobs = cluster.attach(Queue(str))
 

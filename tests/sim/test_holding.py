@@ -291,6 +291,7 @@ def test_change_of_the_leader_never_shortens_a_lease(leaders: int) -> None:
         assert killed + TTL_S - SLACK_S <= began <= killed + TTL_S + lost_s + SLACK_S
 
 
+@pytest.mark.ci
 def test_one_command_renews_all_leases(cluster: Cluster) -> None:
     locks = cluster.attach(Locks())
 

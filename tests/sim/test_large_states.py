@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.levels import by_level
 from totora import Settings, config
 from totora.core import replication
 from totora.sim.workloads.key_value import Command, Get, KeyValue, Put
@@ -66,6 +65,7 @@ def test_node_joins_over_slow_link() -> None:
     assert 20 <= elapsed_s <= 40
 
 
+@pytest.mark.ci
 def test_node_joins_a_cluster_with_a_large_state(monkeypatch: pytest.MonkeyPatch) -> None:
     """State and messages are small, and the connection and the disk of the new node are slower by the same factor.
 
@@ -73,7 +73,7 @@ def test_node_joins_a_cluster_with_a_large_state(monkeypatch: pytest.MonkeyPatch
     """
     monkeypatch.setattr(config, "CHUNK_BYTES", 8 << 10)
     monkeypatch.setattr(replication, "APPEND_BYTES_MAX", 8 << 10)
-    large_bytes = by_level(quick=3, ci=10) * GIB
+    large_bytes = 10 * GIB
     scale = large_bytes / STATE_BYTES
 
     def prepare(world: World, new: Host) -> None:

@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import pytest
 
-from tests.levels import by_level
 from totora.config import Settings
 from totora.sim.simulation import Plan, Simulation
 from totora.sim.world import World
@@ -33,10 +32,11 @@ def test_preferred_member_takes_over_again_after_a_restart(settings: Settings) -
     World(1, settings=settings).run(scenario)
 
 
-@pytest.mark.parametrize("workload", by_level(quick=["log"], ci=["log", "kv"]))
+@pytest.mark.ci
+@pytest.mark.parametrize("workload", ["log", "kv"])
 def test_random_runs_with_preferred_members_break_nothing(workload: str) -> None:
     """Members with higher ids have higher priorities."""
-    for seed in range(by_level(quick=1, ci=8)):
+    for seed in range(8):
         simulation = Simulation(Plan(seed=seed, seconds=30, workload=workload))  # type: ignore[arg-type]
         for host in simulation.world.hosts.values():
             host.priority = host.id

@@ -70,14 +70,16 @@ def test_every_property_holds(seed: int) -> None:
     assert report.committed > 0
 
 
-@pytest.mark.parametrize("seed", by_level(quick=ONCE_VIOLATED[:1], ci=ONCE_VIOLATED))
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", ONCE_VIOLATED)
 def test_regression_seeds(seed: int) -> None:
     play(seed=seed)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "plan",
-    by_level(quick=FOUND_ELSEWHERE[:1], ci=FOUND_ELSEWHERE),
+    FOUND_ELSEWHERE,
     ids=lambda plan: f"{plan.seed}-{plan.workload}",
 )
 def test_regression_plans(plan: Plan) -> None:

@@ -13,7 +13,6 @@ from typing import Any, Final
 import pytest
 
 from support.waiting import HANG_S
-from tests.levels import by_level
 from tests.programs import Program
 from totora.testing.maelstrom_clients import _interpret
 from totora.testing.maelstrom_cluster import NetworkFaults, ProtocolViolation, halves, isolated, ring
@@ -33,13 +32,14 @@ def harness(*words: object) -> tuple[int, str, str]:
 # -- whole runs
 
 
-@pytest.mark.parametrize("seed", range(1, by_level(quick=2, ci=3)))
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(1, 3))
 def test_node_is_linearizable_under_all_faults(seed: int, tmp_path: Path) -> None:
     """Cuts, kill -9 of any number of nodes, loss, doubles, delays that reorder."""
     out = tmp_path / "out"
     faults = ("--partition-every", "1", "--kill-every", "1", "--loss", "0.05", "--duplicate", "0.1")
     code, output, stderr = harness(
-        *("--nodes", 3, "--seconds", by_level(quick=2, ci=10), "--rate", 100, "--latency-ms", 5),
+        *("--nodes", 3, "--seconds", 10, "--rate", 100, "--latency-ms", 5),
         *("--latency-dist", "exponential", "--seed", seed, "--out", out, "--json", *faults),
     )
     assert (code, stderr) == (0, ""), output

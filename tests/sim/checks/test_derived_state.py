@@ -90,6 +90,7 @@ def test_late_timer(monkeypatch):
     assert simulation(workload="log").run().broken == "Deadline"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_operator_actions(workload):
     made = simulation("snapshot", "restore", "recover", "move", workload=workload)

@@ -8,7 +8,6 @@ from typing import Final
 
 import pytest
 
-from tests.levels import by_level
 from tests.sim.plugin.runs import HEAD, Run, printed, run, run_pytest
 
 pytest_plugins = ["pytester"]
@@ -167,13 +166,14 @@ def test_script_that_draws_for_itself(cluster):
 LISTED: Final = (HEAD + FINDS).strip().splitlines().index("        return len(names), list(names)") + 1
 
 
+@pytest.mark.ci
 def test_nondeterminism_is_detected(run: Run) -> None:
     """The first run reports them.
 
     For a clock or a loop over a set it reports the line, for different replicas the position, and otherwise the remedy.
     """
-    result = run(FINDS + by_level(quick="", ci=FINDS_MORE))
-    result.assert_outcomes(passed=2, failed=by_level(quick=4, ci=6))
+    result = run(FINDS + FINDS_MORE)
+    result.assert_outcomes(passed=2, failed=6)
     text = printed(result)
     for line, does in (
         (8, r"Late\.apply calls time\.time\(\)"),
@@ -185,7 +185,7 @@ def test_nondeterminism_is_detected(run: Run) -> None:
         "result_in_the_order_of_a_set",
         "state_in_the_order_of_a_set",
         "script_that_draws_for_itself",
-    )[: by_level(quick=1, ci=3)]
+    )[:3]
     for name in elsewhere:
         assert re.search(
             rf"^alone: PYTHONHASHSEED=\d+ pytest 'test_it\.py::test_{name}' --simulate-seed 0$",
@@ -221,6 +221,7 @@ def test_unsaved(cluster):
 """
 
 
+@pytest.mark.ci
 def test_traceback_hides_internal_frames(run: Run) -> None:
     locations = re.compile(r"^(\S+\.py):\d+: ", re.MULTILINE)
     result = run(TRACEBACKS, "--tb=short")
@@ -233,6 +234,7 @@ def test_traceback_hides_internal_frames(run: Run) -> None:
     assert len(locations.findall(printed(result))) > 10, "--full-trace shows all functions"
 
 
+@pytest.mark.ci
 def test_hash_seed_dependency_is_reported(run: Run) -> None:
     result = run("""
 import os
@@ -289,6 +291,7 @@ def test_is_known_to_fail(cluster):
 """
 
 
+@pytest.mark.ci
 def test_mark_describes_the_cluster_and_its_faults(run: Run) -> None:
     run(STORM).assert_outcomes(passed=7, skipped=1, xfailed=1)
 
@@ -351,6 +354,7 @@ def test_simulator_is_imported_lazily(pytester: pytest.Pytester) -> None:
 GUIDE: Final = (ROOT / "docs" / "guide" / "testing-your-machine.md").read_text()
 
 
+@pytest.mark.ci
 def test_guide_lock_example_reports_line(pytester: pytest.Pytester) -> None:
     source, shown = re.findall(r"^```(?:python|text)\n(.*?)^```$", GUIDE, re.MULTILINE | re.DOTALL)[:2]
     pytester.makepyfile(test_lock=source)
@@ -366,6 +370,7 @@ def test_guide_lock_example_reports_line(pytester: pytest.Pytester) -> None:
     result.assert_outcomes(passed=1)
 
 
+@pytest.mark.ci
 def test_guide_bug_output_matches(pytester: pytest.Pytester) -> None:
     for name in ("bank.py", "test_bank.py"):
         folder = (

@@ -56,10 +56,11 @@ def test_every_property_holds(seed: int) -> None:
     assert report.operations["ok"] > 0
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=2)))
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(2))
 def test_every_property_holds_where_the_log_is_long(seed: int) -> None:
     """Some segments are no longer in memory, so a restarted node reads entries from disk."""
-    report, _ = played(seed, seconds=by_level(quick=25, ci=120), rate_per_s=40, size=3)
+    report, _ = played(seed, seconds=120, rate_per_s=40, size=3)
     assert report.committed > 500
 
 
@@ -155,6 +156,7 @@ LONG = Plan(seed=0, workload="kv", seconds=15, rate_per_s=40)
 HISTORY = "the history is not linearizable"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("bug", "plan", "known_seed", "found"),
     [
