@@ -28,7 +28,7 @@ class Row(typing.NamedTuple):
     "shop": """
 import uuid
 from totora import Replicated, command
-from . import prices, views
+from . import prices
 from .config import LIMIT
 from .rows import Row
 from .sizes import Size
@@ -65,6 +65,32 @@ def test_fingerprint_follows_the_code_in_use(value, matters, tmp_path, monkeypat
         return fingerprint_in(folder.parent, monkeypatch)
 
     assert (load(value) != load("7")) == matters
+
+
+@pytest.mark.parametrize(
+    ("head", "body"),
+    [
+        ("from .limits import LIMIT as MOST", "return MOST"),
+        ("from .config import LIMIT\nMOST = 2 * LIMIT", "return MOST"),
+        ("import os, store_app.limits as limits\nMOST = limits.LIMIT", "return MOST"),
+        ("from . import (\n    rates,  # (net)\n    limits,\n)\nMOST = limits.LIMIT", "return MOST"),
+        ("from .limits import *\nclass Plan: most = LIMIT", "return Plan.most"),
+        ("", "from .config import LIMIT; return LIMIT"),
+    ],
+)
+def test_fingerprint_follows_imports(head, body, tmp_path, monkeypatch):
+    shop = f"import totora\n{head}\nclass Shop(totora.Replicated):\n @totora.command\n def sell(self) -> int:\n  {body}"
+
+    def load(limit, preloaded):
+        folder = tmp_path / f"{limit}{preloaded}" / "store_app"
+        folder.mkdir(parents=True)
+        for name, text in (FILES | {"shop": shop, "limits": f"LIMIT = {limit}"}).items():
+            (folder / f"{name}.py").write_text(text)
+        monkeypatch.syspath_prepend(folder.parent)
+        importlib.import_module(f"store_app.{preloaded}")
+        return fingerprint_in(folder.parent, monkeypatch)
+
+    assert load(10, "config") == load(10, "views") != load(7, "views")
 
 
 def test_code_of_totora_does_not_count():

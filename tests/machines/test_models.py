@@ -20,7 +20,7 @@ from tests.machines.holders import holder, restart
 from totora import Client, ConfigurationError, InvalidRequest, Node, Replicated, command, evolved, query
 from totora.aio.api.execution import Execution
 from totora.aio.api.machine_api import codec_of
-from totora.aio.system.completeness import is_saved_completely
+from totora.aio.system.completeness import Completeness
 from totora.errors import SnapshotFailed
 from totora.machines import Buckets, Objects
 from totora.machines.running import RUNNING
@@ -217,11 +217,14 @@ def test_exception_carries_a_model():
 
 
 @pytest.mark.parametrize(
-    ("kind", "is_complete"), [(Seat, True), (row(int, Field(default_factory=lambda: len(CALLS))), False)]
+    ("kind", "is_complete"),
+    [(Seat, True), (row(int, Field(default_factory=lambda: CALLS.append(0) or 0)), False)],
 )
 def test_restart_needs_no_replay_unless_a_model_uses_globals(kind, is_complete):
     replica = shop(state=kind)
-    assert is_saved_completely({"Shop": replica}, [type(replica), kind]) == is_complete
+    completeness = Completeness({"Shop": replica}, [type(replica), kind])
+    kind.model_construct()
+    assert completeness.holds() == is_complete
 
 
 def test_cycle_is_restored():

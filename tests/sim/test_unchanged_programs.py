@@ -198,13 +198,14 @@ def test_restart_with_a_failing_prepare():
 
 
 PROGRAM = """
-import functools, itertools, logging
+import functools, itertools, logging, uuid
+from pytest import UsageError
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import NamedTuple
+from typing import NamedTuple, NewType
 from totora import Replicated, command
 log, LIMITS, total, items, ids = logging.getLogger(), (1, 2), 0, [], itertools.count(1)
-class Counter: n = 0
+class Counter: n = calls = 0
 class Area(Enum): STALLS = 1
 class Row(NamedTuple): number: int = 0
 @dataclass(frozen=True)
@@ -214,6 +215,10 @@ def make(n=0):
     def closure(): nonlocal n; n += 1; return n
     return closure
 closure = make()
+def noted(): noted.seen.append(0); return len(noted.seen)
+noted.seen = []
+PLANS, FIRST, ROOT, Id = dict(free=[1], paid=set()), Seat(Area.STALLS), uuid.UUID(int=1), NewType("Id", int)
+def seats(): return next(ids)
 @functools.cache
 def cached(): return []
 class Desk(Replicated):
@@ -229,11 +234,17 @@ UNSAVED = [
     "return next(ids)",
     "Counter.n += 1; return Counter.n",
     "setattr(Counter, 'n', Counter.n + 1); return Counter.n",
+    "Counter.calls += 1; return Counter.calls",
+    "PLANS['free'][0] += 1; return PLANS['free'][0] - 1",
+    "FIRST.rows.append(0); return len(FIRST.rows)",
+    "return noted()",
     "return default()",
     "return closure()",
     "cached().append(0); return len(cached())",
 ]
 SAVED = [
+    "self.calls += PLANS['free'][0] + len(FIRST.rows); return self.calls",
+    "self.calls += ROOT.int; return Id(self.calls) or UsageError()",
     "self.calls += self.step; log.debug(LIMITS); return self.calls",
     "self.seats.append(Seat(Area.STALLS, [Row()])); return len(self.seats)",
 ]
@@ -248,6 +259,17 @@ def test_restart_replays_only_for_data_outside_the_state(body, monkeypatch):
             assert service.deploy(module.Desk).ask(1, "use") == expected
             assert service.stop(1).files(1, ".checkpoint")
         assert bool(service.events("replaying")) == (body in UNSAVED)
+
+
+def test_global_survives_a_restart_within_the_process(monkeypatch):
+    body = "self.calls += 1; PLANS['paid'].update([1] * (self.calls == 1)); return len(PLANS['paid'])"
+    with Service(1) as service:
+        for _ in range(2):
+            monkeypatch.setitem(sys.modules, "desk", module := ModuleType("desk"))
+            exec(PROGRAM.format(body), vars(module))  # noqa: S102 - new globals, as in a new process
+            for _ in range(2):
+                assert service.deploy(module.Desk).ask(1, "use") == 1
+                service.stop(1)
 
 
 @pytest.mark.parametrize("error", [None, ValueError, RuntimeError])

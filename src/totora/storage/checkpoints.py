@@ -35,12 +35,14 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
     quarantine: how the state differs from that of a majority; None: it is not known to differ.
     mismatch: how the replay that led to the state differed from the log's notes; None: it did not.
     base_index: the program has executed all entries after this one itself.
+    is_complete: the file is known to restore all data of the program.
     """
 
     program: int
     quarantine: str | None = None
     mismatch: str | None = None
     base_index: LogIndex = 0
+    is_complete: bool = False
 
 
 class Labelled(NamedTuple):

@@ -42,8 +42,7 @@ from ...wire.entries import EntryCodec
 from ...wire.results import encode_with_digests
 from ..api.backend import Deliver
 from ..api.execution import Execution, marked
-from ..system.completeness import is_saved_completely
-from ..system.program import LIBRARY_ONLY, fingerprint_of
+from ..system.program import fingerprint_of
 from ..system.rate_limit import RateLimiter
 from .calls import Calls, KeptResults
 from .local_failures import is_local
@@ -222,13 +221,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return self._first_index - 1 + len(self._outcomes)
 
     # -- snapshots
-
-    def is_saved_completely(self) -> bool:
-        """Whether snapshots are known to restore all data. Those of a custom state machine are not."""
-        if self.program == LIBRARY_ONLY:
-            return True
-        objects = cast("Objects", self.machine)
-        return self.signature.has_objects and is_saved_completely(objects.objects, self.signature.classes)
 
     def duplicate(self) -> AnyApplier:
         """Another applier for the same state machine, for use before this one starts."""

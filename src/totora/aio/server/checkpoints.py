@@ -9,12 +9,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, cast
+
+from msgspec.structs import replace
 
 from ...core.summary import Snapshot
 from ...core.version_numbers import program_of
+from ...machines.objects import Objects
 from ...storage.checkpoints import Label
 from ...types import FAR_NS, LogIndex
+from ..system.completeness import Completeness
+from ..system.program import LIBRARY_ONLY
 from ..system.rate_limit import RateLimiter
 from .context import Context
 from .opening import Opened
@@ -75,6 +80,12 @@ class Checkpoints:
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
         self._lossy_index: LogIndex = 0
         """The state after this entry could not be saved exactly, so it is not tried again."""
+        self._completeness: Completeness | None = None
+        signature = context.applier.signature
+        if signature.has_objects and opened.origin.replay is None:
+            self._completeness = Completeness(
+                cast("Objects", context.applier.machine).objects, signature.classes
+            )
 
     @property
     def index(self) -> LogIndex:
@@ -84,6 +95,12 @@ class Checkpoints:
     @property
     def _label(self) -> Label:
         return Label(self._context.program, self.quarantine, self.mismatch, self._base_index)
+
+    def _is_complete(self) -> bool:
+        """Whether a checkpoint is known to restore all data. That of a custom state machine is not."""
+        return self._context.program == LIBRARY_ONLY or bool(
+            self._completeness and self._completeness.holds()
+        )
 
     @property
     def interval_ns(self) -> int:
@@ -142,7 +159,8 @@ class Checkpoints:
         self._changed_ns, self._batches = FAR_NS, applier.batch_count
         self._version = program_of(applier.time.version)
         label = self._label
-        create = partial(self.files.create, index, applier.time.term, label)
+        stored = replace(label, is_complete=self._is_complete())
+        create = partial(self.files.create, index, applier.time.term, stored)
         context.saver.start(SaveJob(create, taken, must_be_exact=True, results_after=self._recent_indexes[0]))
 
     def _taken(self, index: LogIndex, job: SaveJob) -> None:

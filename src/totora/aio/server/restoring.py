@@ -23,13 +23,11 @@ class Restore(NamedTuple):
 
     restore: takes the parts of a snapshot, which was verified before.
     program: the fingerprint of its program. has_snapshots: it can read checkpoints.
-    is_saved_completely: they are known to restore all its data.
     """
 
     restore: Callable[[Iterator[bytes]], None]
     program: int
     has_snapshots: bool = False
-    is_saved_completely: bool = True
 
 
 class Replay(NamedTuple):
@@ -126,6 +124,6 @@ class Restorer:
             index_of(checkpoint): partial(self._read, checkpoint) for checkpoint, _ in usable
         }
         states[index_of(snapshot)] = None if snapshot is None else partial(self._snapshots.parts, snapshot)
-        if self._machine.is_saved_completely or base_index >= last_index or base_index not in states:
+        if own.label.is_complete or base_index >= last_index or base_index not in states:
             return None
         return Replay(base_index, states[base_index], last_index, partial(self._read, own.checkpoint))

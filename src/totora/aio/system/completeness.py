@@ -5,43 +5,111 @@ from __future__ import annotations
 import dis
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import date, timedelta, tzinfo
+from dataclasses import is_dataclass
+from datetime import date, time, timedelta, tzinfo
 from decimal import Decimal
 from enum import Enum
-from logging import Logger
-from types import BuiltinFunctionType, CodeType, FunctionType, MemberDescriptorType, ModuleType, NoneType
-from typing import Any, Final
+from fractions import Fraction
+from itertools import chain
+from logging import Logger, LoggerAdapter
+from operator import is_
+from types import (
+    BuiltinFunctionType,
+    CodeType,
+    FunctionType,
+    MappingProxyType,
+    MemberDescriptorType,
+    ModuleType,
+    NoneType,
+)
+from typing import Any, Final, NewType
+from uuid import UUID
+
+from msgspec import Struct
 
 from ...machines.encoding.state import state_of
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Method, Replicated
+from ...wire.types.type_info import fields_of
 from .program import LIBRARIES, Walk, is_reserved
 
-__all__ = ["is_saved_completely"]
+__all__ = ["Completeness"]
 
-_CONSTANTS: Final = (NoneType, int, float, str, bytes, Enum, Decimal, date, timedelta, tzinfo, re.Pattern)
+WATCHED_MAX: Final = 100_000
+"""The maximum number of values outside the state that are compared at each checkpoint."""
+
+_CONSTANTS: Final = (NoneType, int, float, str, bytes, Enum, Decimal, Fraction, UUID, range, re.Pattern)
+_TIMES: Final = (date, time, timedelta, tzinfo)
 _MEMBERS: Final = (Method, Call, property, classmethod, staticmethod, MemberDescriptorType)
+_COLLECTIONS: Final = (list, tuple, set, frozenset)
+_MAPPINGS: Final = (dict, MappingProxyType)
 _HOOKS: Final = frozenset(("prepare", "forget", "__post_init__", "__attrs_attrs__", "__setattr__"))
 """A restore runs code of the user in classes with these members."""
 
 _INDIRECT: Final = frozenset(("setattr", "__setattr__", "__dict__", "vars", "globals", "environ", "modules"))
 
 
-def is_saved_completely(objects: Mapping[str, Replicated], classes: Sequence[type]) -> bool:
-    """Whether the code of these classes keeps data only in annotated attributes, and a restore runs none of it."""
-    replicas = [each for each in objects.values() if not is_ready_made(type(each))]
-    attributes = [each for replica in replicas for each in state_of(type(replica)).attributes.values()]
-    saved = {each.name for each in attributes}
-    saved |= {field.name for each in attributes for kind in each.layout.within() for field in kind.branches}
-    walk = Walk(classes)
-    values = [*walk.variables, *(value for each in replicas for value in _unsaved(type(each), vars(each)))]
-    values += (value for kind in walk.classes for value in _unsaved(kind, vars(kind)))
-    known = set(map(id, [*walk.classes, *walk.functions, *walk.modules, *objects.values()]))
-    return (
-        all(_HOOKS.isdisjoint(_written_members(kind)) for kind in walk.classes)
-        and all(id(value) in known or _has_no_data(value) for value in values)
-        and not any(_may_store(each.__code__, saved, each.__code__.co_freevars) for each in walk.functions)
-    )
+class Completeness:
+    """Watches the data of a program outside its state. Create it before any command runs.
+
+    classes: those of the user's code.
+    """
+
+    def __init__(self, objects: Mapping[str, Replicated], classes: Sequence[type]) -> None:
+        replicas = [each for each in objects.values() if not is_ready_made(type(each))]
+        attributes = [each for replica in replicas for each in state_of(type(replica)).attributes.values()]
+        saved = {each.name for each in attributes}
+        saved |= {
+            field.name for each in attributes for kind in each.layout.within() for field in kind.branches
+        }
+        walk = Walk(classes)
+        self._known = set(map(id, [*walk.classes, *walk.functions, *walk.modules, *objects.values()]))
+        self._watched = {id(kind): (kind, _contents(kind)) for kind in list[object](walk.classes)}
+        settings = (value for each in replicas for value in _unsaved(type(each), vars(each)))
+        members = (value for kind in walk.classes for value in _unsaved(kind, vars(kind)))
+        self._is_possible = (
+            all(_HOOKS.isdisjoint(_written_members(kind)) for kind in walk.classes)
+            and all(id(value) in self._known or _has_no_data(value) for value in settings)
+            and not any(
+                _may_store(each.__code__, saved, each.__code__.co_freevars) for each in walk.functions
+            )
+            and self._watch([*walk.variables, *members, *map(vars, walk.functions)])
+        )
+
+    def holds(self) -> bool:
+        """Whether commands have kept data only in annotated attributes, and a restore runs no code of the user."""
+        return self._is_possible and all(
+            len(now := _contents(value)) == len(before) and all(map(is_, now, before))
+            for value, before in self._watched.values()
+        )
+
+    def _watch(self, values: list[Any]) -> bool:
+        """Record what these values contain, at every depth. False: a change could go unnoticed."""
+        for value in values:
+            if id(value) in self._known or id(value) in self._watched or _has_no_data(value):
+                continue
+            kind: type = type(value)
+            is_record = id(kind) in self._known and (is_dataclass(kind) or issubclass(kind, Struct | tuple))
+            if not (is_record or kind in _COLLECTIONS + _MAPPINGS):
+                return False
+            self._watched[id(value)] = value, (contents := _contents(value))
+            values.extend(contents)
+            if len(values) > WATCHED_MAX:
+                return False
+        return True
+
+
+def _contents(value: Any) -> list[object]:
+    """The values in a container, a record or a class."""
+    kind: type = type(value)
+    if issubclass(kind, _COLLECTIONS):
+        return list(value)
+    if kind in _MAPPINGS:
+        return list(chain.from_iterable(value.copy().items()))
+    members = dict(getattr(value, "__dict__", {})) | {
+        name: getattr(value, name, None) for name in fields_of(kind)
+    }
+    return [member for name, member in members.items() if not is_reserved(name)]
 
 
 def _written_members(kind: type) -> set[str]:
@@ -61,10 +129,12 @@ def _has_no_data(value: Any) -> bool:
     kind: type = type(value)
     if kind in (tuple, frozenset):
         return all(map(_has_no_data, value))
+    if issubclass(kind, type) and issubclass(value, BaseException):
+        return True
     if issubclass(kind, ModuleType | FunctionType | BuiltinFunctionType | type):
         module = value.__name__ if issubclass(kind, ModuleType) else value.__module__
         return str(module).partition(".")[0] in LIBRARIES and module != "random"
-    return issubclass(kind, (*_CONSTANTS, *_MEMBERS, Logger))
+    return issubclass(kind, (*_CONSTANTS, *_TIMES, *_MEMBERS, Logger, LoggerAdapter, NewType))
 
 
 def _may_store(code: CodeType, saved: set[str], outer: Sequence[str]) -> bool:

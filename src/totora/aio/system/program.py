@@ -2,20 +2,22 @@
 
 An unchanged program must have the same fingerprint in every process, because only a changed one may be refused. So a
 value that a module computes, such as its start time, does not count. Nor does bytecode, which depends on
-the version of Python. The source of the module counts instead.
+the version of Python. The source of the module counts instead, and that of the modules which it imports.
 """
 
 from __future__ import annotations
 
+import dis
 import re
 import sys
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, lru_cache
+from importlib.machinery import PathFinder
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType, NoneType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
 from ...wire.types.models import is_model
@@ -33,7 +35,8 @@ _CONSTANTS: Final = (NoneType, bool, int, float, str, bytes)
 _WRAPPED: Final = ("function", "__func__", "__wrapped__", "fget", "func")
 """The attributes in which decorators keep their functions."""
 
-_IMPORT: Final = re.compile(rb"^\s*from\s+(\.*)([\w.]*)\s+import\b", re.MULTILINE)
+_IMPORT: Final = re.compile(r"^[ \t]*(?:from +(\.*)([\w.]*) +)?import +(\([^)]*|.*)", re.MULTILINE)
+_IGNORED: Final = re.compile(r"#.*|\\\r?\n| as \w+")
 
 
 def fingerprint_of(classes: Iterable[type]) -> int:
@@ -52,7 +55,8 @@ class Walk:
         self._packages = {kind.__module__.partition(".")[0] for kind in classes}
         self._waiting: list[object] = [*classes]
         self.facts: set[str] = set()
-        self._source_of, self._imports_of = cache(_source_of), cache(_imports_of)
+        self._source_of = cache(_source_of)
+        self._module_names: set[str] = set()
         self.classes: list[type] = []
         self.functions: list[FunctionType] = []
         self.modules: list[ModuleType] = []
@@ -99,7 +103,7 @@ class Walk:
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
             with suppress(ValueError):  # The cell is empty.
                 parameters[name] = cell.cell_contents
-        used = {name: scope[name] for name in names_in(code) if name in scope}
+        used = {name: scope[name] for name in _globals_in(code) if name in scope}
         is_generated = code.co_filename.startswith("<")
         if self._source_of(module) and not is_generated:
             self.facts.add(f"{code.co_name} {code.co_firstlineno}")
@@ -108,8 +112,7 @@ class Walk:
             self.facts.add(_describe(code))
             self._add_parameters(function, parameters if self._source_of(module) else parameters | used)
         variables = [*parameters.values(), *used.values()]
-        for name, value in used.items():
-            self._add_origins(module, name, value)
+        for value in used.values():
             if type(value) is ModuleType and self._add_module(value.__name__):
                 self.modules.append(value)
                 variables += map(vars(value).get, names_in(code))
@@ -124,23 +127,24 @@ class Walk:
             described = ((name, _describe(value)) for name, value in values.items())
             self.facts.update(f"{owner.__qualname__} {name} {text}" for name, text in described if text)
 
-    def _add_origins(self, module: str, name: str, value: object) -> None:
-        """Add the modules from which this one has imported a value."""
-        origins = [module]
-        for origin in origins:
-            for other in self._imports_of(origin, self._source_of(origin)):
-                has_it = _attribute(other, name) is value
-                if has_it and other not in origins and self._add_module(other):
-                    origins.append(other)
-
     def _add_module(self, name: str) -> bool:
-        """Add the source of a module if it is one of the user. Returns whether it is."""
-        package = name.partition(".")[0]
-        is_installed = not _INSTALLED.isdisjoint(Path(_attribute(name, "__file__") or "").parts)
-        if package in LIBRARIES or (is_installed and package not in self._packages):
+        """Add the sources of a module and its imports if it is one of the user. Returns whether it is."""
+        if not self._is_of_user(name):
             return False
-        self.facts.add(str(zlib.crc32(self._source_of(name))))
+        waiting = {name} - self._module_names
+        while waiting:
+            self._module_names.add(module := waiting.pop())
+            if self._is_of_user(module) and (source := self._source_of(module)):
+                self.facts.add(str(zlib.crc32(source)))
+                waiting |= _imports_in(source, _locate(module).package) - self._module_names
+        self.facts.add("user")  # It may have no source.
         return True
+
+    def _is_of_user(self, module: str) -> bool:
+        package = module.partition(".")[0]
+        return package not in LIBRARIES and (
+            package in self._packages or _INSTALLED.isdisjoint(Path(_locate(module).file).parts)
+        )
 
 
 def _model_members(model: Any) -> dict[str, object]:
@@ -158,26 +162,56 @@ def is_reserved(name: str) -> bool:
     return name.startswith("_") and name.endswith("_")
 
 
-def _attribute(module: str, name: str) -> Any:
-    return getattr(sys.modules.get(module), "__dict__", {}).get(name)
+class _Location(NamedTuple):
+    """Where a module is. folders: those of its submodules."""
+
+    file: str = ""
+    package: str = ""
+    loader: object = None
+    folders: Iterable[str] = ()
+
+
+def _locate(module: str) -> _Location:
+    """Find a module without importing it. Whether a function has imported it yet must make no difference."""
+    if module in sys.modules:
+        get = getattr(sys.modules[module], "__dict__", {}).get
+        return _Location(
+            get("__file__") or "", get("__package__") or "", get("__loader__"), get("__path__") or ()
+        )
+    parent, _, name = module.rpartition(".")
+    spec = PathFinder.find_spec(name, list(_locate(parent).folders) if parent else None) if name else None
+    if spec is None:
+        return _Location()
+    folders = list(spec.submodule_search_locations or ())
+    return _Location(spec.origin or "", module if folders else parent, spec.loader, folders)
 
 
 def _source_of(module: str) -> bytes:
     """The source of a module, which may be in a zip file. Empty: it has none."""
-    file, loader = _attribute(module, "__file__") or "", _attribute(module, "__loader__")
+    file, _, loader, _ = _locate(module)
     try:
         return loader.get_data(file) if isinstance(loader, zipimporter) else Path(file).read_bytes()
     except OSError:
         return b""
 
 
-def _imports_of(module: str, source: bytes) -> list[str]:
-    """The modules that stand after `from` in the source of this one."""
-    package = (_attribute(module, "__package__") or "").split(".")
-    return [
-        ".".join([*package[: len(package) + 1 - len(dots) if dots else 0], name.decode()]).strip(".")
-        for dots, name in _IMPORT.findall(source)
-    ]
+@lru_cache(maxsize=64)
+def _imports_in(source: bytes, package: str) -> frozenset[str]:
+    """The full names of what a module of this package imports, also in functions. Not all are modules."""
+    found, parents = set[str](), package.split(".")
+    for dots, origin, names in _IMPORT.findall(_IGNORED.sub("", source.decode(errors="replace"))):
+        base = ".".join([*parents[: len(parents) + 1 - len(dots) if dots else 0], origin]).strip(".")
+        found.update(f"{base}.{name}".strip(".") for name in ("", *re.findall(r"[\w.]+", names)))
+    return frozenset(found)
+
+
+@lru_cache(maxsize=1_024)
+def _globals_in(code: CodeType) -> tuple[str, ...]:
+    own = (step.argval for step in dis.get_instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME"))
+    return (
+        *own,
+        *(name for each in code.co_consts if isinstance(each, CodeType) for name in _globals_in(each)),
+    )
 
 
 def names_in(code: CodeType) -> Iterator[str]:
