@@ -1,12 +1,13 @@
 """Tests that edits change the fingerprint of a program, and that nothing else does."""
 
-import importlib
+import importlib.util
 import sys
 from dataclasses import dataclass
 from zipfile import ZipFile
 
 import pytest
 
+from totora.aio.system.completeness import Completeness
 from totora.aio.system.program import LIBRARY_ONLY, fingerprint_of
 from totora.machines import Objects
 from totora.sim.workloads.key_value import KeyValue
@@ -75,6 +76,7 @@ def test_fingerprint_follows_the_code_in_use(value, matters, tmp_path, monkeypat
         ("import os, store_app.limits as limits\nMOST = limits.LIMIT", "return MOST"),
         ("from . import (\n    rates,  # (net)\n    limits,\n)\nMOST = limits.LIMIT", "return MOST"),
         ("from .limits import *\nclass Plan: most = LIMIT", "return Plan.most"),
+        ("import store_app.rates\nMOST = store_app.LIMIT", "return MOST"),
         ("", "from .config import LIMIT; return LIMIT"),
     ],
 )
@@ -84,13 +86,25 @@ def test_fingerprint_follows_imports(head, body, tmp_path, monkeypatch):
     def load(limit, preloaded):
         folder = tmp_path / f"{limit}{preloaded}" / "store_app"
         folder.mkdir(parents=True)
-        for name, text in (FILES | {"shop": shop, "limits": f"LIMIT = {limit}"}).items():
+        init = "from .limits import LIMIT" if "store_app.LIMIT" in head else ""
+        for name, text in (FILES | {"__init__": init, "shop": shop, "limits": f"LIMIT = {limit}"}).items():
             (folder / f"{name}.py").write_text(text)
         monkeypatch.syspath_prepend(folder.parent)
         importlib.import_module(f"store_app.{preloaded}")
         return fingerprint_in(folder.parent, monkeypatch)
 
     assert load(10, "config") == load(10, "views") != load(7, "views")
+
+
+def test_lazy_module_is_not_loaded(tmp_path, monkeypatch):
+    (path := tmp_path / "reports.py").write_text("raise ImportError('an optional dependency is missing')")
+    spec = importlib.util.spec_from_file_location("lazy_reports", path)
+    spec.loader = importlib.util.LazyLoader(spec.loader)
+    monkeypatch.setitem(sys.modules, spec.name, module := importlib.util.module_from_spec(spec))
+    spec.loader.exec_module(module)
+    shop = type("Shop", (), {"__module__": spec.name, "reports": module})
+    assert fingerprint_of([shop]) != LIBRARY_ONLY
+    assert not Completeness({}, [shop]).holds()
 
 
 def test_code_of_totora_does_not_count():

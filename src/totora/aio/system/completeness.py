@@ -131,8 +131,8 @@ def _has_no_data(value: Any) -> bool:
         return all(map(_has_no_data, value))
     if issubclass(kind, type) and issubclass(value, BaseException):
         return True
-    if issubclass(kind, ModuleType | FunctionType | BuiltinFunctionType | type):
-        module = value.__name__ if issubclass(kind, ModuleType) else value.__module__
+    if kind is ModuleType or issubclass(kind, FunctionType | BuiltinFunctionType | type):
+        module = value.__name__ if kind is ModuleType else value.__module__
         return str(module).partition(".")[0] in LIBRARIES and module != "random"
     return issubclass(kind, (*_CONSTANTS, *_TIMES, *_MEMBERS, Logger, LoggerAdapter, NewType))
 

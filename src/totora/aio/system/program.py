@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, lru_cache
 from importlib.machinery import PathFinder
+from itertools import accumulate
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, Final, NamedTuple
@@ -173,8 +174,8 @@ class _Location(NamedTuple):
 
 def _locate(module: str) -> _Location:
     """Find a module without importing it. Whether a function has imported it yet must make no difference."""
-    if module in sys.modules:
-        get = getattr(sys.modules[module], "__dict__", {}).get
+    with suppress(KeyError, AttributeError):
+        get = object.__getattribute__(sys.modules[module], "__dict__").get  # `vars` loads a lazy module.
         return _Location(
             get("__file__") or "", get("__package__") or "", get("__loader__"), get("__path__") or ()
         )
@@ -201,7 +202,8 @@ def _imports_in(source: bytes, package: str) -> frozenset[str]:
     found, parents = set[str](), package.split(".")
     for dots, origin, names in _IMPORT.findall(_IGNORED.sub("", source.decode(errors="replace"))):
         base = ".".join([*parents[: len(parents) + 1 - len(dots) if dots else 0], origin]).strip(".")
-        found.update(f"{base}.{name}".strip(".") for name in ("", *re.findall(r"[\w.]+", names)))
+        for name in ("", *re.findall(r"[\w.]+", names)):  # `import a.b` also gives access to `a`.
+            found.update(f"{base}.{each}".strip(".") for each in accumulate(name.split("."), "{}.{}".format))
     return frozenset(found)
 
 
