@@ -78,6 +78,15 @@ def test_renewal_keeps_keys_and_hosts():
     handshake("node-1", "client", "db.example")
 
 
+def test_ca_is_renewed_first(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("totora.cli.support.certificates.CA_DAYS", 1)
+        certs("client")
+    first = expiry("client")
+    certs("--renew", "client", "ca")
+    assert (expiry("client") - first).days == 824
+
+
 def test_existing_ca_and_key_are_used():
     Path("certs").mkdir()
     authority = trustme.CA()

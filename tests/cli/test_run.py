@@ -202,6 +202,26 @@ def test_errors(words, code, message, monkeypatch):
     assert (result.exit_code, message in result.output) == (code, True), result.output
 
 
+def test_node_and_command_must_use_the_same_cluster(node):
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        nodes = f"1=127.0.0.1:{other.getsockname()[1]}"
+        Path("state.py").write_text(STATE.replace("(total,", f"(total, nodes='{nodes}',"))
+        ended = totora(*node, "--", "echo", "started")
+    assert (ended.code, ended.out) == (2, "")
+    assert "no address in common" in ended.err
+
+
+def test_dev_ignores_variables_set_by_the_module():
+    Path("state.py").write_text(f"import os\nos.environ['TOTORA_TLS_CA'] = 'missing'\n{STATE}")
+    assert totora("run", "state:service", "--dev", *adding(1)).out == "1\n"
+
+
+def test_dev_prints_variables_for_services_and_the_command_line():
+    address = free_address()
+    ended = totora("run", "state:service", "--dev", "--bind", address, "--", "true")
+    assert f"export TOTORA_DEV_NODES=1={address} TOTORA_NODES=1={address}\n" in ended.err
+
+
 def test_dev_ends_if_the_node_cannot_start():
     ended = totora("run", "missing:service", "--dev", "--", "echo", "started")
     assert (ended.code, ended.out) == (1, "")

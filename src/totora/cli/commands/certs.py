@@ -84,8 +84,9 @@ def certs(
     if authority.is_new:
         _print(authority.path(CA), authority.certificate.not_valid_after_utc, as_json)
     sign = authority.renew if renew else authority.issue
-    for name, alternatives in wanted.items():
-        _print(authority.path(name), sign(name, alternatives, days).not_valid_after_utc, as_json)
+    # The CA is first, because its expiry limits that of the others.
+    for name in sorted(wanted, key=lambda name: name != CA):
+        _print(authority.path(name), sign(name, wanted[name], days).not_valid_after_utc, as_json)
 
 
 def _hosts_by_name(arguments: Sequence[str], nodes: dict[NodeId, Address]) -> dict[str, list[str]]:

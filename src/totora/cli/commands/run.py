@@ -36,9 +36,10 @@ totora run shop.state:service --dev -- python manage.py runserver
 totora run shop.state:service --id 1 --data data -- gunicorn shop.wsgi
 
 COMMAND starts after the node and ends before it. It gets the nodes and certificates in TOTORA_* variables, and the signals
-TERM, INT, HUP, QUIT, USR1 and USR2. Its exit code is that of totora run. If the node fails, COMMAND is stopped.
+TERM, INT, HUP, QUIT, USR1 and USR2. Its exit code is that of totora run. If the node fails, COMMAND is stopped;
+with --dev it continues, and the next change of the code restarts the node.
 
-Options take precedence over the arguments of the Service, and these over variables.
+The arguments of the Service take precedence over variables. Options override them for the node, but not for COMMAND.
 """
 
 _CLUSTER_OPTIONS: Final = ("node_id", "discover", "join", *ClusterConfig.__struct_fields__)
@@ -51,12 +52,14 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
         service = _import_service(name)
         os.environ.update(_variables(service.config))
         return service
+    imported = None
+    if (directory := DevDirectory.inherited()) is not None:
+        with directory.reporting_imports():
+            imported = _import_service(name)
+    # After the import, because the module may load a .env file.
     for field in ClusterConfig.__struct_fields__:
         os.environ.pop(variable_of(field), None)
-    if (directory := DevDirectory.inherited()) is None:
-        return None
-    with directory.reporting_imports():
-        return _import_service(name)
+    return imported
 
 
 def _import_service(name: str) -> Service:
@@ -96,9 +99,17 @@ def run(service: Service | None, command: Sequence[str], dev: bool, grace_s: flo
         _run_dev_node(service, options, directory)
     elif options.data is None:
         raise click.UsageError("give --data DIRECTORY, or --dev for a temporary node")
+    elif command and _are_disjoint(service.config.nodes, options.nodes):
+        raise click.UsageError(
+            "--nodes has no address in common with nodes= of the Service, which COMMAND would use: omit one"
+        )
     else:
         server = partial(_run_command, command, grace_s, options) if command else None
         run_node(options, service.objects, service.settings, server)
+
+
+def _are_disjoint(first: dict[NodeId, Address] | None, second: dict[NodeId, Address] | None) -> bool:
+    return bool(first and second and set(first.values()).isdisjoint(second.values()))
 
 
 async def _run_command(command: Sequence[str], grace_s: float, options: NodeOptions, node: Node[Any]) -> int:
@@ -132,8 +143,10 @@ def _run_reloader(options: NodeOptions, command: Sequence[str], grace_s: float) 
     for host, _ in (address, *(each.address for each in (options.http, options.etcd) if each)):
         if not is_loopback(host):
             raise click.UsageError(f"--dev listens only on loopback, not on {host}")
-    nodes = os.environ[DEV_NODES] = os.environ[variable_of("nodes")] = _format_nodes({1: address})
-    click.echo(f"totora run: to use this node in another terminal: export {DEV_NODES}={nodes}", err=True)
+    variables = dict.fromkeys((DEV_NODES, variable_of("nodes")), _format_nodes({1: address}))
+    os.environ.update(variables)
+    assignments = " ".join(f"{name}={value}" for name, value in variables.items())
+    click.echo(f"totora run: to use this node in another terminal: export {assignments}", err=True)
     with exiting_on_signal():
         raise SystemExit(running.run(partial(run_with_reloads, command, grace_s), "in order"))
 
