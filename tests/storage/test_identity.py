@@ -483,7 +483,7 @@ def test_used_directory_cannot_bootstrap_again() -> None:
     opened = open_directory(disk, random.Random(1), 1, Configuration.unknown(), TYPES)
     opened.begin()
     assert not opened.identity.may_begin
-    with pytest.raises(AssertionError, match="takes no part"):
+    with pytest.raises(AssertionError, match="does not bootstrap another"):
         opened.promise(members_with_stores(1))
     opened.release()
 
