@@ -14,7 +14,6 @@ from totora.sim.env.disk import MemoryFile
 from totora.sim.env.network import _End
 from totora.sim.world import Host, World
 from totora.wire.entries import EntryCodec
-from totora.wire.types.lossless import Losses
 
 COMMITS: Final = 2_048
 LARGE_BYTES: Final = 60_000
@@ -51,8 +50,8 @@ def test_entry_is_encoded_once_and_joined_once(monkeypatch: pytest.MonkeyPatch) 
     seen: dict[str, list[bytes]] = {"disk": [], "network": []}
     pwrite, write, make_encoder = MemoryFile.pwrite, _End.write, EntryCodec._make_encoder
 
-    def watched_encoder(codec: EntryCodec[object], losses: Losses) -> Callable[[object], bytes]:
-        encode = make_encoder(codec, losses)
+    def watched_encoder(codec: EntryCodec[object], *args: object) -> Callable[[object], bytes]:
+        encode = make_encoder(codec, *args)
 
         def watched_encode(entry: object) -> bytes:
             encoded.append(entry)
