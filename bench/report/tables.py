@@ -45,6 +45,10 @@ def _comparison(case: Case, *systems: str) -> str:
 
 
 def headline(results: Results) -> str:
+    if results.is_trial:
+        return (
+            "**Figures.** This release is not measured yet. `make bench` [measures it](docs/performance.md)."
+        )
     rate = results["compare"].samples("per_s", system="totora", load=BUSY).median
     latency = results["compare"].samples("p50_ms", system="totora", load=SINGLE).median
     failover = results["failover"].samples("failover_ms", system="totora").median
