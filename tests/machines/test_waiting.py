@@ -77,6 +77,25 @@ def test_watches_skip_only_other_keys(monkeypatch, size_bytes):
     assert beyond_history > 100
 
 
+@pytest.mark.parametrize("sizes", [[0], [60], [500], [0] * 40 + [900], [0] * 20 + [300, 2_500, 5_000]])
+def test_idle_watch_stays_within_the_history(monkeypatch, sizes):
+    monkeypatch.setattr(dictionary, "CHANGES_MAX", 64)
+    monkeypatch.setattr(dictionary, "CHANGES_BYTES_MAX", 4_096)
+    rng, table, woken = random.Random(1), Dictionary(), [True]
+    seen, wake_count, history_starts = 0, 0, set()
+    for _ in range(2_000):
+        if woken:
+            wake_count += woken.pop()
+            while (topic := topic_for(partial(table.changes_since.direct, seen, "idle"))) is None:
+                seen, _ = table.changes_since.direct(seen, "idle")
+            topic.waiters.add(topic, partial(woken.append, True))
+        assert seen >= table.revision - len(table.changes)
+        table.put.direct("x", bytes(rng.choice(sizes)))
+        history_starts.add(start := table.revision - len(table.changes))
+        assert seen >= start or len(sizes) > 1, "the new revision comes before the old one is removed"
+    assert wake_count <= 2 * len(history_starts) + 1
+
+
 def test_unused_prefixes_are_forgotten():
     table = Dictionary()
     for n in range(10):

@@ -8,6 +8,7 @@ import pytest
 from totora import NotYet, Replicated, Settings, command, not_yet, query, wake
 from totora.aio.server.calls import Calls
 from totora.etcd import Etcd
+from totora.etcd.store import keys
 from totora.machines.builtin import dictionary
 from totora.machines.objects import Objects
 from totora.objects import Barriers, Dict, Locks, Queue
@@ -179,16 +180,39 @@ def test_idle_etcd_watch_survives_compaction(cluster):
     assert watch.result(within=0.1).kv.value == b"new"
 
 
-def test_idle_watch_continues_at_another_node(monkeypatch):
-    monkeypatch.setattr(dictionary, "CHANGES_MAX", 512)
+@pytest.mark.parametrize(
+    ("watch_count", "batches", "size", "ttl_s"),
+    [(1, [1] * 12, 1_000, 0), (20, [10] * 10, 0, 0), (1, [70], 0, 1)],
+    ids=["large values", "many watches", "mass expiry"],
+)
+def test_idle_watch_continues_at_another_node(monkeypatch, watch_count, batches, size, ttl_s):
+    monkeypatch.setattr(dictionary, "CHANGES_MAX", 64)
+    monkeypatch.setattr(dictionary, "CHANGES_BYTES_MAX", 8_000)
     with Cluster(1, machine=lambda: Objects([Dict(str)])) as cluster:
         cluster.start().leader()
         table = cluster.attach(Dict(str))
-        watch = table.watch("config/")
-        cluster.spawn(lambda _: anext(watch))
-        for _ in range(6):
-            cluster.advance(0.05)
-            cluster.call(lambda _: asyncio.gather(*(table.put("other", "") for _ in range(100))))
-        cluster.advance(0.05).stop(1).start(1).leader()  # Now it knows as little as another node.
+        watches = [table.watch("config/") for _ in range(watch_count)]
+        for watch in watches:
+            cluster.spawn(lambda _, watch=watch: anext(watch))
+        for count in batches:
+            puts = (table.put(str(n), "x" * size, ttl_s=ttl_s) for n in range(count))
+            cluster.advance(0.05).call(lambda _, puts=puts: asyncio.gather(*puts))
+        cluster.advance(2).stop(1).start(1).leader()  # Now it knows as little as another node.
         cluster.call(lambda _: table.put("config/color", "red"))
-        assert cluster.call(lambda _: anext(watch)).value == "red"
+        assert {each.value for each in cluster.call(lambda _: asyncio.gather(*map(anext, watches)))} == {
+            "red"
+        }
+
+
+@pytest.mark.parametrize("compacts_first", [True, False])
+def test_idle_etcd_watch_continues_at_another_node(cluster, monkeypatch, compacts_first):
+    monkeypatch.setattr(keys, "PROGRESS_REVISIONS", 100 if compacts_first else 4)
+    etcd = cluster.attach(Etcd())
+    watch = etcd.watch("a")
+    cluster.spawn(lambda _: anext(watch))
+    cluster.advance(0.1).call(lambda _: asyncio.gather(*(etcd.put("b", "") for _ in range(19))))
+    if compacts_first:
+        cluster.call(lambda _: etcd.compact(10))
+    cluster.advance(0.1).stop(1).start(1).leader()
+    cluster.call(lambda _: asyncio.gather(etcd.compact(15), etcd.put("a", "new")))
+    assert cluster.call(lambda _: anext(watch)).kv.value == b"new"

@@ -46,12 +46,15 @@ class _Prefix:
 
 
 class IdlePrefixes:
-    """The revisions in which the watched prefixes of an object did not change. Create it in `prepare`."""
+    """The revisions in which the watched prefixes of an object did not change. Create it in `prepare`.
+
+    reported: a watch with an earlier revision must get a new one instead of waiting.
+    """
 
     def __init__(self, own: Metadata) -> None:
         self._own = own
         self._prefixes = OrderedDict[str, _Prefix]()
-        self._size_bytes = self._revision = 0
+        self._size_bytes = self._revision = self.reported = 0
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Copy and compare no prefixes, because each replica has other watches."""
@@ -62,6 +65,15 @@ class IdlePrefixes:
         if self._prefixes:
             self._revision = revision
             self._own.waiters.wake(key)
+
+    def report_progress(self, oldest: int, latest: int) -> None:
+        """Give all watches the `latest` revision if one may be before `oldest`.
+
+        Other nodes do not know their prefixes, so there they need a revision within the history.
+        """
+        if self.reported < oldest:
+            self.reported = latest
+            self._own.waiters.wake_watches()
 
     def skip(self, prefix: str, revision: int, latest: int) -> int:
         """The revision, at most `latest`, up to which the prefix is known not to have changed since `revision`."""
@@ -78,7 +90,8 @@ class IdlePrefixes:
         if known is None:
             self._size_bytes += PREFIX_BYTES + len(prefix)
             self._evict()
-            known = self._prefixes[prefix] = _Prefix(self._topic(prefix), lambda: self._revision)
+            topic = Topic(self._own.waiters, prefix=prefix)
+            known = self._prefixes[prefix] = _Prefix(topic, lambda: self._revision)
         self._prefixes.move_to_end(prefix)
         known.used_ns = self._own.log_age_ns
         known.since = since if known.since is None else min(since, known.since)
@@ -86,10 +99,7 @@ class IdlePrefixes:
 
     def not_yet(self, prefix: str, why: str) -> NotYet:
         """The error of a watch that waits for the next change of a prefix that was added."""
-        return self._topic(prefix).not_yet(why)
-
-    def _topic(self, prefix: str) -> Topic:
-        return Topic(self._own.waiters, prefix=prefix, reports_progress=True)
+        return Topic(self._own.waiters, prefix=prefix, reports_progress=True).not_yet(why)
 
     def _evict(self) -> None:
         while self._prefixes:

@@ -48,11 +48,15 @@ class Waiters:
         self.name: Final = name
         self._keys: dict[Hashable, _Callbacks] = {}
         self._prefixes: dict[str, _Callbacks] = {}
+        self._watches: dict[Callable[[], None], Topic] = {}
+        """The callbacks whose topics report progress."""
         self._length_counts = Counter[int]()
         self._lengths: list[int] = []
         """The distinct lengths of the prefixes, in order. A change needs one lookup for each."""
 
     def add(self, topic: Topic, callback: Callable[[], None]) -> None:
+        if topic.reports_progress:
+            self._watches[callback] = topic
         prefix = topic.prefix
         if prefix is None:
             self._keys.setdefault(topic.key, {})[callback] = None
@@ -66,6 +70,7 @@ class Waiters:
 
     def remove(self, topic: Topic, callback: Callable[[], None]) -> None:
         """Remove a callback that has not been called."""
+        self._watches.pop(callback, None)
         if topic.prefix is None:
             del self._keys[topic.key][callback]
             if not self._keys[topic.key]:
@@ -80,7 +85,14 @@ class Waiters:
         hash(key)  # The outcome of a command must not depend on who waits at this replica.
         if self._keys or self._prefixes:
             for callback in self._pop_all() if key is None else self._pop(key):
+                self._watches.pop(callback, None)
                 callback()
+
+    def wake_watches(self) -> None:
+        """Call and remove the callbacks whose topics report progress."""
+        for callback, topic in list(self._watches.items()):
+            self.remove(topic, callback)
+            callback()
 
     def _pop(self, key: Hashable) -> list[Callable[[], None]]:
         found = [*self._keys.pop(key, ()), *self._keys.pop(None, ())] if self._keys else []

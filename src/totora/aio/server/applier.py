@@ -609,7 +609,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.calls.applied(first_index, outcomes)
         self.calls.reached(self._first_index - 1)
         if self.calls.parked:
-            self.calls.parked.changed(len(outcomes))
+            self.calls.parked.changed()
 
     def _refill(self) -> bool:
         start = self._first_index

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 from ...errors import NotYet
 from ...machines.containers.deadlines import Deadlines
@@ -14,9 +13,6 @@ from ...machines.waiters import Topic
 from ...types import FAR_NS, LogIndex
 
 __all__ = ["Parked", "Query"]
-
-PROGRESS_COMMANDS: Final = 128
-"""After this many commands, one watch is repeated, so that its caller learns a recent revision."""
 
 
 @dataclass(slots=True, order=True)
@@ -45,9 +41,6 @@ class Parked:
         self._deadlines = Deadlines[int]({})
         self._without_topic: dict[int, None] = {}
         self._subscriptions: dict[int, tuple[Topic, Callable[[], None]]] = {}
-        self._watches = OrderedDict[int, None]()
-        """The queries that report their progress, the longest waiting first."""
-        self._command_count = 0
 
     def __len__(self) -> int:
         return len(self._queries)
@@ -65,16 +58,9 @@ class Parked:
             callback = partial(self._wake, query.number)
             self._subscriptions[query.number] = topic, callback
             topic.waiters.add(topic, callback)
-            if topic.reports_progress:
-                self._watches[query.number] = None
 
-    def changed(self, command_count: int = 0) -> None:
-        """Commands were executed, or time has passed. Wake the queries without a topic, and a few watches."""
-        due, self._command_count = divmod(self._command_count + command_count, PROGRESS_COMMANDS)
-        for _ in range(min(due, len(self._watches))):
-            number = next(iter(self._watches))
-            self.unsubscribe(number)
-            self._wake(number)
+    def changed(self) -> None:
+        """Commands were executed, or time has passed. Wake the queries without a topic."""
         numbers, self._without_topic = self._without_topic, {}
         for number in numbers:
             self._wake(number)
@@ -87,7 +73,6 @@ class Parked:
 
     def _wake(self, number: int) -> None:
         self._subscriptions.pop(number, None)
-        self._watches.pop(number, None)
         if number in self._queries:
             self._deadlines.drop(number)
             self._woken(self._queries.pop(number))
@@ -100,7 +85,6 @@ class Parked:
         """Remove the queries whose deadline has passed. They keep their topics until `unsubscribe`."""
         for number in self._deadlines.take_due(now):
             self._without_topic.pop(number, None)
-            self._watches.pop(number, None)
             yield self._queries.pop(number)
 
     def unsubscribe(self, number: int) -> Topic | None:

@@ -72,7 +72,7 @@ def next_changes(keys: Keys, request: ChangesRequest) -> Steps[Answer]:
     first = next(history.since(start, 0), None)
     if first is None or request.first_number <= first.version.number:  # The search has omitted nothing.
         idle.add(prefix, after)
-        if request.start_revision >= max(feed.compacted, feed.revision - PORTION):
+        if request.start_revision >= max(feed.compacted, feed.revision - PORTION, idle.reported + 1):
             raise idle.not_yet(prefix, why)
     return Answer(feed.revision, b"")  # From here the watch can also continue at another node.
 

@@ -130,9 +130,13 @@ class Dictionary(Replicated):
         self.revision = change.revision
         changes = self.changes
         changes.append(change)
-        self._changes_bytes = size_bytes = self._changes_bytes + len(change.key) + len(change.value)
-        if size_bytes > CHANGES_BYTES_MAX or len(changes) > CHANGES_MAX:
+        before_bytes, count = self._changes_bytes, len(changes)
+        self._changes_bytes = size_bytes = before_bytes + len(change.key) + len(change.value)
+        if size_bytes > CHANGES_BYTES_MAX or count > CHANGES_MAX:
             self._forget()
+        elif size_bytes > CHANGES_BYTES_MAX * 3 // 4 >= before_bytes or count == CHANGES_MAX * 3 // 4:
+            # This revision is in the half that `_forget` will keep, and has time to reach the watches.
+            self._idle.report_progress(self.revision, self.revision)
 
     def _forget(self) -> None:
         """Remove the oldest changes until at most half of the maximum number and size remain."""
@@ -146,6 +150,7 @@ class Dictionary(Replicated):
             count += 1
         del changes[:count]
         self._changes_bytes = size_bytes
+        self._idle.report_progress(self.revision - len(changes), self.revision)
 
     def skip_numbers(self, next_number: int) -> None:
         """Continue at a higher revision. The changes in between are unknown, so a watcher of an earlier revision must read the
@@ -213,7 +218,10 @@ class Dictionary(Replicated):
         reached = next((change.revision for change in later), self.revision + 1) - 1
         if reached == self.revision:
             self._idle.add(prefix, found[-1].revision if found else revision)
-        if not found and (reached - revision) * PASSED_OVER <= len(self.changes):
+        is_recent = revision >= self._idle.reported and (reached - revision) * PASSED_OVER <= len(
+            self.changes
+        )
+        if is_recent and not found:
             raise self._idle.not_yet(prefix, f"nothing changed since revision {revision}")
         return reached, found
 
