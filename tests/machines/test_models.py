@@ -4,7 +4,7 @@ import enum
 import subprocess
 import sys
 from dataclasses import dataclass
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Generic, Literal, TypeVar
@@ -14,6 +14,7 @@ import msgspec
 import pydantic
 import pytest
 from pydantic import BaseModel, Field, RootModel, create_model
+from typing_extensions import TypeAliasType
 
 from support.ports import free_addresses
 from tests.machines.holders import holder, restart
@@ -21,17 +22,34 @@ from totora import Client, ConfigurationError, InvalidRequest, Node, Replicated,
 from totora.aio.api.execution import Execution
 from totora.aio.api.machine_api import codec_of
 from totora.aio.system.completeness import Completeness
-from totora.errors import SnapshotFailed
+from totora.errors import SnapshotFailed, VersionTooNew
 from totora.machines import Buckets, Objects
 from totora.machines.running import RUNNING
 from totora.objects import Dict, Set
 from totora.wire.entries import EntryCodec
 from totora.wire.exceptions import decode_exception, encode_exception
 from totora.wire.results import encode_with_digests
+from totora.wire.types.compatibility import difference
+from totora.wire.types.schema_reader import schema_of
 
 T = TypeVar("T")
 Color = enum.Enum("Color", "RED")
+Kind = enum.StrEnum("Kind", "CAT DOG")
+URL = "https://example.com"
 CALLS = []
+
+
+class Cat(BaseModel):
+    kind: Literal[Kind.CAT] = Kind.CAT
+    age: int = 0
+
+
+class Dog(BaseModel):
+    kind: Literal["dog"] = "dog"
+    friend: "Cat | Dog | None" = None
+
+
+Pet = Annotated[Cat | Dog, Field(discriminator="kind")]
 
 
 class Seat(BaseModel, frozen=True):
@@ -112,6 +130,15 @@ SUPPORTED = {
     "generic": Page[Seat](items=[Seat(), Seat(row=0)]),
     "root": RootModel[list[Seat]]([Seat()]),
     "recursive": Folder(children=[Folder()]),
+    "tagged union": row(list[Pet | None])(it=[Cat(), Dog(friend=Dog(friend=Cat(age=1))), None]),
+    "type alias": row(TypeAliasType("Pets", list[Pet]))(it=[Dog()]),
+    "mixed union": row(list[Seat | list[Seat] | date])(it=[Seat(), [Seat()], date.min]),
+    "urls": row(dict[pydantic.HttpUrl, set[pydantic.AnyUrl]])(it={URL: [URL, "ftp://ü.example/a b"]}),
+    "empty path": row(pydantic.HttpUrl, url_preserve_empty_path=True)(it=URL),
+    "secret": row(pydantic.SecretStr | None)(it="word"),
+    "enum values": row(dict[Kind, Literal[Kind.DOG]], use_enum_values=True)(it={"cat": Kind.DOG}),
+    "parsed time": row(datetime)(it="2020-01-02T03:04:05Z"),
+    "default None": row(str, None)(),
     "no fields": create_model("Row")(),
 }
 
@@ -122,6 +149,80 @@ def test_model_arrives_unchanged(value):
     assert losses == []
     for copy in (carried(value, type(value)), *restored.rows):
         assert (type(copy), copy, copy.model_fields_set) == (type(value), value, value.model_fields_set)
+    assert list(Objects([restored]).capture(sort_sets=True).parts())
+
+
+def test_enum_members_in_the_state_stay_members():
+    kind = row(Kind, Kind.CAT, use_enum_values=True)
+    restored, losses = restart(holder(rows=(list[kind], [kind(), kind(it=Kind.CAT)])))
+    assert ([type(each.it) for each in restored.rows], losses) == ([Kind, str], [])
+
+
+class Pets(Replicated):
+    rows: list[Pet]
+
+    @command
+    def add(self, pet: Pet | None) -> Cat | Dog:
+        self.rows.append(pet)
+        return pet
+
+    @query
+    def others(self, pet: Cat | Dog) -> Page[Cat | Dog]:
+        return Page(items=[each for each in self.rows if each != pet])
+
+
+def test_union_works_in_each_use(tmp_path):
+    nodes, pets, by_name = free_addresses(1), Pets(), Dict(Pet)
+    node = Node(1, nodes, objects=[Pets(), Dict(Pet)], data_dir=tmp_path)
+    with node, Client(nodes, objects=[pets, by_name]):
+        for pet in (Cat(), Dog()):
+            by_name.put.wait("a", pet)
+            assert pets.add.wait(pet) == by_name.get.wait("a") == pet
+        assert pets.others.wait(Cat()).items == [Dog()]
+    assert restart(holder(rows=(list[Pet], [Dog(), Cat()])))[0].rows == [Dog(), Cat()]
+
+
+def test_union_members_evolve():
+    fish = evolved(since=2)(create_model("Fish", kind=(Literal["fish"], "fish"), age=(int, 0)))
+    cat = evolved(renamed={"years": "age"})(
+        create_model("Cat", kind=(Literal[Kind.CAT], Kind.CAT), years=(int, 0))
+    )
+    old, new = EntryCodec(list[Pet]), EntryCodec(list[fish | Dog | cat], version=2)
+    assert new.schema.at(1).digest == old.schema.digest
+    assert old.decode(new.encode([cat(kind=Kind.CAT, years=3)])) == [Cat(age=3)]
+    with pytest.raises(VersionTooNew):
+        new.encode([fish(age=1)])
+    new.in_force(2)
+    assert new.decode(new.encode([fish(age=1)])) == [fish(age=1)]
+
+
+@pytest.mark.parametrize(
+    ("former", "now", "error"),
+    [
+        (Pet, Pet | create_model("Fish", kind=(Literal["fish"], ...)), "@evolved(since=2) above Fish"),
+        (Pet, Cat | create_model("Dog", kind=(Literal["dog"], "dog")), "`it.friend` was removed"),
+        (Cat, Pet, "`it` was {"),
+        (str, pydantic.HttpUrl, "was str and is now HttpUrl"),
+        (Kind, enum.StrEnum("Kind", "CAT"), "no longer has Kind.DOG"),
+    ],
+)
+def test_changed_field_is_found(former, now, error):
+    schemas = (schema_of(row(hint, use_enum_values=True)) for hint in (former, now))
+    assert error in difference(*schemas).message("", "")
+
+
+@pytest.mark.parametrize(("hint", "default"), [(Decimal, "1.50"), (pydantic.HttpUrl, pydantic.HttpUrl(URL))])
+def test_added_field_keeps_its_class(hint, default):
+    kind = evolved(added={"it": 2})(row(hint, default, validate_default=True))
+    assert carried(kind(it=default), kind).it == hint(default)
+
+
+@pytest.mark.parametrize("value", [date.min, UUID(int=1), Seat(), {1}])
+def test_untyped_value_that_would_change_is_refused(value):
+    kind = row(dict[str, Any])
+    assert carried(kind(it={"a": [1, None], "b": float("nan")}), kind).it["a"] == [1, None]
+    with pytest.raises(InvalidRequest, match=r"Row\.it` would arrive changed"):
+        carried(kind(it={"a": value}), kind)
 
 
 class Private(BaseModel):
@@ -135,9 +236,11 @@ REFUSED = {
     "Page is generic": Page,
     "Row refers to the unknown name 'Missing'": row("Missing"),
     "Row.it.*union": row(Seat | Folder),
-    "union.*Seat": Seat | Folder,
-    "Row.it.*HttpUrl": row(pydantic.HttpUrl),
-    "Row.it.*SecretStr": row(pydantic.SecretStr | None),
+    "union.*Seat.*kind: Literal": Seat | Folder,
+    "union.*Kitten": Cat | create_model("Kitten", __base__=Cat),
+    "union.*Puppy": Cat | evolved(added={"kind": 2})(create_model("Puppy", __base__=Dog)),
+    "same encoding": Seat | dict[str, int],
+    "Row.it.*HttpUrl.*keep one": row(pydantic.HttpUrl | str),
     "Row.it.*Path": row(list[Path]),
     "Row.it.*keys": row(dict[Seat, int]),
 }
@@ -170,6 +273,7 @@ def test_unsupported_model_is_refused_at_the_start(error, use, tmp_path):
     [
         ({"items": []}, "instance of `Page"),
         (Page[Seat].model_construct(items=[{"row": 1}]), "instance of `Seat`"),
+        (create_model("Other", items=(list[Seat], []))(), "instance of `Page"),
         (Page[Seat].model_construct(), "no value for the field 'items'"),
         (Page[Seat](items=[Seat.model_construct(row="1")]), "got `str` in `Seat.row`"),
         (Page[Seat](items=[create_model("Sofa", __base__=Seat, width=(int, 2))()]), "without 'width'"),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from copy import deepcopy
 from inspect import Parameter
 from types import MethodType
@@ -19,6 +20,7 @@ from ..core.versions import MODEL_RULES
 from ..errors import ConfigurationError
 from ..wire.types.decoding import decoder_of
 from ..wire.types.evolution import evolved
+from ..wire.types.model_unions import with_unions
 from ..wire.types.models import encode, is_model
 from ..wire.types.schema import Schema
 from ..wire.types.schema_reader import schema_of, unsupported
@@ -130,7 +132,10 @@ def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]
     positional: list[Any] = []
     named: list[Any] = []
     for parameter in parameters:
-        field: tuple[Any, ...] = (parameter.name, hints[parameter.name])
+        hint = hints[parameter.name]
+        with suppress(TypeError, NameError):  # A query that only nodes call may have any type.
+            hint = with_unions(hint)
+        field: tuple[Any, ...] = (parameter.name, hint)
         field = field if parameter.default is parameter.empty else (*field, parameter.default)
         (named if parameter.kind == parameter.KEYWORD_ONLY else positional).append(field)
     try:
@@ -143,6 +148,10 @@ def _message(tag: str, parameters: Iterable[Parameter], hints: Mapping[str, Any]
 def _require_encodable(name: str, hints: Mapping[str, Any]) -> None:
     """Raises ConfigurationError if a parameter of a command has a type that msgspec cannot encode."""
     for parameter, hint in hints.items():
+        try:
+            with_unions(hint)
+        except TypeError as error:
+            raise ConfigurationError(f"{name}: {error}") from error
         if parameter != "return" and (wrong := custom_types(hint)):
             raise ConfigurationError(
                 f"{name}: {parameter!r} {refused(wrong, 'which cannot be sent to other nodes')}"

@@ -24,7 +24,7 @@ from msgspec import inspect as mi
 
 from ...wire.types.evolution import evolution_of
 from ...wire.types.models import is_model
-from ...wire.types.type_info import RecordInfo, class_of, type_info
+from ...wire.types.type_info import EnumValueType, RecordInfo, TextType, class_of, type_info
 
 __all__ = ["Access", "Branch", "Layout", "Variant", "layout_of", "positions_by_class"]
 
@@ -75,13 +75,15 @@ class Variant:
     """One of the classes that an annotation allows.
 
     record: the annotation, if it is a class with fields or a TypedDict.
-    tag: what distinguishes it from other structs in a union.
+    tag: what distinguishes it from other records in a union.
+    values_of: the enum whose members are decoded as their values.
     """
 
     kind: type
     branches: tuple[Branch, ...] = ()
     record: Any = None
     tag: str | int | None = None
+    values_of: type | None = None
 
     @property
     def is_collection(self) -> bool:
@@ -192,7 +194,9 @@ class _Builder:
                 return self._variants(info.type, is_key)
             case mi.UnionType():
                 return [variant for member in info.types for variant in self._variants(member, is_key)]
-            case mi.EnumType():
+            case EnumValueType():
+                return [Variant(str if issubclass(info.cls, str) else int, values_of=info.cls)]
+            case mi.EnumType() | TextType():
                 return [Variant(info.cls)]
             case mi.LiteralType():
                 return [Variant(type(value)) for value in info.values]

@@ -13,8 +13,9 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...errors import ConfigurationError
+from ...wire.types.field_types import as_text
 from ...wire.types.models import encode
-from ...wire.types.type_info import fields_of, model_problem, types_in
+from ...wire.types.type_info import fields_of, model_problem, type_info, types_in
 
 __all__ = [
     "custom_types",
@@ -106,7 +107,7 @@ def is_limited(hint: Any) -> bool:
     """Whether the annotation limits the number of items. Then a part of the items may be invalid although the whole value is
     valid.
     """
-    info = mi.type_info(hint)
+    info = type_info(hint)
     infos = info.types if isinstance(info, mi.UnionType) else (info,)
     return any(
         getattr(each, name, None) is not None for each in infos for name in ("min_length", "max_length")
@@ -178,7 +179,7 @@ def _is_frozen(kind: Any) -> bool:
 def in_order(value: Any) -> Any:
     """A copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
     if isinstance(value, set | frozenset):
-        return sorted(map(in_order, value), key=encode)
+        return sorted(map(in_order, value), key=lambda member: encode(as_text(member)))
     if isinstance(value, dict):
         return {key: in_order(inner) for key, inner in value.items()}
     if isinstance(value, list | tuple):

@@ -16,6 +16,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...wire.results import canonical_number
+from ...wire.types.field_types import as_text
 from ...wire.types.type_info import RecordInfo, children, types_in
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 
@@ -23,7 +24,7 @@ __all__ = ["add_checksums", "differing", "fingerprint"]
 
 CHUNK_VALUES_MAX: Final = 4_096
 
-_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
 
 def differing(one: Mapping[str, int], other: Mapping[str, int]) -> list[str]:

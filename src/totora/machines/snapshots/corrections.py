@@ -109,10 +109,11 @@ def conversion(path: Path, value: Any, layout: Layout) -> Converted | None:
     if _SCALARS.get(name) is kind:
         return Converted(path, name, msgspec.to_builtins(value))
     if kind is datetime:
-        has_fixed_offset = isinstance(value.tzinfo, timezone | None)
+        is_of_pydantic = type(value.tzinfo).__module__.startswith("pydantic_core.")
+        has_fixed_offset = isinstance(value.tzinfo, timezone | None) or is_of_pydantic
         return Converted(path, name, value.isoformat()) if has_fixed_offset else None
     if variant_for(layout, kind) is None:
-        return None
+        return Converted(path, "Enum") if any(each.values_of is kind for each in layout.values()) else None
     if kind is defaultdict:
         factory = value.default_factory
         return Converted(path, name, factory.__name__) if factory in FACTORIES.values() else None
@@ -121,12 +122,14 @@ def conversion(path: Path, value: Any, layout: Layout) -> Converted | None:
     return Converted(path, name)
 
 
-def _convert(correction: Converted, decoded: Any) -> Any:
+def _convert(correction: Converted, decoded: Any, layout: Layout) -> Any:
     kind, data = correction.kind, correction.data
     if type(decoded) is Buckets:
         return decoded
     if kind in _SCALARS:
         return msgspec.convert(data, _SCALARS[kind])
+    if kind == "Enum":
+        return next((each.values_of(decoded) for each in layout.values() if each.values_of), decoded)
     if kind == "datetime":
         return datetime.fromisoformat(data)
     return defaultdict(FACTORIES[data], decoded) if kind == "defaultdict" else _COLLECTIONS[kind](decoded)
@@ -171,7 +174,7 @@ def correct(
         editor.link(link)
 
 
-def _first_of_class(firsts: dict[type, Any], value: Any) -> Any:
+def _first_of_class(firsts: dict[type, Any], value: Any, _: Layout) -> Any:
     """Copies with different annotations may have different classes. Neither can replace the other."""
     return firsts.setdefault(type(value), value)
 
@@ -187,7 +190,7 @@ class _Editor:
 
     def link(self, link: Link) -> None:
         attribute = state_of(type(self._objects[link.path[0]])).stored.get(link.path[1])
-        if attribute is None or self.edit(link.path, lambda _: self._target(link, attribute.label)):
+        if attribute is None or self.edit(link.path, lambda *_: self._target(link, attribute.label)):
             return
         # The placeholder may equal the default, so the comparison of the schemas has not noticed the loss.
         records = attribute.schema.records
@@ -206,7 +209,7 @@ class _Editor:
             )
         return found.popitem()[1]
 
-    def edit(self, path: Path, change: Callable[[Any], Any]) -> bool:
+    def edit(self, path: Path, change: Callable[[Any, Layout], Any]) -> bool:
         """Replace the value at a path. False: this program has no such path."""
         # TypeError: the members of a set were decoded as lists. The writer has reported that as a loss.
         with suppress(LookupError, TypeError):
@@ -236,9 +239,9 @@ class _Editor:
             self._keys[id(value)] = value, list(value)
         return self._keys[id(value)][1]
 
-    def _edited(self, value: Any, layout: Layout, path: Path, change: Callable[[Any], Any]) -> Any:
+    def _edited(self, value: Any, layout: Layout, path: Path, change: Callable[[Any, Layout], Any]) -> Any:
         if not path:
-            return change(value)
+            return change(value, layout)
         if type(value) is Buckets:
             self._edited(value._bucket_of(path[0]), layout, path[1:], change)
             return value

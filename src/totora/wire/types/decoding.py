@@ -3,43 +3,90 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, TypeAlias, TypedDict, cast
 
 import msgspec
+from msgspec import inspect as mi
 
 from .defaults import is_constant
-from .models import UNSET_KEY, field_values, first_names, is_model, model_hints
+from .field_types import Scalar, as_text, union_of
+from .model_unions import ModelUnion, with_unions
+from .models import UNSET_KEY, encode, field_values, first_names, is_model, model_hints
+from .type_info import field_types, model_problem
 
 __all__ = ["decoder_of", "instance_check"]
 
 _Hook: TypeAlias = Callable[[Any, Any], Any]
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
+_CLASSES_KEY: Final = "__classes__"
 
 
 def decoder_of(hint: Any) -> Callable[[Any], Any]:
     """The function that decodes values of a type. Raises what the decoders of msgspec raise."""
-    return msgspec.msgpack.Decoder(hint, dec_hook=_model).decode
+    return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_custom).decode
 
 
 def instance_check(hint: Any) -> Callable[[Any], object]:
     """A trial decoding of a value, which also raises ValueError if a model is expected and something else is
-    given. A dictionary has the same encoding, but has not passed the validators.
+    given. A dictionary or another model may have the same encoding, but has not passed the validators.
     """
-    encode = msgspec.msgpack.Encoder(enc_hook=lambda value: field_values(value) | {UNSET_KEY: []}).encode
-    decode = msgspec.msgpack.Decoder(hint, dec_hook=_marked_model).decode
-    return lambda value: decode(encode(value))
+    encode_marked = msgspec.msgpack.Encoder(enc_hook=_mark).encode
+    decode = msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_marked).decode
+    return lambda value: decode(encode_marked(value))
 
 
-def _marked_model(kind: Any, data: Any) -> Any:
-    if not isinstance(data, dict) or UNSET_KEY not in data:
+def _mark(model: Any) -> dict[str, Any]:
+    """The fields and the classes of a model. Raises ValueError if a value without a type would change."""
+    kind, data = model.__class__, field_values(model)
+    for name, decode in _untyped_fields(kind).items():
+        value, copy = vars(model)[name], decode(encode(data[name]))
+        if copy != value and repr(copy) != repr(value):  # NaN does not equal itself.
+            raise ValueError(
+                f"`{kind.__name__}.{name}` would arrive changed, because `Any` keeps only the types of JSON: "
+                "name the type in the annotation, or convert the value with pydantic_core.to_jsonable_python"
+            )
+    return data | {_CLASSES_KEY: [base.__name__ for base in kind.__mro__]}
+
+
+@lru_cache(maxsize=1_024)
+def _untyped_fields(model: Any) -> dict[str, Callable[[bytes], Any]]:
+    """The decoder of each field whose annotation contains `Any`."""
+    if problem := model_problem(model):
+        raise TypeError(problem)
+    hints = model_hints(model).items()
+    return {name: decoder_of(hint) for name, hint in hints if mi.AnyType in map(type, field_types(hint))}
+
+
+def _marked(kind: Any, data: Any) -> Any:
+    if is_model(kind) and not (isinstance(data, dict) and kind.__name__ in data.get(_CLASSES_KEY, ())):
         raise ValueError(f"Expected an instance of `{kind.__name__}`")
-    return _restore(kind, data, _marked_model)
+    return _custom(kind, data, _marked)
 
 
-def _model(kind: Any, data: Any) -> Any:
-    return _restore(kind, data, _model) if is_model(kind) else data
+def _custom(kind: Any, data: Any, hook: _Hook | None = None) -> Any:
+    """Decode a type that msgspec does not know. hook: decodes such types inside it; None: this function."""
+    if is_model(kind):
+        return _restore(kind, data, hook or _custom)
+    if isinstance(kind, ModelUnion):
+        return _member(kind, data, hook or _custom)
+    return kind.parse(data) if isinstance(kind, Scalar) else data
+
+
+def _member(union: ModelUnion, data: Any, hook: _Hook) -> Any:
+    if isinstance(data, dict):
+        if model := union.models.get(data.get(union.tag_field)):
+            return hook(model, data)
+    elif union.others:
+        return _others_decoder(union, hook)(_ENCODE(data))
+    raise ValueError(f"Expected `{union!r}`")
+
+
+@lru_cache(maxsize=1_024)
+def _others_decoder(union: ModelUnion, hook: _Hook) -> Callable[[bytes], Any]:
+    return msgspec.msgpack.Decoder(union_of(*union.others), dec_hook=hook).decode
 
 
 def _restore(model: Any, data: Any, hook: _Hook) -> Any:
@@ -61,7 +108,8 @@ def _restore(model: Any, data: Any, hook: _Hook) -> Any:
 
 @lru_cache(maxsize=1_024)
 def _fields_decoder(model: Any, hook: _Hook) -> Callable[[bytes], dict[str, Any]]:
-    fields = cast(Any, TypedDict)(model.__name__, model_hints(model) | {UNSET_KEY: list[str]}, total=False)
+    hints = {name: with_unions(hint) for name, hint in model_hints(model).items()}
+    fields = cast(Any, TypedDict)(model.__name__, hints | {UNSET_KEY: list[str]}, total=False)
     return msgspec.msgpack.Decoder(fields, dec_hook=hook).decode
 
 
@@ -70,4 +118,8 @@ def _default(model: Any, name: str) -> Any:
     field = model.model_fields[name]
     if field.is_required() or not is_constant(field.default_factory or msgspec.NODEFAULT):
         raise ValueError(f"Object missing required field `{name}`")
-    return field.default_factory() if field.default_factory else field.get_default()
+    default = field.default_factory() if field.default_factory else field.get_default()
+    if field.validate_default or model.model_config.get("validate_default"):
+        with suppress(TypeError, ValueError):  # Only a validator of the user may be able to convert it.
+            return _fields_decoder(model, _custom)(encode({name: as_text(default)}))[name]
+    return default

@@ -7,15 +7,13 @@ Aliases, serializers and constraints belong to its JSON form and its validation,
 from __future__ import annotations
 
 import sys
-from datetime import date, datetime
-from enum import EnumType
 from functools import lru_cache
-from types import UnionType
-from typing import Annotated, Any, Final, Union, get_args, get_origin
+from typing import Any, Final
 
 import msgspec
 
 from .evolution import evolution_of
+from .field_types import as_text, field_type, has_text, union_of
 
 __all__ = [
     "UNSET_KEY",
@@ -29,14 +27,6 @@ __all__ = [
 ]
 
 UNSET_KEY: Final = "__unset__"
-
-_VALUE_TYPES: Final[dict[str, Any]] = {
-    "EmailStr": str,
-    "JsonValue": Any,
-    **dict.fromkeys(("PastDate", "FutureDate"), date),
-    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
-}
-"""The types of pydantic that only select a validator, with the types of their values."""
 
 
 def is_model(kind: Any) -> bool:
@@ -58,29 +48,21 @@ def model_hints(model: Any) -> dict[str, Any]:
     if private := model.__private_attributes__:
         raise TypeError(f"{name}.{min(private)} is a private attribute: make it a field with exclude=True")
     if model.model_config.get("extra") == "allow":
-        raise TypeError(f"{name} has extra='allow': keep such values in a field of type dict")
-    if model.__pydantic_generic_metadata__["parameters"]:
-        raise TypeError(f"{name} is generic: name its type arguments")
-    hints = {field: _value_type(info.annotation) for field, info in model.model_fields.items()}
-    for field in hints if model.model_config.get("use_enum_values") else ():
-        if _has_enum(hints[field]):
-            raise TypeError(f"{name}.{field} would arrive as an enum member: remove use_enum_values")
+        raise TypeError(f"{name} has extra='allow': remove it, and add a field `extra: dict[str, JsonValue]`")
+    hints, use_enum_values = {}, model.model_config.get("use_enum_values", False)
+    for field, info in model.model_fields.items():
+        # pydantic accepts `note: str = None`.
+        hint = union_of(info.annotation, None) if info.default is None else info.annotation
+        try:
+            hints[field] = field_type(hint, use_enum_values=use_enum_values)
+        except TypeError as error:
+            raise TypeError(f"{name}.{field}: {error}") from error
     return hints
 
 
-def _has_enum(hint: Any) -> bool:
-    return isinstance(hint, EnumType) or any(map(_has_enum, get_args(hint)))
-
-
-def _value_type(hint: Any) -> Any:
-    origin, arguments = get_origin(hint), get_args(hint)
-    if origin is Annotated:
-        return _value_type(arguments[0])
-    if getattr(hint, "__module__", "").startswith("pydantic."):
-        return _VALUE_TYPES.get(hint.__name__, hint)
-    inner = tuple(map(_value_type, arguments))
-    generic: Any = Union if origin is UnionType else origin
-    return hint if inner == arguments else generic[inner]
+@lru_cache(maxsize=1_024)
+def _text_fields(model: Any) -> frozenset[str]:
+    return frozenset(name for name, hint in model_hints(model).items() if has_text(hint))
 
 
 @lru_cache(maxsize=1_024)
@@ -95,11 +77,11 @@ def field_values(value: Any) -> dict[str, Any]:
     kind: Any = type(value)
     if not is_model(kind):
         msgspec.msgpack.encode(value)  # Raises the usual error, whose text replicas may compare.
-    names, values = model_hints(kind), vars(value)
+    names, texts, values = model_hints(kind), _text_fields(kind), vars(value)
     if value.model_extra:
         raise TypeError(f"{kind.__name__} has the extra field {min(value.model_extra)!r}")
     try:
-        return {name: values[name] for name in names}
+        return {name: as_text(values[name]) if name in texts else values[name] for name in names}
     except KeyError as error:
         raise TypeError(f"{kind.__name__} has no value for the field {error}") from None
 

@@ -16,7 +16,16 @@ from ...errors import ConfigurationError
 from .defaults import COMPUTED, default_of
 from .evolution import Evolution, evolution_of
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
-from .type_info import RecordInfo, children, class_of, fields_of, model_problem, type_info
+from .type_info import (
+    ModelType,
+    RecordInfo,
+    TextType,
+    children,
+    class_of,
+    fields_of,
+    model_problem,
+    type_info,
+)
 
 __all__ = ["schema_of", "unsupported"]
 
@@ -96,6 +105,8 @@ class _Reader:
                 return _values(info.values)
             case mi.EnumType():
                 return _enum(info.cls)
+            case TextType():
+                return info.cls.__name__
             case mi.CustomType() if not self._allows_custom:
                 raise TypeError(model_problem(info.cls) or f"it contains {info.cls!r}")
             case _:
@@ -109,10 +120,11 @@ class _Reader:
         return Compound(name, (), limits) if limits else name
 
     def _record(self, info: RecordInfo) -> int:
-        number = self._numbers.get(info.cls)
+        key = info.cls, getattr(info, "tag_field", None)
+        number = self._numbers.get(key)
         if number is not None:
             return number
-        number = self._numbers[info.cls] = len(self.records)
+        number = self._numbers[key] = len(self.records)
         kind = class_of(info)
         evolution = evolution_of(kind)
         record = replace(_layout(info), label=kind.__name__, since=evolution.since)
@@ -155,6 +167,8 @@ def _layout(info: RecordInfo) -> Record:
             omits_defaults=cast("type[msgspec.Struct]", class_of(info)).__struct_config__.omit_defaults,
             is_closed=info.forbid_unknown_fields,
         )
+    if isinstance(info, ModelType):
+        return Record(tag_field=info.tag_field, tag=info.tag)
     is_tuple = isinstance(info, mi.NamedTupleType)
     return Record(in_order=is_tuple, is_closed=is_tuple)
 

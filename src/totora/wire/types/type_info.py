@@ -9,20 +9,27 @@ from __future__ import annotations
 
 import dataclasses
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from enum import EnumType
 from functools import lru_cache
 from typing import Any, TypeAlias, cast, get_origin
 
 import msgspec
 from msgspec import inspect as mi
 
+from .field_types import Scalar, as_text, union_of
+from .model_unions import ModelUnion, with_unions
 from .models import is_model, model_hints
 
 __all__ = [
+    "EnumValueType",
+    "ModelType",
     "RecordInfo",
+    "TextType",
     "children",
     "class_of",
     "classes_in",
+    "field_types",
     "fields_of",
     "has_models",
     "model_problem",
@@ -35,39 +42,82 @@ RecordInfo: TypeAlias = mi.StructType | mi.DataclassType | mi.TypedDictType | mi
 """The type of a record. attrs classes and models are described as dataclasses."""
 
 
+class ModelType(mi.DataclassType):
+    """A pydantic model. It has a tag only in a union with other models."""
+
+    tag_field: str | None = None
+    tag: str | int | None = None
+
+
+class EnumValueType(mi.EnumType):
+    """An enum in a model with `use_enum_values`. It is decoded to the value of a member."""
+
+
+class TextType(mi.Type):
+    """A class of pydantic that a model stores as text."""
+
+    cls: type
+
+
 def type_info(hint: Any) -> mi.Type:
     """`msgspec.inspect.type_info`, with models as records. One that has a `model_problem` stays a custom type."""
-    models: dict[type, mi.Type] = {}
+    models: dict[tuple[type, str | None], mi.Type] = {}
+
+    def model_info(model: type, tag_field: str | None, tag: str | int | None) -> mi.Type:
+        if (model, tag_field) not in models:
+            models[model, tag_field] = (
+                mi.CustomType(model)
+                if model_problem(model)
+                else ModelType(model, _fields(model), tag_field, tag)
+            )
+        return models[model, tag_field]
+
+    return _expanded(hint, model_info)
+
+
+def _expanded(hint: Any, model_info: Callable[[type, str | None, str | int | None], mi.Type]) -> mi.Type:
+    """`msgspec.inspect.type_info` without stand-ins. model_info: the type for a model with a tag field and a tag."""
 
     def expand(part: Any) -> Any:
-        if isinstance(part, tuple):
-            return tuple(map(expand, part))
-        if isinstance(part, mi.Field):
-            return msgspec.structs.replace(part, type=expand(part.type))
-        if isinstance(part, mi.CustomType) and is_model(part.cls):
-            if part.cls not in models:
-                models[part.cls] = part if model_problem(part.cls) else _model_info(part.cls)
-            return models[part.cls]
-        return part
+        match part:
+            case tuple():
+                return tuple(map(expand, part))
+            case mi.Field():
+                return msgspec.structs.replace(part, type=expand(part.type))
+            case mi.CustomType(cls=Scalar(hint=kind)):
+                return (EnumValueType if isinstance(kind, EnumType) else TextType)(kind)
+            case mi.CustomType(cls=ModelUnion() as union):
+                models = (model_info(model, union.tag_field, tag) for tag, model in union.models.items())
+                others = [mi.type_info(union_of(*union.others))] if union.others else []
+                return mi.UnionType((*models, *others))
+            case mi.CustomType() if is_model(part.cls):
+                return model_info(part.cls, None, None)
+            case _:
+                return part
 
-    root: mi.Type = expand(mi.type_info(hint))
+    root: mi.Type = expand(mi.type_info(with_unions(hint)))
     for info in walk(root) if "pydantic" in sys.modules else ():
         for name in info.__struct_fields__:  # `walk` continues with the expanded parts.
             setattr(info, name, expand(getattr(info, name)))
     return root
 
 
-def _model_info(model: Any) -> mi.DataclassType:
+def _fields(model: Any) -> tuple[mi.Field, ...]:
     fields = []
     for name, hint in model_hints(model).items():
         declared = model.model_fields[name]
-        field = mi.Field(name, name, mi.type_info(hint), declared.is_required())
+        field = mi.Field(name, name, mi.type_info(with_unions(hint)), declared.is_required())
         if declared.default_factory is not None:
             field.default_factory = declared.default_factory
         elif not field.required:
-            field.default = declared.default
+            field.default = as_text(declared.default)
         fields.append(field)
-    return mi.DataclassType(model, tuple(fields))
+    return tuple(fields)
+
+
+def field_types(hint: Any) -> Iterator[mi.Type]:
+    """`walk` for one of the `model_hints`, without the fields of the models in it."""
+    return walk(_expanded(hint, lambda model, *_: ModelType(model, ())))
 
 
 def model_problem(kind: Any) -> str | None:
@@ -76,21 +126,24 @@ def model_problem(kind: Any) -> str | None:
         hints = model_hints(kind) if is_model(kind) else {}
     except TypeError as error:
         return str(error)
+    if hints and kind.__pydantic_generic_metadata__["parameters"]:
+        return f"{kind.__name__} is generic: name its type arguments"
     for name, hint in hints.items():
         try:
-            _check_field(mi.type_info(hint))
+            _check_field(hint)
         except (TypeError, NotImplementedError) as error:
-            return f"{kind.__name__}.{name}: {error}"
+            remedy = ": keep one of them, or use a field for each" if "Type unions" in str(error) else ""
+            return f"{kind.__name__}.{name}: {error}{remedy}"
     return None
 
 
-def _check_field(field: mi.Type) -> None:
-    for info in walk(field):
-        if isinstance(info, mi.CustomType) and not is_model(info.cls):
+def _check_field(hint: Any) -> None:
+    for info in field_types(hint):
+        if isinstance(info, mi.CustomType):
             raise TypeError(f"{info.cls!r} cannot be encoded: use a plain type such as str")
         # A model is first decoded without its types, and then a record is an unhashable dictionary.
         keys = walk(info.key_type) if isinstance(info, mi.DictType) else ()
-        if any(isinstance(key, RecordInfo | mi.CustomType) for key in keys):
+        if any(isinstance(key, RecordInfo) for key in keys):
             raise TypeError("records cannot be keys inside a model: use a list of pairs")
 
 

@@ -1,0 +1,109 @@
+"""Translates the annotation of a field of a pydantic model to one that msgspec supports."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from datetime import date, datetime
+from enum import Enum, EnumType
+from types import UnionType
+from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin
+
+__all__ = ["Scalar", "StandIn", "as_text", "field_type", "has_text", "rewritten", "union_of"]
+
+_VALUE_TYPES: Final[dict[str, Any]] = {
+    "EmailStr": str,
+    "JsonValue": Any,
+    **dict.fromkeys(("PastDate", "FutureDate"), date),
+    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime),
+}
+"""The types of pydantic that only select a validator, with the types of their values."""
+
+
+class StandIn(type):
+    """Replaces the annotation `hint`, so that msgspec passes its values to the `dec_hook`."""
+
+    hint: Any
+
+    def __instancecheck__(cls, value: object) -> bool:
+        return True  # msgspec checks what the hook returns.
+
+    def __repr__(cls) -> str:
+        return repr(cls.hint)
+
+
+class Scalar(StandIn):
+    """A URL, `SecretStr`, or an enum with `use_enum_values`. parse: creates a value from its stored form."""
+
+    parse: Callable[[Any], Any]
+
+
+def union_of(*members: Any) -> Any:
+    return cast(Any, Union)[members]
+
+
+def rewritten(hint: Any, replace: Callable[[Any], Any], aliases: tuple[Any, ...] = ()) -> Any:
+    """Replace the parts of an annotation, the innermost first. aliases: those that contain it."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if type(hint).__name__ == "TypeAliasType" and hint not in aliases and not _is_of_pydantic(hint):
+        value = rewritten(hint.__value__, replace, (*aliases, hint))
+        return hint if value is hint.__value__ else value
+    count = 0 if origin is Literal else 1 if origin is Annotated else len(arguments)
+    inner = (*(rewritten(each, replace, aliases) for each in arguments[:count]), *arguments[count:])
+    generic: Any = Union if origin is UnionType else origin
+    return replace(hint if inner == arguments else generic[inner])
+
+
+def field_type(hint: Any, *, use_enum_values: bool) -> Any:
+    """The type of the values of a field, without constraints. Raises TypeError if they would not stay equal."""
+    hint = rewritten(hint, _value_type)
+    return rewritten(hint, _enum_value) if use_enum_values else hint
+
+
+def _is_of_pydantic(hint: Any) -> bool:
+    return str(getattr(hint, "__module__", "")).startswith("pydantic.")
+
+
+def _value_type(hint: Any) -> Any:
+    origin, arguments = get_origin(hint), get_args(hint)
+    if origin is Annotated:
+        return arguments[0]
+    if origin is Literal and any(isinstance(each, Enum) for each in arguments):
+        return union_of(*map(type, arguments))
+    if not _is_of_pydantic(hint):
+        return hint
+    pydantic = sys.modules["pydantic"]
+    if isinstance(hint, type) and issubclass(hint, pydantic.AnyUrl | pydantic.SecretStr):
+        parse = pydantic.TypeAdapter(hint, config={"url_preserve_empty_path": True}).validate_python
+        return Scalar(hint.__name__, (), {"__module__": "pydantic", "hint": hint, "parse": parse})
+    return _VALUE_TYPES.get(hint.__name__, hint)
+
+
+def _enum_value(hint: Any) -> Any:
+    if not isinstance(hint, EnumType):
+        return hint
+    kind: Any = hint
+    if not issubclass(hint, str | int):  # A default stays a member, which would not equal its value.
+        raise TypeError(f"make {kind.__name__} a StrEnum or an IntEnum, or remove use_enum_values")
+    return Scalar(kind.__name__, (), {"hint": kind, "parse": lambda value: kind(value).value})
+
+
+def has_text(hint: Any) -> bool:
+    """Whether values of this `field_type` need `as_text`."""
+    if isinstance(hint, Scalar):
+        return not isinstance(hint.hint, EnumType)
+    return any(map(has_text, get_args(hint)))
+
+
+def as_text(value: Any) -> Any:
+    """A value with text in place of URLs and secrets, also inside collections."""
+    kind: Any = type(value)
+    if kind in (list, tuple, set, frozenset):
+        return kind(map(as_text, value))
+    if isinstance(value, dict):
+        return dict(map(as_text, value.items()))
+    if not _is_of_pydantic(kind):
+        return value
+    if isinstance(value, sys.modules["pydantic"].SecretStr):
+        return value.get_secret_value()
+    return str(value) if isinstance(value, sys.modules["pydantic"].AnyUrl) else value

@@ -1,0 +1,71 @@
+"""Unions that contain pydantic models. A `Literal` field distinguishes the models, like the tag of a struct."""
+
+from __future__ import annotations
+
+import sys
+from types import NoneType, UnionType
+from typing import Any, Literal, Union, get_args, get_origin
+
+from msgspec import inspect as mi
+
+from .evolution import evolution_of
+from .field_types import StandIn, rewritten, union_of
+from .models import is_model
+
+__all__ = ["ModelUnion", "with_unions"]
+
+
+class ModelUnion(StandIn):
+    """A union with a model and more than `None`.
+
+    models: by the value of `tag_field`. Both are None if there is one model.
+    others: the other members. None of them is encoded as a map.
+    """
+
+    tag_field: str | None
+    models: dict[str | int | None, Any]
+    others: list[Any]
+
+
+def with_unions(hint: Any) -> Any:
+    """An annotation with each `ModelUnion` in place. Raises TypeError if members cannot be distinguished."""
+    return rewritten(hint, _union) if "pydantic" in sys.modules else hint
+
+
+def _union(hint: Any) -> Any:
+    members = get_args(hint) if get_origin(hint) in (Union, UnionType) else ()
+    models, others = list(filter(is_model, members)), [each for each in members if not is_model(each)]
+    if not models or (len(models), others) == (1, [NoneType]):
+        return hint
+    if others and _may_be_map(mi.type_info(union_of(*others))):
+        raise TypeError(f"the members of the union {hint} may have the same encoding: use a model for each")
+    tag_field, by_tag = _tagged(models) if len(models) > 1 else (None, {None: models[0]})
+    return ModelUnion("Union", (), {"hint": hint, "tag_field": tag_field, "models": by_tag, "others": others})
+
+
+def _may_be_map(info: mi.Type) -> bool:
+    if isinstance(info, mi.UnionType | mi.Metadata):
+        return any(map(_may_be_map, info.types if isinstance(info, mi.UnionType) else [info.type]))
+    return isinstance(info, mi.AnyType | mi.CustomType | mi.DictType) or hasattr(info, "fields")
+
+
+def _tagged(models: list[Any]) -> tuple[str, dict[Any, Any]]:
+    """The first field in alphabetical order that distinguishes these models, and the model for each value."""
+    for name in sorted(models[0].model_fields):
+        by_tag = {_tag(model, name): model for model in models}
+        if None not in by_tag and len(by_tag) == len(models):
+            return name, by_tag
+    names = [model.__name__ for model in models]
+    raise TypeError(
+        f"no field distinguishes the models of the union {' | '.join(names)}: give each a field with one "
+        f"value, such as `kind: Literal[{names[0].lower()!r}]`, that is not in added= or renamed="
+    )
+
+
+def _tag(model: Any, name: str) -> str | int | None:
+    """The only value of a field, if all stored instances have it under this name."""
+    evolution, hint = evolution_of(model), getattr(model.model_fields.get(name), "annotation", None)
+    if get_origin(hint) is not Literal or name in evolution.added or name in evolution.renamed:
+        return None
+    tag, *more = (getattr(each, "value", each) for each in get_args(hint))
+    return tag if type(tag) in (str, int) and not more else None
