@@ -24,11 +24,13 @@ from totora.aio.api.machine_api import codec_of
 from totora.aio.system.completeness import Completeness
 from totora.errors import SnapshotFailed, VersionTooNew
 from totora.machines import Buckets, Objects
+from totora.machines.encoding.state import state_of
 from totora.machines.running import RUNNING
 from totora.objects import Dict, Set
 from totora.wire.entries import EntryCodec
 from totora.wire.exceptions import decode_exception, encode_exception
 from totora.wire.results import encode_with_digests
+from totora.wire.types import models
 from totora.wire.types.compatibility import difference
 from totora.wire.types.schema_reader import schema_of
 
@@ -313,6 +315,14 @@ def test_snapshot_with_a_model_needs_this_release(kind, items):
     capture = Objects([holder(seats=(hint, kind(items)))]).capture()
     capture.parts()
     assert capture.needs_new_release == bool(items)
+
+
+def test_models_are_encoded_in_steps():
+    rows = {"a": [Seat(row=at) for at in range(3_000)], "b": []}
+    replica = holder(rows=(dict[str, list[Seat]], rows))
+    *steps, part = state_of(type(replica)).attributes["rows"].part("Shop", rows, sort_sets=False)
+    assert len(steps) >= 2
+    assert part == models.encode(("Shop", "rows", rows))
 
 
 def test_exception_carries_a_model():

@@ -1,17 +1,19 @@
-"""Encodes a large dictionary in steps, as the same bytes that msgspec writes at once."""
+"""Encodes a large dictionary or list in steps, as the same bytes that msgspec writes at once."""
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator
-from itertools import islice
+from collections import defaultdict
+from collections.abc import Generator, Iterable, Iterator
+from itertools import chain, islice
 from typing import Any, Final
 
 import msgspec
 
+from ...wire.types.models import encode
 from ..containers.buffer import BytesIO
 
-__all__ = ["PIECE_ITEMS", "large_part"]
+__all__ = ["PIECE_ITEMS", "dict_pieces", "large_part", "model_pieces"]
 
 PIECE_ITEMS: Final = 8
 """So many items are encoded at once. Each can have 1 MiB. The header of so few is one byte."""
@@ -19,21 +21,40 @@ PIECE_ITEMS: Final = 8
 STEP_BYTES: Final = 8 << 10
 
 
-def large_part(owner: str, name: str, value: dict[Any, Any]) -> Generator[None, None, bytes]:
-    """The part of a snapshot with this attribute. The value must not change between the steps."""
-    out = BytesIO()
-    out.write(msgspec.msgpack.encode((owner, name, msgspec.Raw(_header(len(value))))))
-    items, size_bytes = iter(value.items()), 0
-    while piece := dict(islice(items, PIECE_ITEMS)):
-        size_bytes += out.write(memoryview(msgspec.msgpack.encode(piece))[1:])
+def large_part(owner: str, name: str, pieces: Iterable[bytes | memoryview]) -> Generator[None, None, bytes]:
+    """The part of a snapshot with this attribute. Its value must not change between the steps."""
+    out, size_bytes = BytesIO(), 0
+    out.write(_header(3, is_list=True) + encode(owner) + encode(name))
+    for piece in pieces:
+        size_bytes += out.write(piece)
         if size_bytes >= STEP_BYTES:
             size_bytes = 0
             yield
     return out.getvalue()
 
 
-def _header(count: int) -> bytes:
-    """The shortest header of a map in MessagePack: fixmap, map 16 or map 32."""
+def dict_pieces(value: dict[Any, Any]) -> Iterator[bytes | memoryview]:
+    """The encoding of a dictionary of a ready-made object."""
+    yield _header(len(value), is_list=False)
+    items = iter(value.items())
+    while piece := dict(islice(items, PIECE_ITEMS)):
+        yield memoryview(msgspec.msgpack.encode(piece))[1:]
+
+
+def model_pieces(value: Any) -> Iterator[bytes]:
+    """The encoding of nested lists and dictionaries of pydantic models, which are converted in Python."""
+    is_list = type(value) is list
+    if is_list or type(value) in (dict, defaultdict):
+        yield _header(len(value), is_list=is_list)
+        for item in value if is_list else chain.from_iterable(value.items()):
+            yield from model_pieces(item)
+    else:
+        yield encode(value)
+
+
+def _header(count: int, *, is_list: bool) -> bytes:
+    """The shortest header of an array or a map in MessagePack."""
+    fixed, short, long = (0x90, 0xDC, 0xDD) if is_list else (0x80, 0xDE, 0xDF)
     if count < 16:
-        return bytes((0x80 | count,))
-    return struct.pack(">BH", 0xDE, count) if count < 1 << 16 else struct.pack(">BI", 0xDF, count)
+        return bytes((fixed | count,))
+    return struct.pack(">BH", short, count) if count < 1 << 16 else struct.pack(">BI", long, count)

@@ -19,6 +19,7 @@ from ...wire.types.translation import FromStored, ToStored
 from ...wire.types.type_info import has_models
 from ..containers.buckets import Buckets
 from .generics import arguments, filled_in
+from .large_dicts import large_part, model_pieces
 from .layout import layout_of
 from .pieces import LARGE_BYTES, join, split
 from .values import (
@@ -54,7 +55,7 @@ class Attribute:
     __slots__ = (
         "_decode",
         "_default",
-        "_encode",
+        "_has_models",
         "_in_pieces",
         "_kinds",
         "_to_stored",
@@ -83,14 +84,13 @@ class Attribute:
         elif hint is Buckets:
             hint = dict[str, Any]
         self.hint = hint
-        # A model that the annotation does not name would be restored as a dictionary.
-        self._encode = encode if has_models(hint) else msgspec.msgpack.Encoder().encode
+        self._has_models = has_models(hint)
         restored = self._default
         try:
             decode = decoder_of(hint)
             self.layout = layout_of(hint)
             if not isinstance(restored, Buckets):
-                restored = decode(self._encode(restored))
+                restored = decode((encode if self._has_models else msgspec.msgpack.encode)(restored))
         except NameError as error:
             raise unresolved(self.label, error) from error
         except (TypeError, ValueError, NotImplementedError) as error:
@@ -155,21 +155,27 @@ class Attribute:
         branches = [branch for variant in self.layout.values() for branch in variant.branches]
         return any(item.may_change for branch in branches for item in branch.layout.values())
 
-    def part(self, owner: str, value: Any, *, sort_sets: bool) -> bytes:
-        """Encode the value, or one of its buckets. Raises SnapshotFailed if that is not possible.
+    def part(self, owner: str, value: Any, *, sort_sets: bool) -> Iterator[bytes | None]:
+        """Encode the value, or one of its buckets. Yields None after each step, and then the part.
 
         owner: the name of the object.
+
+        Raises SnapshotFailed if that is not possible.
         """
         try:
             if sort_sets and not self.has_one_encoding:
                 value = in_order(value)
-            return self._encode((owner, self.stored, value))
+            if self._has_models:
+                part = yield from large_part(owner, self.stored, model_pieces(value))
+            else:  # This refuses a model, which would be restored as a dictionary.
+                part = msgspec.msgpack.encode((owner, self.stored, value))
         except RecursionError as error:
             raise SnapshotFailed(too_deep(self.label, value)) from error
         except (TypeError, ValueError, OverflowError) as error:
             raise self.failed(owner, error) from error
+        yield from self._translated(part)
 
-    def translated(self, part: bytes) -> Iterator[bytes | None]:
+    def _translated(self, part: bytes) -> Iterator[bytes | None]:
         """Give the renamed fields in a part their first names. Yields None after each step, and then the part."""
         if self._to_stored.is_needed:
             owner, _, value = PART.decode(part)

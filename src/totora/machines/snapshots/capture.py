@@ -15,7 +15,7 @@ from zlib import crc32
 from ...errors import SnapshotFailed
 from ...wire.types.models import is_model
 from ..containers.buckets import Buckets
-from ..encoding.large_dicts import PIECE_ITEMS, large_part
+from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
@@ -137,11 +137,11 @@ class Capture:
         is_large = type(value) is dict and len(value) > PIECE_ITEMS and attribute.has_one_encoding
         if is_large and is_ready_made(type(self.objects[path[0]])):
             try:
-                self._parts.append([(yield from large_part(path[0], attribute.stored, value))])
+                self._parts.append([(yield from large_part(path[0], attribute.stored, dict_pieces(value)))])
             except (TypeError, ValueError, OverflowError) as error:
                 raise attribute.failed(path[0], error) from error
             return
-        for part in attribute.translated(attribute.part(path[0], value, sort_sets=self._sort_sets)):
+        for part in attribute.part(path[0], value, sort_sets=self._sort_sets):
             if part is not None:
                 self._parts.append([part])
             yield
@@ -165,9 +165,9 @@ class Capture:
         self, attribute: Attribute, path: Path, buckets: Iterable[dict[str, Any]]
     ) -> Iterator[bytes]:
         for bucket in buckets:
-            part = attribute.part(path[0], bucket, sort_sets=self._sort_sets)
+            (part,) = filter(None, attribute.part(path[0], bucket, sort_sets=self._sort_sets))
             deque(self._scanned(attribute, (*path, next(iter(bucket))), bucket), maxlen=0)
-            yield from filter(None, attribute.translated(part))
+            yield part
 
     def _scanned(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
         replica = self.objects[path[0]]
