@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.http.clients import Client1, Client2, connected
-from totora import Address, Node, NodeId
+from totora import Address, Node, NodeId, Settings
 from totora.etcd import Etcd
 from totora.etcd.wire.message import Message
 from totora.etcd.wire.protobuf import decode, encode
@@ -37,6 +37,7 @@ async def serving(
     nodes: dict[NodeId, Address] | None = None,
     data_dir: Path | None = None,
     tls: Any = None,
+    timeout_s: float = HANG_S,
     **options: Any,
 ) -> AsyncGenerator[list[Member]]:
     """A cluster in this process. data_dir: None: the members keep their logs in memory. tls: for clients of etcd's API."""
@@ -45,7 +46,11 @@ async def serving(
         members: list[Member] = []
         for id in nodes:
             node: Node[Any] = Node(
-                id, nodes, objects=[kv := Etcd(**options)], data_dir=data_dir and data_dir / str(id)
+                id,
+                nodes,
+                objects=[kv := Etcd(**options)],
+                data_dir=data_dir and data_dir / str(id),
+                settings=Settings(request_timeout_s=timeout_s),
             )
             await stack.enter_async_context(node)
             address = await stack.enter_async_context(kv.listen("127.0.0.1:0", tls=tls))

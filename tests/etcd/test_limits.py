@@ -6,17 +6,19 @@ import asyncio
 import json
 import tracemalloc
 from itertools import islice
+from types import SimpleNamespace
 
 import pytest
 
-from support.waiting import eventually, run
+from support.waiting import HANG_S, eventually, run
 from tests.etcd.channel import channel, framed
 from tests.etcd.recorded import encoded_request, recorded
 from tests.etcd.serving import ask, serving
 from tests.levels import by_level
+from totora import Unavailable
 from totora.core.versions import RULES
 from totora.etcd import EtcdError
-from totora.etcd.server import events, sender, services, watches
+from totora.etcd.server import events, readiness, sender, services, watches
 from totora.etcd.store import Store, limits
 from totora.etcd.wire import kv, transcoding
 from totora.etcd.wire.gateway_json import plain
@@ -26,6 +28,13 @@ from totora.http import buffers
 from totora.machines.steps import finish
 
 ALL = {"key": b"\0", "range_end": b"\0"}
+
+
+@pytest.fixture(autouse=True)
+def long_timeouts(monkeypatch):
+    """A burst can take any time on a busy machine."""
+    monkeypatch.setattr(readiness, "BEHIND_S", HANG_S)
+    monkeypatch.setattr(sender, "WAIT_S", HANG_S)
 
 
 def served(scenario, **options):
@@ -89,11 +98,38 @@ def test_omitted_result_leaves_no_digest(monkeypatch):
 def test_many_half_closed_watch_streams():
     async def scenario(member, client):
         calls = client.start("Watch/Watch", [watch(key=b"a")] * by_level(quick=1_100, ci=10_000))
-        await eventually("all are created", lambda: all(call.data for call in calls))
+        await eventually("all are created", lambda: all(call.data or call.status.done() for call in calls))
+        assert not {call.status.result() for call in calls if call.status.done()}
         assert await client.statuses("KV/Put", [framed(kv.PutRequest(key=b"a", value=b"new"))]) == {"0"}
         await eventually("all get the change", lambda: all(call.data.endswith(b"new") for call in calls))
 
     served(scenario, quota_bytes=64 << 20)
+
+
+def test_calls_share_a_read_that_begins_after_them():
+    async def scenario(member, client):
+        reads = []
+
+        def read(user):
+            reads.append(asyncio.Future())
+            return reads[-1]
+
+        await member.kv.get("a")
+        store = SimpleNamespace(login=SimpleNamespace(using=lambda timeout_s: read))
+        ready = readiness.Readiness(member.node, store)
+        ready.close()  # It makes no reads of its own.
+        gone, *early = (asyncio.create_task(ready.catch_up()) for _ in range(100))
+        assert await eventually("a read", lambda: len(reads)) == 1
+        late = asyncio.create_task(ready.catch_up())
+        await eventually("another read", lambda: len(reads) == 2)
+        gone.cancel()
+        reads[0].set_result(None)
+        await asyncio.gather(*early)
+        reads[1].set_exception(Unavailable("no majority"))
+        with pytest.raises(Unavailable):
+            await late
+
+    served(scenario)
 
 
 def test_burst_of_renewals():

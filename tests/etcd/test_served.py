@@ -322,9 +322,11 @@ def test_maintenance_calls_are_answered() -> None:
 
 def test_health_needs_a_majority() -> None:
     async def scenario() -> None:
-        async with serving(3) as members:
+        async with serving(3, timeout_s=1) as members:
             address = members[0].address
-            assert await ask(address, "/health", method="GET") == (200, {"health": "true", "reason": ""})
+            while (healthy := await ask(address, "/health", method="GET"))[0] == 503:
+                pass  # The election can take longer than the timeout.
+            assert healthy == (200, {"health": "true", "reason": ""})
             assert (await ask(address, "/version", method="GET"))[1]["etcdserver"] == "3.6.14"
             await members[1].node.stop()
             await members[2].node.stop()

@@ -293,7 +293,6 @@ def test_close_ends_requests_after_the_grace_period(uvloop: bool) -> None:
     ids=["nothing", "headers", "preface", "body"],
 )
 def test_stalled_client_is_disconnected(uvloop: bool, data: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "IDLE_S", 0.1)
     monkeypatch.setattr(server, "CHECK_EVERY_S", 0.05)
     monkeypatch.setattr(server, "STALL_CHECK_S", 0.05)
 
@@ -307,6 +306,7 @@ def test_stalled_client_is_disconnected(uvloop: bool, data: bytes, monkeypatch: 
             assert (await idle_client.request("GET", "/")).status == 200
             if data:
                 writer.write(data)
+            monkeypatch.setattr(connection, "IDLE_S", 0.1)
             with suppress(ConnectionResetError):
                 while await reader.read(100):
                     pass  # HTTP/2 begins with settings.

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, TypeAlias
 
+from ...aio.api.futures import new_future, settle
 from ...aio.node import Node
 from ...errors import NodeStopped, RaftError
 from ...http.exchange import Request
@@ -13,11 +15,14 @@ from ...types import NodeStatus
 from ..store import Store
 from ..wire.status import Code, EtcdError
 from .metadata import requires_leader
+from .sender import when_done
 
 __all__ = ["End", "Readiness"]
 
 End: TypeAlias = Callable[[EtcdError], None]
 """Ends a stream with an error."""
+
+_Callers: TypeAlias = dict[asyncio.Future[None], None]
 
 STATUS_AGE_S: Final = 0.1
 """How long the status of the node is reused. Computing it would slow down each request."""
@@ -54,6 +59,8 @@ class Readiness:
         """Whether the client of each stream requires a leader."""
         self.held_bytes = 0
         """The size of the requests of streams that wait until this member has caught up."""
+        self._callers: _Callers | None = None
+        """The calls of `catch_up` whose read has not begun."""
         self._task = asyncio.create_task(self._monitor())
 
     def close(self) -> None:
@@ -99,8 +106,27 @@ class Readiness:
                 self._is_loaded = False
         return self._status
 
-    async def catch_up(self, timeout_s: float | None = None) -> None:
-        """Wait until this member has executed all that is committed. Raises RaftError, or EtcdError if it cannot serve."""
+    async def catch_up(self) -> None:
+        """Wait until this member has executed all that is committed. Raises RaftError, or EtcdError if it cannot serve.
+
+        The calls of one event-loop iteration share a read. Thousands of reads would time out behind each other.
+        """
+        if self._callers is None:
+            self._callers = {}
+            _ = when_done(self._shared_read(), partial(_settle_all, self._callers))
+        done: asyncio.Future[None] = new_future()
+        callers = self._callers
+        callers[done] = None
+        try:
+            await done
+        finally:
+            del callers[done]
+
+    async def _shared_read(self) -> None:
+        self._callers = None  # A later call must also see what is committed meanwhile.
+        await self._read(None)
+
+    async def _read(self, timeout_s: float | None) -> None:
         if refusal := self._refusal():
             raise EtcdError(Code.UNAVAILABLE, refusal)
         await self._store.login.using(timeout_s=timeout_s)("")
@@ -124,7 +150,7 @@ class Readiness:
         while True:
             try:
                 if self._streams or not self.is_serving:
-                    await self.catch_up(NO_LEADER_S)
+                    await self._read(NO_LEADER_S)
             except (RaftError, EtcdError):
                 self._end_streams(self._now_s() - healthy_at_s)
             else:
@@ -143,3 +169,8 @@ class Readiness:
         if needs_leader and behind_s >= NO_LEADER_S and not self.has_leader:
             return _NO_LEADER
         return _BEHIND if behind_s >= BEHIND_S else None
+
+
+def _settle_all(callers: _Callers, error: Exception | None) -> None:
+    for done in callers:
+        settle(done, error)
