@@ -204,6 +204,32 @@ def test_options_reach_every_request(caller, monkeypatch):
     run(scenario())
 
 
+@pytest.mark.parametrize("caller", ["node", "client"])
+def test_wrong_types_are_invalid_requests(caller):
+    async def scenario():
+        async with running(caller) as objects:
+            for name in (*QUERIES, *ITERATORS):
+                method = await method_of(objects, name)
+                for option in ("timeout_s", "read"):
+                    with pytest.raises(InvalidRequest, match=f"^{option} is .*, not '1'"):
+                        (method if name in ITERATORS else method.using)(**{option: "1"})
+            api, etcd = objects["Marker"].caller, objects["Etcd"]
+            for call, message in [
+                (lambda: api.read_index(timeout_s="1"), "timeout_s"),
+                (lambda: objects["Queue"].take(timeout_s="1"), "timeout_s"),
+                (lambda: objects["Dict"].put("a", "b", ttl_s="1"), "ttl_s"),
+                (lambda: etcd.put("a", 0), "not int"),
+                (lambda: etcd.delete_prefix(None), "not NoneType"),
+                (lambda: etcd.grant(2.5), "integers"),
+                (lambda: etcd.txn([], [PutRequest(b"a", "b")]), "bytes"),
+            ]:
+                with pytest.raises(InvalidRequest, match=message):
+                    await call()
+            assert list(await api.statuses(timeout_s=float("inf"))) == [1]
+
+    run(scenario())
+
+
 @pytest.mark.parametrize("first", ["Marker.newer", "Etcd.put"])
 def test_delayed_commands_keep_timeouts_and_limit(first, monkeypatch):
     """The first command asks for the version or the quota, and no node answers."""

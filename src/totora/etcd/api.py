@@ -10,8 +10,9 @@ from secrets import randbits
 from typing import Final, Unpack
 
 from ..config import SECONDS_MAX
-from ..errors import ConfigurationError
+from ..errors import ConfigurationError, InvalidRequest
 from ..http.listening import checked_listener
+from ..machines.wrapper import checked_options
 from ..objects.holding import until_answered
 from ..objects.requests import Options, ReadyMade, Stream, reads, writes
 from ..types import Address
@@ -56,7 +57,10 @@ def end_of_prefix(prefix: bytes) -> bytes:
 
 
 def _bytes(text: str | bytes) -> bytes:
-    return text.encode() if isinstance(text, str) else text
+    try:
+        return text.encode() if isinstance(text, str) else b"".join((text,))  # `bytes` would accept numbers.
+    except TypeError:
+        raise InvalidRequest(f"keys and values are text or bytes, not {type(text).__name__}") from None
 
 
 class Etcd(ReadyMade[Store]):
@@ -114,17 +118,27 @@ class Etcd(ReadyMade[Store]):
     def _call(self, options: Options, method: str, message: Message) -> Awaitable[Answer]:
         if self._calls is None or self._calls.caller is not self.machine.caller:
             self._calls = PythonCalls(self.machine, self._user)
-        return self._calls.call(method, encode(message), options)
+        try:
+            request = encode(message)
+        except TypeError as error:
+            raise InvalidRequest(
+                f"a field of {type(message).__name__} has a wrong type: "
+                "numbers must be integers, and keys and values bytes"
+            ) from error
+        return self._calls.call(method, request, options)
 
     # -- keys
 
     @writes
-    async def put(self, options: Options, key: str | bytes, value: str | bytes, *, lease: int = 0) -> int:
+    async def put(
+        self, options: Options, key: str | bytes, value: str | bytes | None, *, lease: int = 0
+    ) -> int:
         """Set a value. Returns the revision of the change.
 
+        value: None is stored as an empty value.
         lease: the lease with which the key ends (`grant`); 0: the key does not end.
         """
-        message = PutRequest(key=_bytes(key), value=_bytes(value), lease=lease)
+        message = PutRequest(key=_bytes(key), value=b"" if value is None else _bytes(value), lease=lease)
         return _accepted(await self._call(options, "put", message)).revision
 
     @reads
@@ -144,6 +158,7 @@ class Etcd(ReadyMade[Store]):
         """
         key, end = _bytes(prefix) or b"\0", end_of_prefix(_bytes(prefix))
         revision, is_over = 0, False
+        options = checked_options(**options)
 
         async def read() -> Iterable[KeyValue] | None:
             nonlocal key, revision, is_over

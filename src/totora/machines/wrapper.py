@@ -7,11 +7,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, Generic, ParamSpec, Protocol, Self, TypedDict, TypeVar
 
 from ..errors import ConfigurationError
-from ..session.requests import Leased, Stale
+from ..session.requests import Leased, Stale, level_of, timeout_ns_of
 from .own import Caller
 from .parameters import function_signature
 
-__all__ = ["NO_OPTIONS", "Options", "Wrapper"]
+__all__ = ["NO_OPTIONS", "Options", "Wrapper", "checked_options"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -26,6 +26,18 @@ class Options(TypedDict, total=False):
 
 
 NO_OPTIONS: Final[Options] = {}
+
+
+def checked_options(*, timeout_s: float | None = None, read: Stale | Leased | None = None) -> Options:
+    """The options that are not None. Raises InvalidRequest now, before a call has had any effect."""
+    options: Options = {}
+    if timeout_s is not None:
+        timeout_ns_of(timeout_s)
+        options["timeout_s"] = timeout_s
+    if read is not None:
+        level_of(read)
+        options["read"] = read
+    return options
 
 
 class Declaration(Protocol):
@@ -55,16 +67,14 @@ class Wrapper(Generic[P, A_co]):
         raise NotImplementedError
 
     def using(self, *, timeout_s: float | None = None, read: Stale | Leased | None = None) -> Self:
-        """The same method with these options.
+        """The same method with these options. They replace all those of an earlier `using`.
 
         timeout_s: the maximum time to wait for a call. Default: that of the node or client.
         read: the consistency of a query, see `Node.query`.
         """
-        options: Options = {} if timeout_s is None else {"timeout_s": timeout_s}
-        if read is not None:
-            if self._method.changes:
-                raise ConfigurationError(f"{self.__name__} is a command: read= is for queries")
-            options["read"] = read
+        if read is not None and self._method.changes:
+            raise ConfigurationError(f"{self.__name__} is a command: read= is for queries")
+        options = checked_options(timeout_s=timeout_s, read=read)
         return self if options == self._options else type(self)(self._method, self._owner, options)
 
     def wait(self: Wrapper[P, Awaitable[R]], *args: P.args, **kwargs: P.kwargs) -> R:

@@ -8,11 +8,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
-from ..aio.api.backend import timeout_ns_of
 from ..aio.api.futures import new_future, settle
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ..machines.replicated import Call
 from ..ports import Clock
+from ..session.requests import timeout_ns_of
 from ..types import FAR_NS
 from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause
 

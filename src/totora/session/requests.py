@@ -27,6 +27,7 @@ __all__ = [
     "check_numbers",
     "index_range",
     "level_of",
+    "timeout_ns_of",
 ]
 
 T = TypeVar("T")
@@ -98,6 +99,14 @@ class Level(NamedTuple):
 
 
 LINEARIZABLE: Final = Level()
+
+
+def timeout_ns_of(timeout_s: float) -> int:
+    """A timeout in nanoseconds, limited to what a message can contain. Raises InvalidRequest."""
+    try:
+        return round(max(0.0, min(timeout_s, SECONDS_MAX)) * 1e9)
+    except TypeError:
+        raise InvalidRequest(f"timeout_s is a number of seconds, not {timeout_s!r}") from None
 
 
 def level_of(read: object) -> Level:

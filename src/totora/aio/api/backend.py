@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, TypeAlias
 
-from ...config import SECONDS_MAX
 from ...core.batch import Batch
 from ...core.configuration import Change
 from ...errors import RaftError
@@ -16,15 +15,10 @@ from ...session.requests import LINEARIZABLE, Level
 from ...types import LogIndex, Membership, NodeId, Term
 from .ranges import RangeGroup, ResolveRanges
 
-__all__ = ["Backend", "Deliver", "timeout_ns_of"]
+__all__ = ["Backend", "Deliver"]
 
 Deliver: TypeAlias = Callable[[Sequence[object] | RaftError], None]
 """Gets the results of commands in their order (`msgspec.Raw`: encoded) or RaftErrors; or one error for all."""
-
-
-def timeout_ns_of(timeout_s: float) -> int:
-    """A timeout in nanoseconds, limited to what a message can contain."""
-    return round(max(0.0, min(timeout_s, SECONDS_MAX)) * 1e9)
 
 
 class Backend(Protocol):
