@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import Any, Final, Literal, get_args
+from typing import Final, Literal, get_args
 
 import click
 from click.core import ParameterSource
+from msgspec.structs import replace
 
 from ...sim.faults import FAULTS
+from ...sim.shrink import Case
 from ...sim.simulation import Plan, WorkloadName
 from ..support.options import Seeds, json_option
 from .runs import print_faults, read_case, replay, run_campaign, unknown_kinds
@@ -162,48 +164,45 @@ def simulate(
     if list_faults:
         print_faults(as_json=as_json)
         return
-    shared: dict[str, Any] = {
-        "seconds": seconds,
-        "faults": _kinds(faults),
-        "size": size,
-        "transport": transport,
-        "rate_per_s": rate,
-    }
-    if replayed is None:
-        _refuse(context, OF_A_REPLAY, "belongs to --replay")
-        has_end = hours is not None or minutes is not None
-        if has_end and "seeds" not in _given(context):
-            seeds = range(sys.maxsize)
-        if seeds.stop == sys.maxsize and not has_end:
-            raise click.UsageError("the seeds have no end: give --hours or --minutes")
-        workloads: tuple[WorkloadName, ...] = get_args(WorkloadName)
-        if workload is not None and workload != "all":
-            workloads = (workload,)
-        run_campaign(
-            [Plan(seed=0, workload=each, **shared) for each in workloads],
-            seeds,
-            jobs=jobs,
-            hours=hours,
-            minutes=minutes,
-            ledger=ledger,
-            shrinks=shrink,
-            folder=cases,
-            as_json=as_json,
-        )
+    kinds = _kinds(faults)
+    plan = Plan(seed=0, seconds=seconds, faults=kinds, size=size, transport=transport, rate_per_s=rate)
+    if replayed is not None:
+        _refuse(context, OF_A_CAMPAIGN, "does not belong to --replay, which repeats one run")
+        plan, case = _replayed_run(context, replayed, plan, workload)
+        if history is not None and plan.workload != "kv":
+            raise click.UsageError("--history needs --workload kv")
+        replay(plan, case, trace=trace, history=history, as_json=as_json)
         return
-    _refuse(context, OF_A_CAMPAIGN, "does not belong to --replay, which repeats one run")
-    case = None
+    _refuse(context, OF_A_REPLAY, "belongs to --replay")
+    run_campaign(
+        [replace(plan, workload=each) for each in get_args(WorkloadName) if workload in (None, "all", each)],
+        _seeds(context, seeds, has_end=hours is not None or minutes is not None),
+        jobs=jobs,
+        hours=hours,
+        minutes=minutes,
+        ledger=ledger,
+        shrinks=shrink,
+        folder=cases,
+        as_json=as_json,
+    )
+
+
+def _replayed_run(
+    context: click.Context, replayed: str, plan: Plan, workload: WorkloadName | Literal["all"] | None
+) -> tuple[Plan, Case | None]:
     if replayed.isascii() and replayed.isdecimal() and len(replayed) < 19:
         if workload == "all":
             raise click.UsageError("--replay repeats one run: choose a workload, for example --workload log")
-        plan = Plan(seed=int(replayed), workload=workload or "log", **shared)
-    else:
-        _refuse(context, OF_A_PLAN, "does not belong to --replay FILE, which defines the whole run")
-        case = read_case(Path(replayed))
-        plan = case.plan
-    if history is not None and plan.workload != "kv":
-        raise click.UsageError("--history needs --workload kv")
-    replay(plan, case, trace=trace, history=history, as_json=as_json)
+        return replace(plan, seed=int(replayed), workload=workload or "log"), None
+    _refuse(context, OF_A_PLAN, "does not belong to --replay FILE, which defines the whole run")
+    case = read_case(Path(replayed))
+    return case.plan, case
+
+
+def _seeds(context: click.Context, seeds: range, *, has_end: bool) -> range:
+    if seeds.stop == sys.maxsize and not has_end:
+        raise click.UsageError("the seeds have no end: give --hours or --minutes")
+    return range(sys.maxsize) if has_end and "seeds" not in _given(context) else seeds
 
 
 def _kinds(faults: str) -> tuple[str, ...]:
