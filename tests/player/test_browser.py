@@ -141,6 +141,23 @@ def test_text_of_users_appears_as_text(page: Page, tmp_path: Path) -> None:
     assert page.run("document.querySelectorAll('img').length") == 0
 
 
+def test_resize_keeps_the_event_in_view(broken):
+    broken.size(390, 780)
+    offset = "run.rows.indexOf(current) * ROW - timeline.top()"
+    broken.wait(f"timeline.width <= 390 && {offset} < timeline.height")
+    assert broken.run(offset) >= 0
+
+
+def test_joiner_is_no_follower_yet(page, tmp_path):
+    records = [Header([1], joiners=[2]), *(Started(0, id, 0, None, 0, []) for id in (1, 2))]
+    file = tmp_path / "joiner.html"
+    file.write_text(make_page(map(dump_record, records), title="joiner"), "utf-8")
+    page.open(file.as_uri())
+    page.press("End")
+    assert "1 follower" in page.text("logs")
+    assert "2 not added" in page.text("logs")
+
+
 def show_logs(page, folder, logs, cut=()):
     """Open a page with these logs, given as (first index, last index, term), and return its grid."""
     records = [Header(list(logs))]

@@ -146,6 +146,13 @@ def test_times_are_shown_from_the_first_record_on(now_ns) -> None:
     assert data_of(make_page(lines, title="real times"))["times"] == [0, 1, 0, 0]
 
 
+def test_joiners_count_as_nodes(tmp_path):
+    trace = tmp_path / "run.jsonl"
+    trace.write_text('{"type": "header", "voters": [1, 2, 3], "joiners": [4, 5]}')
+    for command in ("replay", "check-trace"):
+        assert "of 5 nodes" in invoke(command, str(trace)).stdout
+
+
 def test_replay_writes_the_page_and_names_the_violation(tmp_path: Path) -> None:
     trace = tmp_path / "run.jsonl"
     trace.write_bytes(b"\n".join(trace_with_a_violation()))

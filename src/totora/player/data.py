@@ -72,12 +72,14 @@ class _Builder:
         self.changes: list[tuple[int, int, int, int | None, list[Span]]] = []
         self.servers: dict[int, Server] = {}
         self.names: dict[int, str] = {}
+        self.joiners: list[int] = []
         self.downs: dict[int, list[tuple[int, int]]] = {}
         self.before: dict[int, tuple[str, ServerState]] = {}
         self.start_ns: int | None = None
         self.end_ns = 0
 
     def begin(self, header: Header) -> None:
+        self.joiners = header.joiners
         given = header.run.get("names")
         names: dict[str, Any] = given if isinstance(given, dict) else {}
         for id in sorted({*header.voters, *header.joiners}):
@@ -152,6 +154,7 @@ class _Builder:
             **{name: [event[column] for event in self.events] for column, name in enumerate(COLUMNS)},
             "times": [time - before for before, time in pairwise([0, *self.times_ns])],  # shorter numbers
             "nodes": list(self.names.items()),
+            "joiners": self.joiners,
             "texts": list(self.texts),
             "rules": [[CAPTIONS[name].paper, CAPTIONS[name].code] for name in self.captions],
             "states": list(self.states),

@@ -29,6 +29,7 @@ class Verdict:
     """The result of a check.
 
     refused: the first record that is not allowed. None: the whole trace is allowed.
+    nodes: the number of first voters and of nodes that may be added.
     """
 
     steps: int = 0
@@ -37,6 +38,7 @@ class Verdict:
     highest_term: int = 0
     committed_index: int = 0
     refused: Refused | None = None
+    nodes: int = 0
 
 
 def check_trace(lines: Iterable[bytes | str]) -> Verdict:
@@ -47,6 +49,7 @@ def check_trace(lines: Iterable[bytes | str]) -> Verdict:
         if isinstance(record, Header):
             specification = Specification(record.voters)
             verdict.voters = record.voters
+            verdict.nodes = len({*record.voters, *record.joiners})
             continue
         before = specification.state_of(record.node)
         try:

@@ -55,7 +55,7 @@ def _lines(verdict: Verdict) -> list[str]:
         return [
             (
                 f"allowed: {count(verdict.steps, 'step')} and {count(verdict.starts, 'start')} "
-                f"of {count(len(verdict.voters), 'node')}, terms up to {verdict.highest_term:,}, "
+                f"of {count(verdict.nodes, 'node')}, terms up to {verdict.highest_term:,}, "
                 f"committed up to {verdict.committed_index:,}"
             )
         ]

@@ -48,7 +48,7 @@ def replay(trace: Path, output: Path | None, as_json: bool) -> None:
         return
     for failure in failures:
         print(escape(f"line {failure.line}: {failure.text}"))
-    print(escape(f"{output}: {count(verdict.steps, 'step')} of {count(len(verdict.voters), 'node')}"))
+    print(escape(f"{output}: {count(verdict.steps, 'step')} of {count(verdict.nodes, 'node')}"))
 
 
 def failures_of(verdict: Verdict) -> list[Failure]:

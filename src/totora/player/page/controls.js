@@ -107,7 +107,7 @@ at('failure').onclick = () => jump(is(FAILURE), 1);
 at('search').oninput = () => search(0);
 at('search').onkeydown = pressed => { if (pressed.key === 'Enter') search(pressed.shiftKey ? -1 : 1); };
 at('routine').onchange = showRoutine;
-onresize = () => choose(current);
+onresize = isDark.onchange = () => { timeline.layout(); choose(current); };
 
 at('title').textContent = document.title;
 at('routine').checked = run.routine;

@@ -70,9 +70,10 @@ class Panel {
   }
 
   node(id, state) {
-    const { names } = this.run, [role, term, voted] = state ?? ['not started'], cell = element('th', undefined, role);
+    const { names, joiners } = this.run, [role, term, voted] = state ?? ['not started'], cell = element('th', undefined, role);
     cell.scope = 'row';
-    cell.append(element('b', names.get(id)), ' ' + role);
+    const isOutside = role === 'follower' && term === 0 && joiners.includes(id);
+    cell.append(element('b', names.get(id)), isOutside ? ' not added' : ' ' + role);
     if (state) cell.append(element('small', `term ${term}` + (voted === null ? '' : `, vote ${names.get(voted) ?? voted}`)));
     cell.title = [...cell.childNodes].map(part => part.textContent.trim()).join(', ');
     return cell;

@@ -26,7 +26,6 @@ class Timeline {
     this.found = null;
     this.view.addEventListener('scroll', () => this.request());
     new ResizeObserver(() => this.layout()).observe(this.view);
-    isDark.addEventListener('change', () => this.request());
     this.canvas.addEventListener('click', click => {
       const row = Math.floor((click.offsetY + this.top()) / ROW);
       if (row < run.rows.length) choose(run.rows[row]);
