@@ -107,6 +107,47 @@ def test_lazy_module_is_not_loaded(tmp_path, monkeypatch):
     assert not Completeness({}, [shop]).holds()
 
 
+def shop_in(path, monkeypatch):
+    """The class `Shop` of the module in this file."""
+    spec = importlib.util.spec_from_file_location(path.stem, path)
+    monkeypatch.setitem(sys.modules, spec.name, module := importlib.util.module_from_spec(spec))
+    spec.loader.exec_module(module)
+    return module.Shop
+
+
+COUNTING = "import itertools\nids = itertools.count({})\nclass Shop:\n def sell(self): return next(ids)"
+
+
+@pytest.mark.parametrize(("name", "constants"), [("small_shop", 25_000), ("mailbox", 0)])
+def test_large_program_or_standard_name_hides_no_code(name, constants, tmp_path, monkeypatch):
+    codes = type("Codes", (), {f"C{number}": number for number in range(constants)})
+    fingerprints = set()
+    for first in 1, 100:
+        (path := tmp_path / f"{name}.py").write_text(COUNTING.format(first))
+        classes = [shop_in(path, monkeypatch), codes]
+        fingerprints.add(fingerprint_of(classes))
+    assert len(fingerprints) == 2
+    assert not Completeness({}, classes).holds()
+
+
+def test_installed_base_class_may_have_data(tmp_path, monkeypatch):
+    (folder := tmp_path / "site-packages").mkdir()
+    (path := folder / "shared_shop.py").write_text(COUNTING.format(1))
+    assert not Completeness({}, [type("Shop", (shop_in(path, monkeypatch),), {})]).holds()
+
+
+def test_properties_of_a_descriptor_are_not_called():
+    class Proxy:
+        def __get__(self, instance, owner):
+            return self
+
+        @property
+        def __wrapped__(self):
+            raise RuntimeError("there is no request")
+
+    assert fingerprint_of([type("Shop", (), {"user": Proxy()})]) != LIBRARY_ONLY
+
+
 def test_code_of_totora_does_not_count():
     assert fingerprint_of([KeyValue]) == LIBRARY_ONLY
 

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import dis
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import is_dataclass
 from datetime import date, time, timedelta, tzinfo
 from decimal import Decimal
 from enum import Enum
 from fractions import Fraction
-from itertools import chain
+from itertools import chain, pairwise
 from logging import Logger, LoggerAdapter
 from operator import is_
 from types import (
     BuiltinFunctionType,
     CodeType,
     FunctionType,
+    GenericAlias,
     MappingProxyType,
     MemberDescriptorType,
     ModuleType,
@@ -31,7 +32,7 @@ from ...machines.encoding.state import state_of
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Method, Replicated
 from ...wire.types.type_info import fields_of
-from .program import LIBRARIES, Walk, is_reserved
+from .program import Walk, is_library, is_reserved, wrapped_by
 
 __all__ = ["Completeness"]
 
@@ -58,45 +59,87 @@ class Completeness:
     def __init__(self, objects: Mapping[str, Replicated], classes: Sequence[type]) -> None:
         replicas = [each for each in objects.values() if not is_ready_made(type(each))]
         attributes = [each for replica in replicas for each in state_of(type(replica)).attributes.values()]
-        saved = {each.name for each in attributes}
-        saved |= {
-            field.name for each in attributes for kind in each.layout.within() for field in kind.branches
+        variants = [variant for each in attributes for variant in each.layout.within()]
+        saved = {each.name for each in attributes} | {
+            field.name for each in variants for field in each.branches
         }
         walk = Walk(classes)
         self._known = set(map(id, [*walk.classes, *walk.functions, *walk.modules, *objects.values()]))
         self._watched = {id(kind): (kind, _contents(kind)) for kind in list[object](walk.classes)}
+        self._owners: list[tuple[object, Set[str]]] = [
+            *((each, saved) for each in chain(set(walk.modules), *map(_enum_members, walk.classes))),
+            *((each, saved - state_of(type(each)).attributes.keys()) for each in replicas),
+        ]
+        self._first_assignable = self._assignable()
         settings = (value for each in replicas for value in _unsaved(type(each), vars(each)))
-        members = (value for kind in walk.classes for value in _unsaved(kind, vars(kind)))
+        codes = [each.__code__ for each in walk.functions]
         self._is_possible = (
             all(_HOOKS.isdisjoint(_written_members(kind)) for kind in walk.classes)
             and all(id(value) in self._known or _has_no_data(value) for value in settings)
-            and not any(
-                _may_store(each.__code__, saved, each.__code__.co_freevars) for each in walk.functions
+            and not any(_may_store(code, saved, code.co_freevars) for code in codes)
+            and self._watch(
+                [*chain(walk.variables, map(vars, walk.functions), *map(_class_data, walk.classes))]
             )
-            and self._watch([*walk.variables, *members, *map(vars, walk.functions)])
+            and not self._may_need_identity({each.kind for each in variants}, codes)
         )
 
     def holds(self) -> bool:
         """Whether commands have kept data only in annotated attributes, and a restore runs no code of the user."""
-        return self._is_possible and all(
-            len(now := _contents(value)) == len(before) and all(map(is_, now, before))
-            for value, before in self._watched.values()
+        return (
+            self._is_possible
+            and _are_identical(self._assignable(), self._first_assignable)
+            and all(_are_identical(_contents(value), before) for value, before in self._watched.values())
         )
+
+    def _assignable(self) -> list[object]:
+        """The attributes outside the state that `_may_store` overlooks, because saved ones have the same names."""
+        return [
+            value
+            for owner, names in self._owners
+            for name, value in vars(owner).copy().items()
+            if name in names
+        ]
 
     def _watch(self, values: list[Any]) -> bool:
         """Record what these values contain, at every depth. False: a change could go unnoticed."""
         for value in values:
+            if len(values) > WATCHED_MAX:
+                return False
+            kind: type = type(value)
+            if issubclass(kind, _MEMBERS):
+                values.extend(wrapped_by(value))
             if id(value) in self._known or id(value) in self._watched or _has_no_data(value):
                 continue
-            kind: type = type(value)
             is_record = id(kind) in self._known and (is_dataclass(kind) or issubclass(kind, Struct | tuple))
             if not (is_record or kind in _COLLECTIONS + _MAPPINGS):
                 return False
             self._watched[id(value)] = value, (contents := _contents(value))
             values.extend(contents)
-            if len(values) > WATCHED_MAX:
-                return False
         return True
+
+    def _may_need_identity(self, stored: Set[object], codes: Sequence[CodeType]) -> bool:
+        """Whether code could tell a constant record from its restored copy, as in `self.plan is FREE`."""
+        kinds = {type(value) for value, _ in self._watched.values()}
+        records: list[Any] = [kind for kind in kinds if kind in stored and id(kind) in self._known]
+        return bool(records) and (
+            any(kind.__eq__ is object.__eq__ for kind in records) or any(map(_uses_is, codes))
+        )
+
+
+def _are_identical(one: Sequence[object], other: Sequence[object]) -> bool:
+    return len(one) == len(other) and all(map(is_, one, other))
+
+
+def _enum_members(kind: type) -> list[Enum]:
+    return list(kind.__members__.values()) if issubclass(kind, Enum) else []
+
+
+def _class_data(kind: type) -> Iterator[object]:
+    """Everything in a class that may have data outside the state."""
+    yield from _unsaved(kind, vars(kind))
+    yield from (base for base in kind.__bases__ if not base.__module__.startswith("pydantic."))
+    for member in _enum_members(kind):
+        yield from (member._value_, *_contents(member))
 
 
 def _contents(value: Any) -> list[object]:
@@ -129,11 +172,13 @@ def _has_no_data(value: Any) -> bool:
     kind: type = type(value)
     if kind in (tuple, frozenset):
         return all(map(_has_no_data, value))
+    if kind is GenericAlias:
+        return _has_no_data(value.__origin__)
     if issubclass(kind, type) and issubclass(value, BaseException):
         return True
     if kind is ModuleType or issubclass(kind, FunctionType | BuiltinFunctionType | type):
         module = value.__name__ if kind is ModuleType else value.__module__
-        return str(module).partition(".")[0] in LIBRARIES and module != "random"
+        return is_library(str(module)) and module != "random"
     return issubclass(kind, (*_CONSTANTS, *_TIMES, *_MEMBERS, Logger, LoggerAdapter, NewType))
 
 
@@ -151,3 +196,12 @@ def _may_store(code: CodeType, saved: set[str], outer: Sequence[str]) -> bool:
             return True
         before = step.argrepr.rpartition(" ")[2]
     return not _INDIRECT.isdisjoint(code.co_names)
+
+
+def _uses_is(code: CodeType) -> bool:
+    """Whether code uses `is` with anything but a literal."""
+    return any(
+        (step.opname == "IS_OP" and before.opname != "LOAD_CONST")
+        or (isinstance(step.argval, CodeType) and _uses_is(step.argval))
+        for before, step in pairwise(dis.get_instructions(code))
+    )

@@ -13,27 +13,36 @@ import sys
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import MISSING, fields, is_dataclass
 from functools import cache, lru_cache
 from importlib.machinery import PathFinder
+from inspect import getattr_static
 from itertools import accumulate
 from pathlib import Path
-from types import CodeType, FunctionType, ModuleType, NoneType
+from types import CodeType, FunctionType, MemberDescriptorType, ModuleType, NoneType
 from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
 from ...wire.types.models import is_model
 
-__all__ = ["LIBRARIES", "LIBRARY_ONLY", "Walk", "fingerprint_of", "is_reserved", "names_in"]
+__all__ = [
+    "LIBRARIES",
+    "LIBRARY_ONLY",
+    "Walk",
+    "fingerprint_of",
+    "is_library",
+    "is_reserved",
+    "names_in",
+    "wrapped_by",
+]
 
 LIBRARY_ONLY: Final = 1
 """The fingerprint of a state machine without code of the user. The rules of totora keep its behaviour."""
 
-VISITED_MAX: Final = 20_000
-
 LIBRARIES: Final = sys.stdlib_module_names | {"totora", "msgspec"}
 _INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 _CONSTANTS: Final = (NoneType, bool, int, float, str, bytes)
-_WRAPPED: Final = ("function", "__func__", "__wrapped__", "fget", "func")
+_WRAPPED: Final = ("function", "__func__", "__wrapped__", "fget", "fset", "func")
 """The attributes in which decorators keep their functions."""
 
 _IMPORT: Final = re.compile(r"^[ \t]*(?:from +(\.*)([\w.]*) +)?import +(\([^)]*|.*)", re.MULTILINE)
@@ -49,7 +58,10 @@ def fingerprint_of(classes: Iterable[type]) -> int:
 class Walk:
     """Follows the references of classes and functions within the user's code.
 
-    classes, functions, modules: those of the user. variables: the globals, closures and defaults of the functions.
+    It calls no code of the user and enters no container, so the size of the program limits it.
+
+    classes, functions, modules: those of the user.
+    variables: the globals, closures and defaults of the functions, and the default factories of the classes.
     """
 
     def __init__(self, classes: Sequence[type]) -> None:
@@ -63,7 +75,7 @@ class Walk:
         self.modules: list[ModuleType] = []
         self.variables: list[object] = []
         visited: dict[int, object] = {}
-        while self._waiting and len(visited) < VISITED_MAX:
+        while self._waiting:
             value = self._waiting.pop()
             if id(value) not in visited:
                 visited[id(value)] = value
@@ -78,10 +90,7 @@ class Walk:
         elif kind is ModuleType:
             self._add_module(value.__name__)
         else:
-            self._waiting.append(kind)
-            for name in _WRAPPED if hasattr(kind, "__get__") else ():
-                with suppress(AttributeError):
-                    self._waiting.append(object.__getattribute__(value, name))
+            self._waiting += (kind, *wrapped_by(value))
 
     def _visit_class(self, kind: type) -> None:
         if self._add_module(kind.__module__):
@@ -90,7 +99,8 @@ class Walk:
             if "_field_defaults" in members:
                 # That of a named tuple has no source, so its defaults would count even if they are computed.
                 members.pop("__new__", None)
-            self._waiting += (*kind.__bases__, *members.values())
+            self.variables += (factories := _default_factories(kind))
+            self._waiting += (*kind.__bases__, *members.values(), *factories)
             own = {name: value for name, value in members.items() if not is_reserved(name)}
             self._add_parameters(kind, own)
 
@@ -142,10 +152,40 @@ class Walk:
         return True
 
     def _is_of_user(self, module: str) -> bool:
-        package = module.partition(".")[0]
-        return package not in LIBRARIES and (
-            package in self._packages or _INSTALLED.isdisjoint(Path(_locate(module).file).parts)
+        return not is_library(module) and (
+            module.partition(".")[0] in self._packages
+            or _INSTALLED.isdisjoint(Path(_locate(module).file).parts)
         )
+
+
+def is_library(module: str) -> bool:
+    """Whether a module belongs to totora, msgspec or the standard library. A `mailbox.py` of the user does not."""
+    package = module.partition(".")[0]
+    if package not in sys.stdlib_module_names:
+        return package in LIBRARIES
+    file = _locate(package).file
+    return not file.endswith(".py") or _is_standard(file)
+
+
+@lru_cache(maxsize=1_024)
+def _is_standard(file: str) -> bool:
+    return Path(file).parent.resolve().is_relative_to(Path(_locate("dis").file).parent.resolve())
+
+
+def wrapped_by(value: object) -> Iterator[object]:
+    """What a decorator such as `@command` or `@property` wraps."""
+    for name in _WRAPPED if hasattr(type(value), "__get__") else ():
+        with suppress(AttributeError):
+            member = getattr_static(value, name)
+            yield member.__get__(value, type(value)) if type(member) is MemberDescriptorType else member
+
+
+def _default_factories(kind: Any) -> list[object]:
+    if is_model(kind):
+        return [field.default_factory for field in kind.model_fields.values()]
+    if is_dataclass(kind):
+        return [field.default_factory for field in fields(kind) if field.default_factory is not MISSING]
+    return [getattr(default, "factory", None) for default in getattr(kind, "__struct_defaults__", ())]
 
 
 def _model_members(model: Any) -> dict[str, object]:
