@@ -198,7 +198,7 @@ def test_restart_with_a_failing_prepare():
 
 
 PROGRAM = """
-import functools, itertools, logging, uuid
+import functools, itertools, logging, msgspec, uuid, desk
 from pytest import UsageError
 from dataclasses import dataclass, field
 from enum import Enum
@@ -221,6 +221,15 @@ PLANS, FIRST, ROOT, Id = dict(free=[1], paid=set()), Seat(Area.STALLS), uuid.UUI
 def seats(): return next(ids)
 @functools.cache
 def cached(): return []
+@dataclass
+class Order: id: int = field(default_factory=ids.__next__)
+class Ticket(msgspec.Struct): id: int = msgspec.field(default_factory=lambda: next(ids))
+class Cart(msgspec.Struct): skus: list[int] = msgspec.field(default_factory=list[int])
+class Hall(Enum):
+    MAIN = [0]
+    def __init__(self, _): self.sold, self.calls = [], 0
+class Registry: get = staticmethod(cached)
+calls = 0
 class Desk(Replicated):
     seats: list[Seat]
     calls: int = 0
@@ -241,8 +250,17 @@ UNSAVED = [
     "return default()",
     "return closure()",
     "cached().append(0); return len(cached())",
+    "Registry.get().append(0); return len(Registry.get())",
+    "return Order().id",
+    "return Ticket().id",
+    "Hall.MAIN.sold.append(0); return len(Hall.MAIN.sold)",
+    "Hall.MAIN.value[0] += 1; return Hall.MAIN.value[0]",
+    "Hall.MAIN.calls += 1; return Hall.MAIN.calls",
+    "desk.calls += 1; return desk.calls",
+    "self.seats.append(FIRST); return sum(each is FIRST for each in self.seats)",
 ]
 SAVED = [
+    "self.calls += Hall([0]) is Hall.MAIN; return self.calls + desk.calls + len(Cart().skus)",
     "self.calls += PLANS['free'][0] + len(FIRST.rows); return self.calls",
     "self.calls += ROOT.int; return Id(self.calls) or UsageError()",
     "self.calls += self.step; log.debug(LIMITS); return self.calls",
@@ -318,6 +336,64 @@ def test_checkpoint_outranks_a_replay_in_another_environment(skew):
         service.deploy(Bookings).ask(1, "book", 8)
         assert service.stop(1).deploy(Bookings, skew=skew).seats() == [[8]]
         assert service.events("replaying")
+
+
+def with_limit(action, limit):
+    """A program that enforces a limit from its environment, also during a restore."""
+    environment = {"limit": limit}
+
+    @dataclass
+    class Booking:
+        seats: int
+
+        def __post_init__(self):
+            if action == "clamp":
+                self.seats = min(self.seats, environment["limit"])
+            elif action == "raise" and self.seats > environment["limit"]:
+                raise ValueError("too many seats")
+
+    class Bookings(Replicated):
+        bookings: list[Booking]
+
+        def prepare(self):
+            self.bookings = [each for each in self.bookings if each.seats <= environment["limit"]]
+
+        @command
+        def book(self, seats: int) -> None:
+            self.bookings.append(Booking(seats))
+            self.prepare()
+
+        @query
+        def all(self) -> list[int]:
+            return [each.seats for each in self.bookings]
+
+    return Bookings
+
+
+@pytest.mark.parametrize("action", ["raise", "clamp", "drop"])
+def test_restart_reports_a_state_that_it_cannot_restore(action):
+    with Service(1) as service:
+        service.deploy(with_limit(action, 10)).ask(1, "book", 8)
+        assert service.stop(1).deploy(with_limit(action, 5)).advance(8).seats() != [[8]]
+        assert "Bookings.bookings" in service.host(1).running.status().diverged
+        assert service.stop(1).deploy(with_limit(action, 10)).seats() == [[8]]
+        assert service.host(1).running.status().diverged is None
+
+
+@pytest.mark.parametrize(("ids", "quarantined"), [([3], [3]), ([2, 3], [])])
+def test_state_that_was_not_restored_has_no_vote(ids, quarantined):
+    with Service() as service:
+        service.deploy(with_limit("raise", 10)).ask(1, "book", 8)
+        service.advance(8)
+        for id in ids:
+            service.stop(id)
+        service.deploy(with_limit("raise", 5), *ids).advance(8)
+        statuses = {id: service.host(id).running.status() for id in service.ids}
+        assert [id for id, status in statuses.items() if status.diverged] == ids
+        assert [id for id, status in statuses.items() if status.quarantined] == quarantined
+        for id in ids:
+            service.stop(id).deploy(with_limit("raise", 10), id).advance(3)
+        assert service.seats() == [[8]] * 3
 
 
 def test_log_of_a_cycle_is_compacted_after_the_upgrade(monkeypatch):

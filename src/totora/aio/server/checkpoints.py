@@ -94,7 +94,8 @@ class Checkpoints:
 
     @property
     def _label(self) -> Label:
-        return Label(self._context.program, self.quarantine, self.mismatch, self._base_index)
+        mismatch = self.mismatch if self._context.raft.link_peers else None
+        return Label(self._context.program, self.quarantine, mismatch, self._base_index)
 
     def _is_complete(self) -> bool:
         """Whether a checkpoint is known to restore all data. That of a custom state machine is not."""

@@ -8,13 +8,16 @@ This happens before the node listens. Afterwards it continues as if it had resto
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from typing import cast
 
 from ...core.log import RaftLog
-from ...errors import StorageError
+from ...machines.objects import Objects
 from ...machines.snapshots.capture import Capture
+from ...machines.snapshots.checksums import differing
+from ...machines.snapshots.footer import read_footer
 from ...ports import Ports
 from ...types import LogIndex
 from ..system.worker import on_worker
@@ -28,8 +31,11 @@ __all__ = ["replay"]
 
 async def replay(
     plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports, log: Callable[..., None]
-) -> None:
-    """Give an applier that has not started the state of the checkpoint. Raises the errors of `restore()`."""
+) -> list[str]:
+    """Give an applier that has not started the state of the checkpoint. Raises the errors of `restore()`.
+
+    Returns the attributes and fields whose values neither the replay nor the restore could reproduce.
+    """
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
     temporary, replayed = applier.duplicate(), None
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
@@ -37,17 +43,29 @@ async def replay(
             await on_worker(ports.keeper, partial(temporary.restore, plan.read_base()))
         await _execute(plan, temporary, opened, ports)
         replayed = await _parts(temporary, ports)
-    saved = await on_worker(ports.keeper, lambda: applier.restore_head(plan.read_checkpoint()))
-    if replayed is not None and await on_worker(ports.keeper, partial(_agree, applier, replayed, saved)):
-        applier.state_bytes = sum(map(len, replayed))
-        return
-    with explained(opened.checkpoints):
-        try:
-            await on_worker(ports.keeper, partial(applier.restore, plan.read_checkpoint()))
-        except Exception as error:
-            if replayed is None or replayed != await _parts(temporary, ports):
-                raise
-            log("warning", "not_restorable", cause=f"it cannot restore its own checkpoint: {error!r:.200}")
+    saved = await on_worker(ports.keeper, lambda: list(applier.restore_head(plan.read_checkpoint())))
+    applier.state_bytes = sum(map(len, saved))
+    has_objects = applier.signature.has_objects
+    if replayed == (saved[:-1] if has_objects else saved):  # The last part of objects is their footer.
+        return []
+    if not (
+        has_objects and replayed and await on_worker(ports.keeper, partial(_agree, applier, replayed, saved))
+    ):
+        with explained(opened.checkpoints):
+            await _restore(plan, applier, replayed, ports, log)
+    return await on_worker(ports.keeper, partial(_changed, applier, saved)) if has_objects else []
+
+
+async def _restore(
+    plan: Replay, applier: AnyApplier, replayed: list[bytes] | None, ports: Ports, log: Callable[..., None]
+) -> None:
+    """Restore the checkpoint. A failure is only logged if it has left the replayed state intact."""
+    try:
+        await on_worker(ports.keeper, partial(applier.restore, plan.read_checkpoint()))
+    except Exception as error:
+        if replayed is None or replayed != await _parts(applier, ports):
+            raise
+        log("warning", "not_restorable", cause=f"it cannot restore its own checkpoint: {error!r:.200}")
 
 
 async def _execute(plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports) -> None:
@@ -84,11 +102,17 @@ async def _parts(applier: AnyApplier, ports: Ports) -> list[bytes]:
     return list(capture.parts())  # A custom `snapshot()` always runs on the event loop.
 
 
-def _agree(applier: AnyApplier, replayed: list[bytes], saved: Iterator[bytes]) -> bool:
+def _agree(applier: AnyApplier, replayed: list[bytes], saved: list[bytes]) -> bool:
     """Whether a restore would correct nothing. That includes a checkpoint that can no longer be decoded."""
-    if not applier.signature.has_objects:
-        return replayed == list(saved)
     return _checksums(applier, saved) in (None, _checksums(applier, replayed))
+
+
+def _changed(applier: AnyApplier, saved: list[bytes]) -> list[str]:
+    """The attributes and fields that have other checksums than when they were saved."""
+    try:
+        return differing(read_footer(saved[-1])[1], cast("Objects", applier.machine).checksums())
+    except Exception:  # The next checkpoint reports a state that cannot be saved.
+        return []
 
 
 def _checksums(applier: AnyApplier, parts: Iterable[bytes]) -> dict[str, int] | None:
@@ -97,7 +121,7 @@ def _checksums(applier: AnyApplier, parts: Iterable[bytes]) -> dict[str, int] | 
     try:
         for part in parts:
             capture.verify(part)
-    except (StorageError, MemoryError):
+    except MemoryError:
         raise
     except Exception:  # `__post_init__` may raise anything.
         return None

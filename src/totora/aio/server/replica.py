@@ -47,13 +47,17 @@ class Replica:
 
     # -- the start
 
-    async def start(self) -> None:
+    async def start(self, changed: list[str]) -> None:
         """If another program has left notes about commands that must be replayed, wait until they are compared.
+
+        changed: the attributes and fields that differ from the checkpoint.
 
         The node has failed afterwards if this program must not run.
         """
         context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
         self._applier.listener = self
+        if changed:
+            self.auditor.not_restored(changed[0])
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)

@@ -18,7 +18,7 @@ from ..replicated import Replicated
 from .capture import Capture
 from .checksums import differing
 
-__all__ = ["footer_of", "require_same_state"]
+__all__ = ["footer_of", "read_footer", "require_same_state"]
 
 _PREFIX: Final = "="
 """The footer is stored like `corrections`, so that earlier releases ignore it."""
@@ -33,13 +33,16 @@ def footer_of(capture: Capture, program: int) -> list[bytes]:
     return [msgspec.msgpack.encode((owner, _PREFIX + text, None)) for owner in owners[:1]]
 
 
+def read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
+    """The program and the checksums. A snapshot without a footer has program 0 and no checksums."""
+    _, stored, _ = PART.decode(last_part)
+    return _DECODE(stored.removeprefix(_PREFIX)) if stored.startswith(_PREFIX) else (0, {})
+
+
 def require_same_state(objects: Mapping[str, Replicated], last_part: bytes, program: int) -> None:
     """Raises ConfigurationError if this program has restored other values than another one has saved."""
-    _, stored, _ = PART.decode(last_part)
-    if not stored.startswith(_PREFIX):
-        return
-    writer, saved = _DECODE(stored.removeprefix(_PREFIX))
-    if writer == program:
+    writer, saved = read_footer(last_part)
+    if writer in (0, program):
         return
     capture = Capture({name: each for name, each in objects.items() if _runs_code(type(each))})
     try:
