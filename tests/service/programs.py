@@ -2,6 +2,7 @@
 
 import asyncio
 import multiprocessing
+import signal
 import sys
 from importlib import import_module
 
@@ -67,6 +68,22 @@ def gevent_then_fork():
     shop = new_shop()
     shop.visits.add.wait()
     in_children(lambda: in_greenlets(shop))
+
+
+def exit_while_waiting():
+    """Exit from a signal handler while the main thread waits for a lock."""
+    shop, waiting = new_shop(), import_module("support.waiting")
+    import_module("totora.objects.acquiring").UNDO_NS = round(waiting.HANG_S * 1e9)
+    import_module("totora.aio.api.lifecycle").CLEANUP_S = waiting.HANG_S
+
+    def exit_if_waiting(_, frame):
+        if shop.locks._keeper._held and frame.f_code.co_name == "wait":
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            sys.exit()
+
+    signal.signal(signal.SIGALRM, exit_if_waiting)
+    signal.setitimer(signal.ITIMER_REAL, 0.05, 0.05)
+    shop.locks.lock("a", ttl_s=3_600).acquire.wait()
 
 
 def node():

@@ -112,6 +112,11 @@ def test_reading_state_is_an_error(shop, name):
     assert Seats().is_free("A1"), "other objects of the class have a state"
 
 
+def test_thread_name_does_not_allow_reading_state(shop):
+    with ThreadPoolExecutor(thread_name_prefix="totora") as pool, pytest.raises(ConfigurationError):
+        pool.submit(shop.seats.is_free, "A1").result()
+
+
 def test_reading_state_at_client_warns():
     class Own(Seats):
         pass

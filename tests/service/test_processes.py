@@ -52,6 +52,13 @@ def test_gevent_with_tls_and_hostname(name, tmp_path):
 
 
 @pytest.mark.ci
+def test_interrupted_waiter_leaves_the_queue_at_exit(shop):
+    with shop.locks.lock("a", ttl_s=3_600):
+        run_module(PROGRAMS, "exit_while_waiting")
+    assert shop.locks.lock("a").holders.wait() == []
+
+
+@pytest.mark.ci
 def test_guide_with_xdist(tmp_path):
     page = (ROOT / "docs/guide/testing.md").read_text()
     for name, text in re.findall(r"```py\n# (\S+)\n(.*?)```", page, re.DOTALL):

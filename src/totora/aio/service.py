@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
+import atexit
 import logging
 import os
 import threading
 from collections.abc import Callable, Generator, Iterable, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import replace
 from typing import Any, Final
 from weakref import WeakSet
 
 from ..config import Settings, checked_nodes, is_loopback
 from ..environment import DEV_NODES, ClusterConfig
-from ..errors import ConfigurationError
+from ..errors import ConfigurationError, NodeStopped
 from ..machines.objects import Handle, Objects, replicas_of
 from ..machines.replicated import Replicated
 from ..machines.state_guard import guard
 from ..types import Address, NodeId, format_address
+from .api.lifecycle import wait_for_cancelled
 from .api.portal import Portal
 from .client import Client
-from .system.native_threads import uses_gevent
+from .system.native_threads import is_own_thread, uses_gevent
 from .system.tls import tls_contexts
 
-__all__ = ["Service"]
+__all__ = ["Service", "for_new_cluster"]
 
 _LOOPBACK: Final = "127.0.0.1"
 
@@ -167,7 +169,7 @@ class Service:
             {1: (_LOOPBACK, 1)},
             bind=(_LOOPBACK, 0),
             objects=objects,
-            settings=replace(self.settings, transport="tcp"),
+            settings=replace(for_new_cluster(self.settings), transport="tcp"),
         )
         with _without_event("volatile"):
             stack.enter_context(node)
@@ -186,6 +188,23 @@ class Service:
         for service in list(_services):
             if service._test is None:
                 service.close()
+
+
+@atexit.register
+def _finish_cancelled_calls() -> None:
+    """Let a call that Ctrl-C has interrupted leave the queue of its lock.
+
+    The clients stay open and keep their locks, because daemon threads and other exit handlers may use them.
+    """
+    for service in list(_services):
+        if (client := service._client) is not None:
+            with suppress(NodeStopped):  # It was closed, or belongs to the parent process.
+                client.portal.call(wait_for_cancelled)
+
+
+def for_new_cluster(settings: Settings) -> Settings:
+    """These settings without the log indexes of the configured cluster."""
+    return replace(settings, accept_replay=0, skip_entries=())
 
 
 class _ServiceClient(Client[Any]):
@@ -261,5 +280,5 @@ def _without_event(event: str) -> Generator[None]:
 
 def _refuse_read(message: str) -> None:
     # The threads of a test's node read the state for snapshots and deadlines.
-    if not threading.current_thread().name.startswith("totora"):
+    if not is_own_thread():
         raise ConfigurationError(message)

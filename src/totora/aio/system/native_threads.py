@@ -12,7 +12,18 @@ from contextlib import closing
 from importlib import import_module
 from typing import Final, Protocol
 
-__all__ = ["Signal", "new_signal", "start_thread", "uses_gevent"]
+__all__ = ["Signal", "is_own_thread", "mark_own_thread", "new_signal", "start_thread", "uses_gevent"]
+
+_local: Final = threading.local()
+
+
+def mark_own_thread() -> None:
+    """Record that a node or client has started the current thread."""
+    _local.is_own = True
+
+
+def is_own_thread() -> bool:
+    return hasattr(_local, "is_own")
 
 
 def uses_gevent() -> bool:
