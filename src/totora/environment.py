@@ -11,10 +11,16 @@ from .config import checked_nodes
 from .errors import ConfigurationError
 from .types import Address, NodeId
 
-__all__ = ["DEV_NODES", "ClusterConfig", "variable_of"]
+__all__ = ["DEV_NODES", "REPLACED_ARGUMENTS", "ClusterConfig", "variable_of"]
 
 DEV_NODES: Final = "TOTORA_DEV_NODES"
 """The node of `totora run --dev` or of a test. For a `Service`, it replaces all other configuration."""
+
+REPLACED_ARGUMENTS: Final = "TOTORA_REPLACED_ARGUMENTS"
+"""The `repr` of the arguments that `totora run` has merged with its options into the other variables.
+
+A `Service` with these arguments uses only the variables. Services of other clusters keep their arguments.
+"""
 
 _TRUE: Final = ("1", "true", "t", "yes", "y", "on")
 _FALSE: Final = ("0", "false", "f", "no", "n", "off", "")
@@ -38,12 +44,13 @@ class ClusterConfig(msgspec.Struct, frozen=True):
         """Take the fields that are not set from variables. Raises ConfigurationError for invalid ones."""
         if nodes := _nodes(environ, DEV_NODES):
             return ClusterConfig(nodes)
-        allowed = self.insecure_plaintext
+        given = ClusterConfig() if environ.get(REPLACED_ARGUMENTS) == repr(self) else self
+        allowed = given.insecure_plaintext
         return ClusterConfig(
-            self.nodes or _nodes(environ, variable_of("nodes")),
-            self.tls_cert or environ.get(variable_of("tls_cert")) or None,
-            self.tls_key or environ.get(variable_of("tls_key")) or None,
-            self.tls_ca or environ.get(variable_of("tls_ca")) or None,
+            given.nodes or _nodes(environ, variable_of("nodes")),
+            given.tls_cert or environ.get(variable_of("tls_cert")) or None,
+            given.tls_key or environ.get(variable_of("tls_key")) or None,
+            given.tls_ca or environ.get(variable_of("tls_ca")) or None,
             _flag(environ, variable_of("insecure_plaintext")) if allowed is None else allowed,
         )
 

@@ -202,13 +202,26 @@ def test_errors(words, code, message, monkeypatch):
     assert (result.exit_code, message in result.output) == (code, True), result.output
 
 
-def test_node_and_command_must_use_the_same_cluster(node):
+def test_options_override_arguments_in_the_command(node):
+    assert invoke("certs", "node-1").exit_code == 0
+    tls = "--tls-cert", "certs/node-1.pem", "--tls-key", "certs/node-1.key", "--tls-ca", "certs/ca.pem"
     with socket.create_server(("127.0.0.1", 0)) as other:
-        nodes = f"1=127.0.0.1:{other.getsockname()[1]}"
-        Path("state.py").write_text(STATE.replace("(total,", f"(total, nodes='{nodes}',"))
-        ended = totora(*node, "--", "echo", "started")
-    assert (ended.code, ended.out) == (2, "")
-    assert "no address in common" in ended.err
+        arguments = f"nodes='1=127.0.0.1:{other.getsockname()[1]}', tls_cert='a', tls_key='b', tls_ca='c'"
+        Path("state.py").write_text(STATE.replace("(total,", f"(total, {arguments},"))
+        ended = totora(*node, *tls, *adding(1))
+    assert (ended.code, ended.out) == (0, "1\n"), ended
+
+
+def test_command_ignores_sighup_under_nohup(node):
+    words = "nohup", *TOTORA, *node, "--", "sh", "-c", "kill -HUP $$; exit 7"
+    ended = subprocess.run(words, env=environment(), capture_output=True, timeout=2 * HANG_S, check=False)
+    assert ended.returncode == 7, ended
+
+
+def test_dev_stops_the_command_if_the_node_fails():
+    ended = totora("run", "state:service", "--dev", "--", "sh", "-c", '"$@"; sleep 600', *adding(-1))
+    assert ended.code == 1
+    assert "the node has ended with the exit code 1" in ended.err
 
 
 def test_dev_ignores_variables_set_by_the_module():

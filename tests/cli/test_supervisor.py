@@ -65,6 +65,7 @@ def supervised(
             str(theirs.fileno()),
             str(grace_s),
             "keep",
+            "hup",
             *command,
         ]
         with subprocess.Popen(words, pass_fds=(theirs.fileno(),)) as process:

@@ -7,9 +7,10 @@ from contextlib import closing
 import pytest
 
 from support.ports import free_addresses
+from support.waiting import HANG_S
 from tests.service.shop import Seats, Shop
-from totora import ConfigurationError, Node, Replicated, Service, command
-from totora.environment import ClusterConfig
+from totora import ConfigurationError, Node, Replicated, Service, Settings, command
+from totora.environment import REPLACED_ARGUMENTS, ClusterConfig
 from totora.types import format_address
 
 
@@ -51,6 +52,9 @@ def test_precedence():
         {1: ("a", 1)}, None, "key", "ca", insecure_plaintext=False
     )
     assert given.completed(environ | {"TOTORA_DEV_NODES": "1=c:1"}) == ClusterConfig({1: ("c", 1)})
+    environ[REPLACED_ARGUMENTS] = repr(given)
+    assert given.completed(environ) == ClusterConfig({1: ("b", 1)}, tls_ca="ca", insecure_plaintext=True)
+    assert ClusterConfig({1: ("other", 1)}).completed(environ).nodes == {1: ("other", 1)}
 
 
 @pytest.mark.parametrize("objects", [(), (Seats,), ([Seats()],)])
@@ -84,6 +88,12 @@ def test_each_test_starts_empty(caplog):
         shop.work("a")
         shop.check(1)
     assert "memory" not in caplog.text
+
+
+def test_testing_skips_no_entries():
+    settings = Settings(skip_entries=tuple(range(1, 9)), request_timeout_s=HANG_S)
+    with Service(seats := Seats(), settings=settings).testing():
+        assert seats.take.wait("A1") == 1
 
 
 def test_blocks_do_not_nest(shop):

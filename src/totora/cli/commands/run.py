@@ -14,9 +14,9 @@ import click
 import msgspec
 
 from ...aio.node import Node
-from ...aio.service import Service
+from ...aio.service import Service, for_new_cluster
 from ...config import checked_nodes, is_loopback
-from ...environment import DEV_NODES, ClusterConfig, variable_of
+from ...environment import DEV_NODES, REPLACED_ARGUMENTS, ClusterConfig, variable_of
 from ...types import Address, NodeId, format_address
 from ..support import running
 from ..support.children import run_server
@@ -36,10 +36,9 @@ totora run shop.state:service --dev -- python manage.py runserver
 totora run shop.state:service --id 1 --data data -- gunicorn shop.wsgi
 
 COMMAND starts after the node and ends before it. It gets the nodes and certificates in TOTORA_* variables, and the signals
-TERM, INT, HUP, QUIT, USR1 and USR2. Its exit code is that of totora run. If the node fails, COMMAND is stopped;
-with --dev it continues, and the next change of the code restarts the node.
+TERM, INT, HUP, QUIT, USR1 and USR2. Its exit code is that of totora run. If the node fails, COMMAND is stopped.
 
-The arguments of the Service take precedence over variables. Options override them for the node, but not for COMMAND.
+Options override the arguments of the Service, which override variables. This also applies in COMMAND.
 """
 
 _CLUSTER_OPTIONS: Final = ("node_id", "discover", "join", *ClusterConfig.__struct_fields__)
@@ -99,20 +98,14 @@ def run(service: Service | None, command: Sequence[str], dev: bool, grace_s: flo
         _run_dev_node(service, options, directory)
     elif options.data is None:
         raise click.UsageError("give --data DIRECTORY, or --dev for a temporary node")
-    elif command and _are_disjoint(service.config.nodes, options.nodes):
-        raise click.UsageError(
-            "--nodes has no address in common with nodes= of the Service, which COMMAND would use: omit one"
-        )
     else:
-        server = partial(_run_command, command, grace_s, options) if command else None
+        server = partial(_run_command, service, command, grace_s, options) if command else None
         run_node(options, service.objects, service.settings, server)
 
 
-def _are_disjoint(first: dict[NodeId, Address] | None, second: dict[NodeId, Address] | None) -> bool:
-    return bool(first and second and set(first.values()).isdisjoint(second.values()))
-
-
-async def _run_command(command: Sequence[str], grace_s: float, options: NodeOptions, node: Node[Any]) -> int:
+async def _run_command(
+    service: Service, command: Sequence[str], grace_s: float, options: NodeOptions, node: Node[Any]
+) -> int:
     """Run the command as a client of the cluster."""
     id, listed = options.members()
     members = {each.id: (each.host, each.port) for each in node.membership().members}
@@ -121,7 +114,8 @@ async def _run_command(command: Sequence[str], grace_s: float, options: NodeOpti
     if options.security.files is not None:
         cert, key, ca = (str(file.absolute()) for file in options.security.files)
         config = msgspec.structs.replace(config, tls_cert=cert, tls_key=key, tls_ca=ca)
-    return await run_server(command, {**os.environ, **_variables(config)}, grace_s)
+    environ = {**os.environ, **_variables(config), REPLACED_ARGUMENTS: repr(service.config)}
+    return await run_server(command, environ, grace_s)
 
 
 def _variables(config: ClusterConfig) -> dict[str, str]:
@@ -166,7 +160,5 @@ def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirector
     # In the data directory of a real cluster, the node would find the other members and connect to them.
     data = directory.data if options.data is None else options.data / "dev"
     options = replace(options, node_id=1, nodes=checked_nodes(os.environ[DEV_NODES]), data=data)
-    # These indexes are those of the configured cluster.
-    settings = replace(service.settings, accept_replay=0, skip_entries=())
     with directory.reporting_refusal():
-        run_node(options, service.objects, settings, report_start)
+        run_node(options, service.objects, for_new_cluster(service.settings), report_start)

@@ -69,6 +69,8 @@ async def supervised(
             process = await asyncio.create_subprocess_exec(
                 *(sys.executable, "-I", "-S", supervisor.__file__, str(theirs.fileno()), str(grace_s)),
                 "keep" if keep_orphans else "stop",
+                # The children of uvloop do not inherit ignored signals.
+                "nohup" if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else "hup",
                 *command,
                 env=dict(environ),
                 pass_fds=(theirs.fileno(),),

@@ -23,7 +23,7 @@ import click
 
 from ...aio.system.program import LIBRARIES
 from ...errors import ConfigurationError
-from .children import first_of, run_server, supervised
+from .children import Child, first_of, run_server, supervised
 from .exits import Failed
 from .text import escape
 
@@ -107,6 +107,8 @@ class _Reloader:
     def __init__(self, directory: DevDirectory) -> None:
         self._directory = directory
         self._process = AsyncExitStack()
+        self._node: Child | None = None
+        """None: the last start has failed."""
         self._versions: dict[str, tuple[int, int] | None] = {}
 
     async def aclose(self) -> None:
@@ -127,10 +129,14 @@ class _Reloader:
         while node.process.returncode is None and directory.status() != "started":  # noqa: ASYNC110
             await asyncio.sleep(POLL_S / 10)
         self._versions = _versions_of(directory.sources()) | before
+        self._node = node if node.process.returncode is None else None
         return node.process.returncode
 
     async def reload_until_reset(self) -> None:
-        """Restart the node after each change. Returns when it had to start with an empty state."""
+        """Restart the node after each change. Returns when it had to start with an empty state.
+
+        Raises Failed if a node that had started ends by itself.
+        """
         while True:
             _print(f"{await self._changed_file()} has changed: restarting the node")
             if await self.restart() is None:
@@ -146,6 +152,8 @@ class _Reloader:
             for file, version in _versions_of(self._versions).items():
                 if version != self._versions[file]:
                     return file
+            if self._node is not None and self._node.process.returncode is not None:
+                raise Failed(f"the node has ended with the exit code {await self._node.wait()}")
 
     async def _reset(self) -> bool:
         """Start without the temporary data. It is kept if that fails too."""

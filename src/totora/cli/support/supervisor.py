@@ -1,6 +1,6 @@
 """Runs a command for `totora lock`, `elect` or `run`, and stops all its processes when totora asks for it or dies.
 
-python supervisor.py CONTROL GRACE keep|stop COMMAND...
+python supervisor.py CONTROL GRACE keep|stop hup|nohup COMMAND...
 
 CONTROL is the number of an open socket, on which lines arrive:
 
@@ -9,6 +9,7 @@ CONTROL is the number of an open socket, on which lines arrive:
 
 If the socket is closed, totora has died, which counts as `stop GRACE`. Otherwise this process ends with the
 command, and with its exit code. The third argument says what happens to the processes that remain then.
+With `nohup`, the command starts with SIGHUP ignored.
 
 This file is run as a script and must not import totora, so that it starts quickly.
 """
@@ -104,11 +105,14 @@ def forward_signals(control: socket.socket, first: int, received: set[int]) -> s
 def main() -> None:
     control = socket.socket(fileno=int(sys.argv[1]))
     control.set_inheritable(False)
-    grace, orphans, *command = sys.argv[2:]
+    grace, orphans, hangup, *command = sys.argv[2:]
     received: set[int] = set()
     for each in FORWARDED:
         signal.signal(each, lambda number, _: received.add(number))
     adopts = adopt_orphans()
+    on_hangup = signal.getsignal(signal.SIGHUP)
+    if hangup == "nohup":
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
     received.clear()  # The command has not got these.
     try:
         if adopts or os.isatty(0):
@@ -118,6 +122,7 @@ def main() -> None:
     except OSError as error:
         control.sendall(str(error.strerror).encode())
         sys.exit(126)
+    signal.signal(signal.SIGHUP, on_hangup)
 
     def wait() -> None:
         """Wait for all children, including adopted ones, until the command itself has ended."""
