@@ -34,6 +34,7 @@ from support.ports import free_addresses
 from totora import Node, Settings
 from totora.aio.server import checkpoints
 from totora.aio.system.loops import new_event_loop
+from totora.machines.objects import Objects
 from totora.machines.steps import portions
 
 __all__ = ["WORKLOADS", "main", "measure"]
@@ -80,8 +81,9 @@ class _State:
         self._new_keys = (f"{workload.key(number)}+{number}" for number in count())
         self._waiting: list[asyncio.Task[None]] = []
         self._costs = defaultdict[tuple[str, int], list[Cost]](list)
+        self._objects = Objects(workload.objects)
         self.node = Node(
-            1, free_addresses(1), objects=workload.objects, settings=Settings(request_timeout_s=600)
+            1, free_addresses(1), objects=self._objects, settings=Settings(request_timeout_s=600)
         )
 
     async def fill(self) -> None:
@@ -124,6 +126,12 @@ class _State:
 
     async def measure_snapshot(self) -> None:
         await self._once(Operation(f"{self._name}: snapshot", lambda _: self.node.snapshot()))
+        # A running node also restores in another thread.
+        copy = Objects(WORKLOADS[self._name](0).objects)
+        parts = iter(list(self._objects.snapshot()))
+        await self._once(
+            Operation(f"{self._name}: restore", lambda _: asyncio.to_thread(copy.restore, parts))
+        )
 
     async def measure_bulk(self) -> None:
         for operation in self._workload.bulk_operations():

@@ -42,6 +42,11 @@ class DictWorkload(Workload):
     def bulk_operations(self) -> list[Operation]:
         return [
             Operation("Dict.items", lambda _: drain(self.values.items())),
+            Operation(
+                "Dict: resumed watches",
+                lambda revision: self.resume(self.values.watch, revision),
+                lambda _: self.values.put("resumed", VALUE),
+            ),
             Operation("Dict: all keys expire", self._expire, self._shorten_ttls),
         ]
 

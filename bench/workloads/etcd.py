@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Awaitable, Iterator
 from typing import Final
 
@@ -24,9 +25,9 @@ class EtcdWorkload(Workload):
         self.etcd = Etcd()
         self.objects.append(self.etcd)
 
-    def fill(self) -> Iterator[object]:
+    def fill(self, lease: int = 0) -> Iterator[object]:
         for key in self.keys():
-            yield self.etcd.machine.put.direct(encode(kv.PutRequest(key.encode(), VALUE)))
+            yield self.etcd.machine.put.direct(encode(kv.PutRequest(key.encode(), VALUE, lease)))
 
     async def wait(self, key: str) -> None:
         await anext(self.etcd.watch(f"idle/{key}/"))
@@ -60,8 +61,14 @@ class EtcdWorkload(Workload):
             Operation("Etcd: Range without a limit", lambda _: read("range", kv.RangeRequest(*ALL))),
             Operation("Etcd: Range by creation", lambda _: read("range", oldest)),
             Operation("Etcd: HashKV", lambda _: read("hash_kv", HashKVRequest())),
+            Operation(
+                "Etcd: resumed watches",
+                lambda revision: self.resume(etcd.watch, revision),
+                lambda _: self._put("resumed"),
+            ),
             Operation("Etcd.compact", etcd.compact, self._put),
             Operation("Etcd.delete_prefix", lambda _: etcd.delete_prefix("key/")),
+            Operation("Etcd.revoke with all keys", etcd.revoke, self._fill_lease),
         ]
 
     def _put(self, key: str) -> Awaitable[int]:
@@ -69,6 +76,11 @@ class EtcdWorkload(Workload):
 
     def _grant(self, _: str) -> Awaitable[int]:
         return self.etcd.grant(TTL_S)
+
+    async def _fill_lease(self, key: str) -> int:
+        lease = await self._grant(key)
+        deque(self.fill(lease), maxlen=0)
+        return lease
 
     def _create(self, key: str) -> Awaitable[object]:
         return self.etcd.txn([kv.Compare(key=key.encode(), version=0)], [kv.PutRequest(key.encode(), VALUE)])

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterable, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -59,6 +60,11 @@ class Workload(ABC):
     async def wait(self, key: str) -> None:
         """Wait for something that no operation causes."""
         await anext(self.values.watch(f"idle/{key}/"))
+
+    async def resume(self, watch: Callable[..., AsyncIterator[object]], revision: int) -> None:
+        """Resume up to 1,000 watches, as many revisions before this change of the key "resumed"."""
+        count = min(self.items, 1_000)
+        await asyncio.gather(*(anext(watch("resumed", revision=revision - count)) for _ in range(count)))
 
     @abstractmethod
     def operations(self) -> list[Operation]:
