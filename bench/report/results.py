@@ -42,12 +42,17 @@ class Samples(tuple[float, ...]):
         return f"{self.median} ({format_number(min(self))} to {format_number(max(self))})"
 
     def ratio(self, other: Samples) -> str:
-        """Return the ratio of the medians, unless the ranges overlap."""
-        if not self or not other or not median(other):
+        """Return the ratio of the medians, if the gap between the ranges exceeds half of the wider one.
+
+        Both are measured on a logarithmic scale. A small gap is not enough: with three rounds, every
+        tenth comparison of equal systems has one.
+        """
+        if not self or not other or not min(*self, *other):
             return MISSING
         if min(len(self), len(other)) < ROUNDS_MIN:
             return "too few rounds"
-        if min(self) <= max(other) and min(other) <= max(self):
+        gap = max(min(self) / max(other), min(other) / max(self))
+        if gap <= math.sqrt(max(max(self) / min(self), max(other) / min(other))):
             return "within the spread"
         return format_number(median(self) / median(other))
 

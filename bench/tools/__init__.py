@@ -1,1 +1,1 @@
-"""Profiles and long checks that are run on demand. The documentation quotes none of their figures."""
+"""Profiles and long checks that are run on demand."""

@@ -29,8 +29,10 @@ def test_pages_say_what_was_not_measured():
 @pytest.mark.parametrize(
     ("other", "expected"),
     [
-        ((5, 6, 9), "2.00"),
-        ((20, 24, 90), "0.50"),
+        ((5, 6, 7), "2.00"),
+        ((20, 24, 30), "0.50"),
+        ((5, 6, 9), "within the spread"),
+        ((20, 24, 90), "within the spread"),
         ((5, 6, 10), "within the spread"),
         ((1, 30, 40), "within the spread"),
         ((5, 6), "too few rounds"),
