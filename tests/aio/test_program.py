@@ -7,7 +7,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from totora.aio.system.completeness import Completeness
+from totora.aio.system.completeness import COMPARED_MAX, Completeness
 from totora.aio.system.program import LIBRARY_ONLY, fingerprint_of
 from totora.machines import Objects
 from totora.sim.workloads.key_value import KeyValue
@@ -128,6 +128,16 @@ def test_large_program_or_standard_name_hides_no_code(name, constants, tmp_path,
         fingerprints.add(fingerprint_of(classes))
     assert len(fingerprints) == 2
     assert not Completeness({}, classes).holds()
+
+
+@pytest.mark.parametrize("is_frozen", [True, False])
+def test_large_table_needs_a_replay_unless_its_rows_are_frozen(is_frozen):
+    @dataclass(frozen=is_frozen)
+    class Row:
+        price: int
+
+    shop = type("Shop", (), {"PRICES": [Row(price) for price in range(COMPARED_MAX)]})
+    assert Completeness({}, [shop, Row]).holds() == is_frozen
 
 
 def test_installed_base_class_may_have_data(tmp_path, monkeypatch):

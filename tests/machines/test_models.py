@@ -332,7 +332,11 @@ def test_exception_carries_a_model():
 
 @pytest.mark.parametrize(
     ("kind", "is_complete"),
-    [(Seat, True), (row(int, Field(default_factory=lambda: CALLS.append(0) or 0)), False)],
+    [
+        (Seat, True),
+        (row(int, Field(default_factory=lambda: CALLS.append(0) or 0)), False),
+        (row(int, Field(default_factory=iter(range(1_000)).__next__)), False),
+    ],
 )
 def test_restart_needs_no_replay_unless_a_model_uses_globals(kind, is_complete):
     replica = shop(state=kind)

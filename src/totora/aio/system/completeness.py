@@ -37,7 +37,8 @@ from .program import Walk, is_library, is_reserved, wrapped_by
 __all__ = ["Completeness"]
 
 WATCHED_MAX: Final = 100_000
-"""The maximum number of values outside the state that are compared at each checkpoint."""
+COMPARED_MAX: Final = 5_000
+"""The limits for values outside the state, and for the mutable ones, which each checkpoint compares in one step."""
 
 _CONSTANTS: Final = (NoneType, int, float, str, bytes, Enum, Decimal, Fraction, UUID, range, re.Pattern)
 _TIMES: Final = (date, time, timedelta, tzinfo)
@@ -82,13 +83,15 @@ class Completeness:
             )
             and not self._may_need_identity({each.kind for each in variants}, codes)
         )
+        self._compared = [each for each in self._watched.values() if not _is_frozen(type(each[0]))]
 
     def holds(self) -> bool:
         """Whether commands have kept data only in annotated attributes, and a restore runs no code of the user."""
         return (
             self._is_possible
+            and len(self._compared) <= COMPARED_MAX
             and _are_identical(self._assignable(), self._first_assignable)
-            and all(_are_identical(_contents(value), before) for value, before in self._watched.values())
+            and all(_are_identical(_contents(value), before) for value, before in self._compared)
         )
 
     def _assignable(self) -> list[object]:
@@ -155,10 +158,14 @@ def _contents(value: Any) -> list[object]:
     return [member for name, member in members.items() if not is_reserved(name)]
 
 
+def _is_frozen(kind: type) -> bool:
+    options = vars(kind).get("__dataclass_params__") or getattr(kind, "__struct_config__", None)
+    return issubclass(kind, tuple | frozenset) or bool(getattr(options, "frozen", False))
+
+
 def _written_members(kind: type) -> set[str]:
     """The members of a class, without the `__setattr__` of a frozen dataclass."""
-    is_frozen = getattr(vars(kind).get("__dataclass_params__"), "frozen", False)
-    return vars(kind).keys() - (["__setattr__"] if is_frozen else [])
+    return vars(kind).keys() - (["__setattr__"] if _is_frozen(kind) else [])
 
 
 def _unsaved(kind: type, members: Mapping[str, object]) -> Iterator[object]:
