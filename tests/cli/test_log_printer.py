@@ -9,10 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.waiting import HANG_S
+from totora.aio.system.log_messages import log_event
 from totora.cli.support import log_printer
 from totora.cli.support.log_printer import LogPrinter
 
-RECORD = logging.makeLogRecord({"levelname": "INFO", "event": "waiting", "fields": {"why": "x" * 50_000}})
+RECORD = logging.makeLogRecord(
+    {"name": "totora", "levelname": "INFO", "event": "waiting", "fields": {"why": "x" * 50_000}}
+)
 
 
 def blocked_printer(monkeypatch, stream, close_s):
@@ -50,3 +53,28 @@ def test_last_error_message_does_not_block(monkeypatch):
         assert os.path.samestat(os.fstat(write_end), os.stat(os.devnull))
         os.close(read_end)
         printer._thread.join(HANG_S)
+
+
+def test_console_handler_of_the_service_is_replaced(monkeypatch, capfd):
+    monkeypatch.setattr(log_printer, "CLOSE_S", HANG_S)
+    console = logging.StreamHandler(sys.stdout)
+    console.setFormatter(logging.Formatter("shop: %(message)s"))
+    console.setLevel(logging.ERROR)
+    with monkeypatch.context() as patch:
+        patch.setattr(logging.root, "handlers", [console])
+        with LogPrinter(1, as_json=False):
+            assert console not in logging.root.handlers
+            log_event(logging.ERROR, "stopped", {"node": 1})
+            logging.getLogger("shop").warning("hidden")
+            logging.getLogger("shop").error("sold", extra={"event": "sale", "fields": 3})
+        assert logging.root.handlers == [console]
+    out, err = capfd.readouterr()
+    assert (out, err.count("node 1 has stopped")) == ("shop: sold\n", 1)
+
+
+def test_invalid_record_does_not_raise(monkeypatch, capfd):
+    monkeypatch.setattr(log_printer, "CLOSE_S", HANG_S)
+    printer = LogPrinter(1, as_json=False)
+    printer.handle(logging.makeLogRecord({"msg": "%d", "args": ("x",), "pathname": "shop.py", "lineno": 7}))
+    printer.finish()
+    assert "shop.py:7: TypeError" in capfd.readouterr().err

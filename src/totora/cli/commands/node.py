@@ -170,15 +170,12 @@ def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node
 @contextmanager
 def _reporting(printer: LogPrinter) -> Generator[None]:
     """Print the events of the node that runs in this block."""
-    logging.root.addHandler(printer)
     logging.getLogger("totora").setLevel(logging.INFO)
     try:
-        yield
+        with printer:
+            yield
     except ReplayMismatch as error:
         raise Failed(f"{error} or --accept-replay {error.index}") from error
-    finally:
-        logging.root.removeHandler(printer)
-        printer.finish()
 
 
 @contextmanager

@@ -27,7 +27,11 @@ CLOSE_S: Final = 5.0
 
 
 class LogPrinter(logging.Handler):
-    """Prints each event in one line: a sentence on stderr, or JSON on stdout. Records of other libraries go to stderr."""
+    """Prints each event in one line: a sentence on stderr, or JSON on stdout. Records of other libraries go to stderr.
+
+    As a context manager, it replaces the root logger's handlers for these streams, which would block. Their
+    streams, formats, levels and filters still apply to the records of other libraries.
+    """
 
     def __init__(self, id: NodeId, as_json: bool) -> None:
         super().__init__()
@@ -35,17 +39,47 @@ class LogPrinter(logging.Handler):
         self._as_json = as_json
         self._lines: SimpleQueue[tuple[TextIO, str] | None] = SimpleQueue()
         self._dropped = 0
+        self._replaced: list[logging.StreamHandler[TextIO]] = []
         self._thread = threading.Thread(target=self._print_lines, name="totora-log", daemon=True)
         self._thread.start()
+
+    def __enter__(self) -> None:
+        for handler in list(logging.root.handlers):
+            if type(handler) is logging.StreamHandler and handler.stream in (sys.stdout, sys.stderr):
+                self._replaced.append(handler)
+                logging.root.removeHandler(handler)
+        logging.root.addHandler(self)
+
+    def __exit__(self, *_: object) -> None:
+        logging.root.removeHandler(self)
+        self.finish()
+        for handler in self._replaced:
+            logging.root.addHandler(handler)
 
     def emit(self, record: logging.LogRecord) -> None:
         if self._lines.qsize() >= LINES_MAX:
             self._dropped += 1
             return
         self._report_dropped()
-        if not hasattr(record, "event"):
+        try:
+            if record.name == "totora" and hasattr(record, "event"):
+                self._add_event(record)
+            else:
+                self._add_other(record)
+        except Exception as error:  # The caller may be a command, whose outcome must not depend on the log.
+            self._lines.put((sys.stderr, f"cannot log for {record.pathname}:{record.lineno}: {error!r}"))
+
+    def _add_other(self, record: logging.LogRecord) -> None:
+        if not self._replaced:
             self._lines.put((sys.stderr, self.format(record)))
-            return
+        for handler in self._replaced:
+            # Since Python 3.12, a filter may return another record.
+            passed: Any = record.levelno >= handler.level and handler.filter(record)
+            if passed:
+                shown = passed if isinstance(passed, logging.LogRecord) else record
+                self._lines.put((handler.stream, handler.format(shown)))
+
+    def _add_event(self, record: logging.LogRecord) -> None:
         fields: dict[str, Any] = {"node": self._id, **getattr(record, "fields", {})}
         if record.exc_info is not None:
             fields["cause"] = repr(record.exc_info[1])
