@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from totora import NotYet, RaftError, Unavailable
+from totora import LeaseLost, NotYet, RaftError, Unavailable
 from totora.aio.server import applier
 from totora.machines.objects import Objects
 from totora.objects import Locks, Queue
@@ -75,7 +75,7 @@ def test_release_continues_after_an_outage(cluster):
     cluster.call(lambda _: held.release.using(timeout_s=0.1)(), at=caller)
     with pytest.raises(RaftError):
         cluster.call(lambda _: task.done.using(timeout_s=0.1)(), at=caller)
-    cluster.heal().advance(8)
+    cluster.heal().advance(12)
     assert cluster.machine(caller).objects["leases"].ttls == {}
 
 
@@ -106,3 +106,30 @@ def test_leases_end_after_an_overload(cluster, monkeypatch):
 
     cluster.call(work, at=leader)
     assert cluster.advance(2).machine(leader).objects["leases"].ttls == {}
+
+
+@pytest.mark.parametrize("method", ["done", "reject"])
+def test_failed_end_of_a_job_can_be_repeated(cluster, method):
+    jobs, caller = cluster.attach(Queue(str, ttl_s=TTL_S)), follower(cluster)
+    _, task = cluster.call(lambda _: asyncio.gather(jobs.put(""), jobs.take()), at=caller)
+    end = getattr(task, method).using(timeout_s=11)
+    cluster.partition({caller}, cluster.others(caller)).advance(5)
+    for _ in range(2):
+        with pytest.raises(RaftError):
+            cluster.call(lambda _: end(), at=caller)
+    cluster.heal().call(lambda _: end(), at=caller)
+    assert cluster.machine(caller).objects["Queue"].jobs == {}
+
+
+def test_lost_lock_is_free_after_an_outage(cluster):
+    lock = cluster.attach(Locks()).lock("x", ttl_s=20)
+
+    async def hold(_):
+        async with lock:
+            await asyncio.sleep(TTL_S)
+
+    holding = cluster.spawn(hold)
+    cluster.advance(1).partition({1}, {2}, {3})
+    with pytest.raises(LeaseLost):
+        holding.result()
+    assert cluster.heal().advance(10).machine(1).objects["leases"].ttls == {}

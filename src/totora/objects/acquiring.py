@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from ..aio.api.cleanups import start_cleanup
 from ..aio.api.futures import new_future, settle
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ..machines.replicated import Call
@@ -82,7 +82,7 @@ class Acquisition:
             return held, await self._result(clock, held, result, deadline_ns)
         except BaseException as error:  # Also GeneratorExit, if nobody awaits this call.
             if not sent.get_loop().is_closed():
-                undone = sent.get_loop().create_task(self._undo(clock, sent))
+                undone = start_cleanup(sent.get_loop(), self._undo(clock, sent))
                 if isinstance(error, NotYet | asyncio.CancelledError):
                     await _wait(clock, undone, clock.now_ns() + UNDO_NS)
             raise
@@ -113,10 +113,9 @@ class Acquisition:
 
     async def _undo(self, clock: Clock, sent: asyncio.Future[tuple[int, Any]]) -> None:
         """End the lease that a request returns. If that fails, the lease expires."""
-        with suppress(Exception):  # A request that failed has no lease.
-            lease, _ = await sent
-            if lease:
-                await self.keeper.give_back(clock, lease, self.ttl_ns, self.decline)
+        lease, _ = await sent
+        if lease:
+            await self.keeper.give_back(clock, lease, self.ttl_ns, self.decline)
 
 
 async def _repeat(

@@ -159,15 +159,17 @@ def _open(options: ClusterOptions) -> tuple[Client[Any], Batteries]:
 
 async def _acquired(client: Client[Any], waiting: str, acquiring: Coroutine[Any, Any, Held]) -> Held:
     """The result of `acquiring`. If that takes long, print the reason."""
-    getting = asyncio.ensure_future(acquiring)
+
+    async def explain() -> None:
+        await asyncio.sleep(SILENT_S)
+        problem = why_unavailable(await client.statuses())
+        _print(f"{waiting}: {problem or 'held by others'}")
+
+    explaining = asyncio.create_task(explain())
     try:
-        await asyncio.wait((getting,), timeout=SILENT_S)
-        if not getting.done():
-            problem = why_unavailable(await client.statuses())
-            _print(f"{waiting}: {problem or 'held by others'}")
-        return await getting
+        return await acquiring
     finally:
-        getting.cancel()  # This also leaves the queue for the lock.
+        explaining.cancel()
 
 
 def _print(what: str) -> None:
