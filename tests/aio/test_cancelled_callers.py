@@ -1,4 +1,4 @@
-"""Callers on another event loop that are cancelled keep no lock and no job."""
+"""Callers that are cancelled keep no lock and no job."""
 
 import asyncio
 
@@ -7,7 +7,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, eventually_in_thread, run
 from totora import Client, Node
-from totora.aio.api import lifecycle
+from totora.aio.api import cleanups
 from totora.objects import Locks, Queue, acquiring
 
 TTL_S = 3_600
@@ -31,20 +31,25 @@ def test_job_in_transit_is_given_back(take):
         assert jobs.take.wait(timeout_s=HANG_S).deliveries == 1
 
 
-def test_waiter_leaves_before_its_client_stops(monkeypatch):
+@pytest.mark.parametrize("end", ["with", "async with"])
+def test_waiter_leaves_before_its_client_stops(monkeypatch, end):
     monkeypatch.setattr(acquiring, "UNDO_NS", round(HANG_S * 1e9))
-    monkeypatch.setattr(lifecycle, "CLEANUP_S", HANG_S)
+    monkeypatch.setattr(cleanups, "CLEANUP_S", HANG_S)
     locks, remote, nodes = Locks(), Locks(), free_addresses(1)
 
     async def cancel():
         waiting = asyncio.create_task(remote.lock("x", ttl_s=TTL_S).acquire())
         await eventually("it waits", lambda: remote._keeper._held)
         waiting.cancel()
-        await asyncio.wait([waiting])
+        return [waiting]
 
     async def connect_and_cancel():
-        with Client(nodes, objects=[remote]):
-            await cancel()
+        if end == "with":
+            with Client(nodes, objects=[remote]):
+                await asyncio.wait(await cancel())
+        else:
+            async with Client(nodes, objects=[remote]):
+                await cancel()
 
     with Node(1, nodes, objects=[locks]):
         with locks.lock("x", ttl_s=TTL_S):

@@ -19,7 +19,7 @@ from ..machines.objects import Handle, Objects, replicas_of
 from ..machines.replicated import Replicated
 from ..machines.state_guard import guard
 from ..types import Address, NodeId, format_address
-from .api.lifecycle import wait_for_cancelled
+from .api.cleanups import finish_cleanups
 from .api.portal import Portal
 from .client import Client
 from .system.native_threads import is_own_thread, uses_gevent
@@ -199,7 +199,7 @@ def _finish_cancelled_calls() -> None:
     for service in list(_services):
         if (client := service._client) is not None:
             with suppress(NodeStopped):  # It was closed, or belongs to the parent process.
-                client.portal.call(wait_for_cancelled)
+                client.portal.call(finish_cleanups)
 
 
 def for_new_cluster(settings: Settings) -> Settings:

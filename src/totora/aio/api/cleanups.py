@@ -20,9 +20,16 @@ def start_cleanup(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, Non
     return task
 
 
-async def finish_cleanups() -> None:
-    """Wait up to `CLEANUP_S` for the cleanups of the running event loop."""
-    if any(task.cancelling() for task in asyncio.all_tasks() - {asyncio.current_task()}):
+async def finish_cleanups(*, owns_loop: bool = True) -> None:
+    """Wait up to `CLEANUP_S` for the cleanups of the running event loop.
+
+    owns_loop: the loop runs nothing but a node or client and its calls. Then also wait for all cancelled tasks.
+    """
+    cancelled = [
+        task for task in asyncio.all_tasks() if task.cancelling() and task is not asyncio.current_task()
+    ]
+    if cancelled:
         await asyncio.sleep(0)  # A call that was just cancelled starts its cleanup.
-    if cleanups := [task for task in asyncio.all_tasks() if task.get_name() == _NAME]:
-        await asyncio.wait(cleanups, timeout=CLEANUP_S)
+    cleanups = [task for task in asyncio.all_tasks() if task.get_name() == _NAME]
+    if tasks := cleanups + (cancelled if owns_loop else []):
+        await asyncio.wait(tasks, timeout=CLEANUP_S)
