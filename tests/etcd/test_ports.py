@@ -6,13 +6,15 @@ import ssl
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import eventually, run
+from support.waiting import HANG_S, eventually, run
 from tests.aio.certificates import Authority
 from tests.etcd.serving import ask
 from tests.http.clients import connected
-from totora import Client, ConfigurationError, Node, RaftError, Stale, tls_server_context
+from totora import Client, ConfigurationError, Node, RaftError, Settings, Stale, tls_server_context
 from totora.etcd import Etcd
 from totora.objects import Counter
+
+LONG = Settings(request_timeout_s=HANG_S)
 
 
 @pytest.fixture
@@ -47,7 +49,7 @@ REQUESTS = {
 
 
 async def is_served(nodes, tls, request):
-    async with Client(nodes, objects=[Etcd(), counter := Counter()], tls=tls) as client:
+    async with Client(nodes, objects=[Etcd(), counter := Counter()], tls=tls, settings=LONG) as client:
         try:
             await REQUESTS[request](client, counter)
         except RaftError as error:
@@ -82,7 +84,9 @@ def test_own_port_decides_after_catching_up(authority, name):
     async def scenario():
         nodes = free_addresses(2)
         first = Node(1, {1: nodes[1]}, objects=[kv := Etcd(), Counter()], tls=authority.of_node(1))
-        second = Node(2, nodes, objects=[Etcd(), Counter()], tls=authority.of_node(2), join=True)
+        second = Node(
+            2, nodes, objects=[Etcd(), Counter()], tls=authority.of_node(2), join=True, settings=LONG
+        )
         tls = named(authority, name)
         async with first, second:
             await enable_users(kv)
