@@ -444,7 +444,8 @@ def test_streams_end_with_their_member(cause, tmp_path, monkeypatch):
     run(scenario())
 
 
-def test_calls_that_require_a_leader(tmp_path):
+@pytest.mark.parametrize("is_voter", [False, True])
+def test_calls_that_require_a_leader(is_voter, tmp_path):
     async def scenario():
         async with cluster_with_users(tmp_path) as cluster:
             member = await cluster.serving()
@@ -455,11 +456,13 @@ def test_calls_that_require_a_leader(tmp_path):
                     header = "hasleader" if protocol == "grpc" else "grpc-metadata-hasleader"
                     return Call(client, protocol, case, cluster.tokens["root"], (header, value))
 
-                await cluster.leader.node.members.promote(2)
+                if is_voter:
+                    await cluster.leader.node.members.promote(2)
                 status = Case("Status", "", "", {})
-                assert await send(status, "grpc").outcome() == 0
+                while code := await send(status, "grpc").outcome():
+                    assert code == UNAVAILABLE  # A stall has caused an election.
                 await cluster.leader.node.stop()
-                await eventually("no leader", lambda: member.node.status().leader is None)
+                await eventually("no leader", lambda: not member.node.status().peers[0].linked)
                 await asyncio.sleep(readiness.STATUS_AGE_S)
                 assert await send(status, "grpc", "false").outcome() == 0
                 for case, protocol in product(CASES, PROTOCOLS):

@@ -25,6 +25,7 @@ from ..wire.message import Message
 from ..wire.protobuf import decode, encode
 from ..wire.status import Code, EtcdError
 from .keys import Keys, Method
+from .readiness import leader_of
 from .sender import User
 
 __all__ = ["VERSION", "Maintenance"]
@@ -64,7 +65,7 @@ class Maintenance:
 
     def _status(self) -> StatusResponse:
         status, size_bytes = self._node.status(), self._store.feed.size_bytes
-        errors = [] if status.leader else ["etcdserver: no leader"]
+        errors = [] if leader_of(status) else ["etcdserver: no leader"]
         if self._keys.is_full:
             errors.append(f"memberID:{status.id} alarm:NOSPACE ")
         return StatusResponse(
@@ -73,7 +74,7 @@ class Maintenance:
             db_size=size_bytes,
             db_size_in_use=size_bytes,
             db_size_quota=self._quota_bytes,
-            leader=status.leader or 0,
+            leader=leader_of(status) or 0,
             raft_term=status.term,
             raft_index=status.commit_index,
             raft_applied_index=status.applied_index,

@@ -12,6 +12,7 @@ from typing import Any
 from ...aio.node import Node
 from ...aio.server.metrics import Metric, Sample
 from ..store import Store
+from .readiness import leader_of
 from .watches import Watches
 
 __all__ = ["process_metrics", "store_metrics"]
@@ -24,7 +25,7 @@ def store_metrics(
     status = node.status()
     # Some gauges end in `_total`, as in etcd.
     for name, meaning, value in (
-        ("etcd_server_has_leader", "Whether the member knows a leader.", status.leader is not None),
+        ("etcd_server_has_leader", "Whether the member knows a leader.", leader_of(status) is not None),
         ("etcd_server_is_leader", "Whether the member is the leader.", status.role == "leader"),
         ("etcd_server_is_learner", "Whether the member is a learner.", status.member == "learner"),
         ("etcd_server_proposals_committed_total", "The last committed entry.", status.commit_index),

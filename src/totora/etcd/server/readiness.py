@@ -11,13 +11,13 @@ from ...aio.api.futures import new_future, settle
 from ...aio.node import Node
 from ...errors import NodeStopped, RaftError
 from ...http.exchange import Request
-from ...types import NodeStatus
+from ...types import NodeId, NodeStatus
 from ..store import Store
 from ..wire.status import Code, EtcdError
 from .metadata import requires_leader
 from .sender import when_done
 
-__all__ = ["End", "Readiness"]
+__all__ = ["End", "Readiness", "leader_of"]
 
 End: TypeAlias = Callable[[EtcdError], None]
 """Ends a stream with an error."""
@@ -42,6 +42,12 @@ _DIVERGED: Final = "etcdserver: the state of the member differs from that of the
 _NO_LEADER: Final = "etcdserver: no leader"
 _BEHIND: Final = "etcdserver: the member cannot keep up with the cluster"
 """Go's client continues a watch at another member after any text except `_NO_LEADER`."""
+
+
+def leader_of(status: NodeStatus) -> NodeId | None:
+    """The leader, unless its connection is lost. A learner starts no election, so it never forgets its leader."""
+    is_lost = any(peer.id == status.leader and not peer.linked for peer in status.peers)
+    return None if is_lost else status.leader
 
 
 class Readiness:
@@ -76,11 +82,11 @@ class Readiness:
     @property
     def has_leader(self) -> bool:
         """Whether this member knows a leader."""
-        return self._recent_status().leader is not None
+        return leader_of(self._recent_status()) is not None
 
     def require_leader(self) -> None:
         """Raises EtcdError unless this member knows a leader."""
-        if not self.has_leader and self._recent_status(0).leader is None:
+        if not self.has_leader and leader_of(self._recent_status(0)) is None:
             raise EtcdError(Code.UNAVAILABLE, _NO_LEADER)
 
     def _refusal(self) -> str | None:
