@@ -17,6 +17,7 @@ from tests.levels import by_level
 from totora.aio.api.execution import marked
 from totora.etcd.server import watches
 from totora.etcd.store import Store, answers, checksum, decoding
+from totora.etcd.store.feed import Feed
 from totora.etcd.wire import auth, cluster, kv
 from totora.etcd.wire.message import InvalidMessage
 from totora.etcd.wire.protobuf import decode, encode
@@ -181,10 +182,12 @@ def test_server_answers_large_transactions():
 
 
 class Watcher:
-    def __init__(self, hub, start_revision):
+    def __init__(self, hub, start_revision, **options):
         self.responses = []
         self.stream = hub.open(self._receive, lambda _: True, lambda _: "")
-        self.stream.receive(kv.WatchRequest(kv.WatchCreateRequest(**ALL, start_revision=start_revision)))
+        self.stream.receive(
+            kv.WatchRequest(kv.WatchCreateRequest(**ALL, start_revision=start_revision, **options))
+        )
         self.first = start_revision or hub.latest + 1
 
     def _receive(self, data):
@@ -241,16 +244,16 @@ def test_watches_change_during_steps(seed, monkeypatch):
 
 
 @pytest.mark.parametrize("is_resumed", [False, True])
-def test_events_of_one_revision_are_encoded_in_steps(is_resumed):
+def test_events_of_one_revision_are_encoded_in_steps(is_resumed, monkeypatch):
     async def scenario():
         store, counts = filled(100), [0]
-        encode_event = store.feed.event
+        encode_event = Feed.event
 
-        def counted(change, *, prev_kv):
+        def counted(feed, change, *, prev_kv):
             counts[-1] += 1
-            return encode_event(change, prev_kv=prev_kv)
+            return encode_event(feed, change, prev_kv=prev_kv)
 
-        store.feed.event = counted
+        monkeypatch.setattr(Feed, "event", counted)
         watcher = Watcher(hub := hub_of(emptied(store) if is_resumed else store), 102)
         emptied(store)
         while len(watcher.responses) < 2:
@@ -258,5 +261,43 @@ def test_events_of_one_revision_are_encoded_in_steps(is_resumed):
             await asyncio.sleep(0)
         hub.close()
         assert (max(counts), len(watcher.responses[1].events)) == (steps.STEP_ITEMS, 100)
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_compactions_do_not_affect_current_watches(seed):
+    async def events(is_compacted):
+        rng, hub = random.Random(seed), hub_of(store := Store())
+        watcher = Watcher(hub, 0, prev_kv=True)
+        for number in range(30):
+            for _ in range(rng.choice((1, 2, 20))):
+                put(store, b"a", b"%d" % number)
+            for _ in range(rng.randrange(3)):
+                await asyncio.sleep(0)
+            request = kv.CompactionRequest(store.latest - rng.randrange(2))
+            if is_compacted:
+                store.compact.direct(encode(request))
+        hub.after_delivery((delivered := asyncio.Event()).set)
+        await delivered.wait()
+        hub.close()
+        return [event for response in watcher.responses for event in response.events]
+
+    assert run(events(True)) == run(events(False)) != []
+
+
+@pytest.mark.parametrize(("count", "size_bytes"), [(6, 0), (2, 200_000)])
+def test_compacted_changes_for_watches_are_limited(count, size_bytes, monkeypatch):
+    monkeypatch.setattr(watches, "KEPT_MAX", 10)
+
+    async def scenario():
+        watcher = Watcher(hub := hub_of(store := Store()), 0)
+        for changes in count, count, 1:
+            for _ in range(changes):
+                put(store, b"a", bytes(size_bytes))
+            ask(store, "compact", kv.CompactionRequest(store.latest))
+        await eventually("it is cancelled", lambda: watcher.responses[-1].compact_revision)
+        hub.close()
+        assert sum(len(each.events) for each in watcher.responses) == count
 
     run(scenario())

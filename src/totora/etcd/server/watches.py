@@ -8,8 +8,8 @@ last response, which counts in the buffers of the server.
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -33,6 +33,9 @@ KEYS_BYTES_MAX: Final = 16 << 20
 
 MATCHES_MAX: Final = 20_000
 """Maximum number of events that are sent when they happen. The watches with further ones read the history."""
+
+KEPT_MAX: Final = 20_000
+"""Maximum number of changes that are kept for their delivery although they are compacted."""
 
 SLICE_S: Final = 0.005
 """How long changes are sent to watches before the event loop does other work."""
@@ -257,6 +260,7 @@ class Watches:
     """All watches on one node.
 
     revision_bytes_max: a watch is cancelled if its events of one revision are larger, because they are sent at once.
+        It also limits the size of the changes that `_keep` saves.
     """
 
     def __init__(self, store: Store, headers: Headers, revision_bytes_max: int) -> None:
@@ -269,6 +273,8 @@ class Watches:
         self._delivery, self._reading = _Worker(self._deliver), _Worker(self._read_history)
         self._waiting: dict[Callable[[], None], None] = {}
         """See `after_delivery`."""
+        self._kept: deque[tuple[Feed, Sequence[Change]]] = deque()
+        self._kept_count = self._kept_bytes = 0
         self._is_scheduled = False
         self.revision = store.revision
         """Changes up to this revision were sent, or are being sent, to all watches that are up to date."""
@@ -360,12 +366,30 @@ class Watches:
 
     def _changed(self) -> None:
         """Called by the store, possibly by another thread that restored a snapshot."""
+        feed = self._store.feed
+        if feed.compacting > feed.compacted and self.count:
+            self._keep(feed)
         if not self._is_scheduled:
             self._is_scheduled = True
             if asyncio._get_running_loop() is self._loop:
                 self._loop.call_soon(self.deliver)
             else:
                 self._loop.call_soon_threadsafe(self.deliver)
+
+    def _keep(self, feed: Feed) -> None:
+        """Save the undelivered changes before a compaction, which would cancel the watches that are up to date."""
+        if not self._kept:
+            self._kept_count = self._kept_bytes = 0
+        after = self._kept[-1][0].revision if self._kept else self.revision
+        if not feed.compacted <= after + 1 <= feed.compacting:
+            return
+        changes = feed.events(after)
+        self._kept_count += len(changes)
+        if self._kept_count <= KEPT_MAX:
+            versions = (version for each in changes for version in (each.version, each.previous))
+            self._kept_bytes += sum(len(each.data) for each in versions if each is not None)
+            if self._kept_bytes <= self._revision_bytes_max:
+                self._kept.append((feed.frozen(), changes))
 
     def deliver(self) -> None:
         """Send new changes to the watches that are up to date."""
@@ -374,6 +398,7 @@ class Watches:
             self._delivery.start(at_once=True)
         else:
             self.revision = self._store.revision
+            self._kept.clear()
 
     def after_delivery(self, call: Callable[[], None]) -> None:
         """Call a function when the watches that are up to date have all changes, at least those made so far."""
@@ -383,28 +408,32 @@ class Watches:
     def _deliver(self) -> Steps[None]:
         while self._waiting or self._store.revision != self.revision:
             waiting, self._waiting = self._waiting, {}
-            yield from self._send_new(self._store.feed)
+            while self._kept:
+                yield from self._send_changes(*self._kept.popleft())
+            yield from self._send_new(self._store.feed.frozen())
             for call in waiting:
                 call()
 
     def _send_new(self, feed: Feed) -> Steps[None]:
-        former, self.revision = self.revision, feed.revision
-        if former == self.revision:
+        if self.revision + 1 >= feed.compacted:
+            yield from self._send_changes(feed, feed.events(self.revision))
             return
-        if former + 1 < feed.compacted:
-            # A snapshot has replaced the state, and skipped changes.
-            for watch in self._all_current():
-                self._lag(watch, former + 1)
-            return
-        for watch, changes in (yield from self._match(feed, former)).items():
+        # A snapshot has skipped changes, or there were too many to keep.
+        for watch in self._all_current():
+            self._lag(watch, self.revision + 1)
+        self.revision = feed.revision
+
+    def _send_changes(self, feed: Feed, new: Sequence[Change]) -> Steps[None]:
+        self.revision = feed.revision
+        for watch, changes in (yield from self._match(new)).items():
             if unsent := (yield from self._send(watch, changes, feed, self.revision)):
                 self._lag(watch, unsent.revision)
 
-    def _match(self, feed: Feed, after: int) -> Steps[dict[Watch, list[Change]]]:
-        """The changes after a revision, for each watch that remains up to date."""
+    def _match(self, new: Sequence[Change]) -> Steps[dict[Watch, list[Change]]]:
+        """The changes for each watch that remains up to date."""
         found: dict[Watch, list[Change]] = {}
         count = 0
-        for change in feed.events(after):
+        for change in new:
             watches = [each for each in self._following(change.key) if each.wants(change)]
             for watch in watches:
                 found.setdefault(watch, []).append(change)

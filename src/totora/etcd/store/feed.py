@@ -20,12 +20,17 @@ class Feed(Component):
 
     revision: the current revision. The history may also contain changes of an unfinished command.
     compacted: the first revision that can be read; -1: there was no compaction.
+    compacting: the revision of the latest request for a compaction. Listeners are also called before it begins.
     """
 
     def __init__(self, history: History, revision: int, compacted: int) -> None:
         self._history = history
         self.revision = revision
-        self.compacted = compacted
+        self.compacted = self.compacting = compacted
+
+    def frozen(self) -> Feed:
+        """A copy whose `event` ignores later compactions, for changes that are read now."""
+        return Feed(self._history, self.revision, self.compacted)
 
     @property
     def size_bytes(self) -> int:
