@@ -301,3 +301,15 @@ def test_request_of_a_long_stream_stays_counted(monkeypatch):
         assert sum(bool(call.data) for call in calls) <= 10
 
     served(scenario, quota_bytes=8 << 20)
+
+
+def test_health_watches_share_one_callback():
+    """asyncio searches all callbacks of a task for each one that it removes."""
+
+    async def scenario(member, client):
+        await eventually("it serves", lambda: member.kv.machine.members)
+        calls = client.start("/grpc.health.v1.Health/Watch", [framed(HealthCheckRequest())] * 50)
+        await eventually("all are answered", lambda: all(call.data for call in calls))
+        assert max(len(task._callbacks or ()) for task in asyncio.all_tasks()) < 10
+
+    served(scenario)

@@ -17,6 +17,7 @@ from ..wire.status import Code, EtcdError
 from .keys import Keys
 from .readiness import Readiness
 from .refusals import refusal_of
+from .shared_task import SharedTask
 
 __all__ = ["Probe", "Probes"]
 
@@ -46,7 +47,7 @@ class Probes:
 
     def __init__(self, node: Node[Any, Any, Any, Any], readiness: Readiness, keys: Keys) -> None:
         self._node, self._readiness, self._keys = node, readiness, keys
-        self._change: asyncio.Task[None] | None = None
+        self._change: SharedTask | None = None
         # A member that is still catching up is alive: a restart would only delay it.
         live: dict[str, Check] = {"serializable_read": self._check_running}
         ready: dict[str, Check] = {
@@ -64,7 +65,7 @@ class Probes:
     def close(self) -> None:
         """Stop checking."""
         if self._change is not None:
-            self._change.cancel()
+            self._change.task.cancel()
 
     # -- HTTP
 
@@ -123,9 +124,9 @@ class Probes:
                 if self._status() != status:
                     return
 
-        if self._change is None or self._change.done():
-            self._change = asyncio.create_task(poll(self._status()))
-        return asyncio.shield(self._change)
+        if self._change is None or self._change.task.done():
+            self._change = SharedTask(poll(self._status()))
+        return self._change.wait()
 
 
 async def _problem_of(check: Check) -> str | None:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final, TypeAlias
 
-from ...aio.api.futures import new_future, settle
 from ...aio.node import Node
 from ...errors import NodeStopped, RaftError
 from ...http.exchange import Request
@@ -15,14 +13,12 @@ from ...types import NodeId, NodeStatus
 from ..store import Store
 from ..wire.status import Code, EtcdError
 from .metadata import requires_leader
-from .sender import when_done
+from .shared_task import SharedTask
 
 __all__ = ["End", "Readiness", "leader_of"]
 
 End: TypeAlias = Callable[[EtcdError], None]
 """Ends a stream with an error."""
-
-_Callers: TypeAlias = dict[asyncio.Future[None], None]
 
 STATUS_AGE_S: Final = 0.1
 """How long the status of the node is reused. Computing it would slow down each request."""
@@ -65,8 +61,7 @@ class Readiness:
         """Whether the client of each stream requires a leader."""
         self.held_bytes = 0
         """The size of the requests of streams that wait until this member has caught up."""
-        self._callers: _Callers | None = None
-        """The calls of `catch_up` whose read has not begun."""
+        self._next_read: SharedTask | None = None
         self._task = asyncio.create_task(self._monitor())
 
     def close(self) -> None:
@@ -117,19 +112,12 @@ class Readiness:
 
         The calls of one event-loop iteration share a read. Thousands of reads would time out behind each other.
         """
-        if self._callers is None:
-            self._callers = {}
-            _ = when_done(self._shared_read(), partial(_settle_all, self._callers))
-        done: asyncio.Future[None] = new_future()
-        callers = self._callers
-        callers[done] = None
-        try:
-            await done
-        finally:
-            del callers[done]
+        if self._next_read is None:
+            self._next_read = SharedTask(self._shared_read())
+        await self._next_read.wait()
 
     async def _shared_read(self) -> None:
-        self._callers = None  # A later call must also see what is committed meanwhile.
+        self._next_read = None  # A later call must also see what is committed meanwhile.
         await self._read(None)
 
     async def _read(self, timeout_s: float | None) -> None:
@@ -175,8 +163,3 @@ class Readiness:
         if needs_leader and behind_s >= NO_LEADER_S and not self.has_leader:
             return _NO_LEADER
         return _BEHIND if behind_s >= BEHIND_S else None
-
-
-def _settle_all(callers: _Callers, error: Exception | None) -> None:
-    for done in callers:
-        settle(done, error)

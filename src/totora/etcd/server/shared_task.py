@@ -1,0 +1,33 @@
+"""`SharedTask`: work that thousands of calls wait for."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from typing import Final
+
+from ...aio.api.futures import new_future, settle
+from .sender import when_done
+
+__all__ = ["SharedTask"]
+
+
+class SharedTask:
+    """A task that continues when a caller is cancelled. With `asyncio.shield`, cancelling all takes quadratic time."""
+
+    def __init__(self, work: Awaitable[None]) -> None:
+        self._callers: dict[asyncio.Future[None], None] = {}
+        self.task: Final[asyncio.Future[None]] = when_done(work, self._finish)
+
+    async def wait(self) -> None:
+        """Wait for the task, which must be unfinished. Raises its error, or NodeStopped if it is cancelled."""
+        done: asyncio.Future[None] = new_future()
+        self._callers[done] = None
+        try:
+            await done
+        finally:
+            del self._callers[done]
+
+    def _finish(self, error: Exception | None) -> None:
+        for done in self._callers:
+            settle(done, error)
