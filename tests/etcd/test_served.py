@@ -18,7 +18,7 @@ from tests.etcd.recorded import Recorded, recorded
 from tests.etcd.serving import ask, call, serving, subscribed
 from tests.http.clients import Client1, connected
 from tests.levels import by_level
-from totora import Address, Client, ConfigurationError
+from totora import Address, Client, ConfigurationError, InvalidRequest
 from totora.etcd import Etcd, EtcdError
 from totora.etcd.wire import kv
 from totora.etcd.wire.cluster import (
@@ -354,3 +354,22 @@ def test_client_cannot_serve() -> None:
 def test_unencrypted_traffic_needs_permission() -> None:
     with pytest.raises(ConfigurationError, match="insecure_plaintext"):
         Etcd().listen("10.0.0.1:2379")
+
+
+@pytest.mark.parametrize("number", [1 << 63, (1 << 64) + 1, -(1 << 63) - 1, 2.5])
+def test_python_calls_refuse_invalid_numbers(number):
+    async def scenario():
+        async with serving() as [(_, store, _)]:
+            for request in (
+                lambda: store.grant(number),
+                lambda: store.revoke(number),
+                lambda: store.compact(number),
+                lambda: store.get("a", revision=number),
+                lambda: store.txn([kv.Compare(key=b"a", version=number)]),
+                lambda: store.txn([], [kv.PutRequest(b"a", lease=number)]),
+                lambda: anext(store.watch(revision=number)),
+            ):
+                with pytest.raises(InvalidRequest, match="numbers must be integers"):
+                    await request()
+
+    run(scenario())

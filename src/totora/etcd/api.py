@@ -40,7 +40,7 @@ from .wire.kv import (
     TxnRequest,
     TxnResponse,
 )
-from .wire.message import M, Message
+from .wire.message import Kind, M, Message, fields_of
 from .wire.protobuf import decode, encode
 from .wire.status import EtcdError
 
@@ -118,14 +118,7 @@ class Etcd(ReadyMade[Store]):
     def _call(self, options: Options, method: str, message: Message) -> Awaitable[Answer]:
         if self._calls is None or self._calls.caller is not self.machine.caller:
             self._calls = PythonCalls(self.machine, self._user)
-        try:
-            request = encode(message)
-        except TypeError as error:
-            raise InvalidRequest(
-                f"a field of {type(message).__name__} has a wrong type: "
-                "numbers must be integers, and keys and values bytes"
-            ) from error
-        return self._calls.call(method, request, options)
+        return self._calls.call(method, _encoded(message), options)
 
     # -- keys
 
@@ -230,7 +223,7 @@ class Etcd(ReadyMade[Store]):
                 wanted.start_revision = answer.revision + 1
             answer = await until_answered(
                 self.machine.caller,
-                partial(self.machine.read_as_user, self._user, 0, "watch", encode(wanted)),
+                partial(self.machine.read_as_user, self._user, 0, "watch", _encoded(wanted)),
             )
             return cursor.advance(_accepted(answer))
 
@@ -255,6 +248,33 @@ class Etcd(ReadyMade[Store]):
     async def revoke(self, options: Options, lease: int) -> None:
         """End a lease, and delete its keys."""
         _accepted(await self._call(options, "revoke", LeaseRevokeRequest(id=lease)))
+
+
+def _encoded(message: Message) -> bytes:
+    """Encode the request of a caller. Raises InvalidRequest."""
+    try:
+        request = encode(message)
+    except TypeError as error:
+        raise InvalidRequest(
+            f"a field of {type(message).__name__} has a wrong type: "
+            "numbers must be integers, and keys and values bytes"
+        ) from error
+    _check_numbers(message)
+    return request
+
+
+def _check_numbers(message: Message) -> None:
+    """Raises InvalidRequest for a number that protobuf would turn into another one."""
+    for field in fields_of(type(message)):
+        if not (value := getattr(message, field.name)):
+            continue
+        if field.kind is Kind.MESSAGE:
+            for inner in value if field.is_list else (value,):
+                _check_numbers(inner)
+        elif field.kind is Kind.INT and not -(1 << 63) <= value < 1 << 63:
+            raise InvalidRequest(
+                f"{field.name} is out of range: numbers must be integers of 64 bits with a sign"
+            )
 
 
 def _accepted(answer: Answer) -> Answer:
