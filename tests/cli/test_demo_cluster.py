@@ -9,7 +9,7 @@ import msgspec
 
 from support.waiting import run
 from tests.cli.statuses import status
-from totora import NodeStatus
+from totora import Entry, NodeStatus
 from totora.cli.demo.cluster import LocalCluster
 
 
@@ -37,7 +37,13 @@ def test_logs_agree_once_all_of_them_are_committed_and_on_disk() -> None:
     uncommitted = msgspec.structs.replace(whole, commit_index=2)
     in_memory = msgspec.structs.replace(whole, durable_index=2)
     cluster = ScriptedCluster(
-        [whole], [whole, behind], [whole, uncommitted], [whole, in_memory], [whole, whole], []
+        [whole],
+        [behind, behind],
+        [whole, behind],
+        [whole, uncommitted],
+        [whole, in_memory],
+        [whole, whole],
+        [],
     )
-    run(cluster.agreed(2))
+    run(cluster.agreed(2, [Entry(3, 1, "a")]))
     assert cluster.words == [[whole, whole], []]

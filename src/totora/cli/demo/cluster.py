@@ -7,13 +7,13 @@ import contextlib
 import random
 import socket
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final, NoReturn
 
 import msgspec
 
-from ...types import Address, NodeId, NodeStatus
+from ...types import Address, Entry, NodeId, NodeStatus
 from .node import Setup
 
 __all__ = ["LocalCluster", "NodeFailed", "NodeProcess", "free_addresses"]
@@ -185,8 +185,12 @@ class LocalCluster:
             if goal is not None and process.status is not None and process.status.commit_index >= goal:
                 return
 
-    async def agreed(self, count: int) -> None:
-        """Wait until `count` nodes run and have the same last entry, which is committed and durable on each of them."""
+    async def agreed(self, count: int, acknowledged: Iterable[Entry[str]] = ()) -> None:
+        """Wait until `count` nodes run and have the same last entry, which is committed and durable on each of them.
+
+        Statuses without the acknowledged entries are outdated, even if they agree.
+        """
+        goal = max((entry.index for entry in acknowledged), default=0)
         while True:
             statuses = list(self.statuses())
             ends = {
@@ -194,7 +198,7 @@ class LocalCluster:
                 for status in statuses
                 for index in (status.last_index, status.commit_index, status.durable_index)
             }
-            if len(statuses) == count and len(ends) == 1:
+            if len(statuses) == count and len(ends) == 1 and min(ends) >= goal:
                 return
             await self.news()
 

@@ -156,7 +156,7 @@ class _Play(Script):
             began_s = time.monotonic()
             await together([self._kill_and_restart(), self._feed.run(client)])
         self._summarize(time.monotonic() - began_s)
-        await self._cluster.agreed(NODES)
+        await self._cluster.agreed(NODES, self._feed.acknowledged.values())
         await self._stop()
         await self._read_back()
 

@@ -135,7 +135,7 @@ class _Tour(Script):
         )
 
     async def _read_back(self) -> None:
-        await self._cluster.agreed(LEFT)
+        await self._cluster.agreed(LEFT, self._lines.acknowledged.values())
         left = [id for id, process in self._cluster.processes.items() if process.running]
         await self._stop_nodes()
         logs = {id: await asyncio.to_thread(self._read, self._cluster.data_dir(id)) for id in left}
