@@ -72,7 +72,7 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
             except RaftError as error:
                 node.reply(client, failure(request_id, error))
         case TakeSnapshot():
-            _request(node, client, message, SnapshotReport, node.take_snapshot)
+            _request(node, client, message, SnapshotReport, node.snapshot_for_client)
         case (
             ReadRanges()
             | AskMachine()
