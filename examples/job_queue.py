@@ -12,6 +12,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 
 from totora import Client, LeaseLost
 from totora.objects import Batteries
@@ -22,15 +23,13 @@ JOB_S = 0.2
 async def work(batteries: Batteries) -> None:
     """Do jobs until this is cancelled.
 
-    If a worker fails, its job is delivered again, with `deliveries` above 1. So it must be safe to begin a job twice.
+    If a worker fails, its job is delivered again, with `deliveries` above 1. So it must be safe to do a job twice.
     """
     async for task in batteries.jobs:
         await asyncio.sleep(JOB_S)
-        try:
-            await task.done()
-        except LeaseLost:
-            continue  # The job took too long, and another worker has it.
         print(f"{task.value}: done by process {os.getpid()}, delivery {task.deliveries}", flush=True)
+        with suppress(LeaseLost):  # The job took too long, and another worker has it.
+            await task.done()
 
 
 async def main(nodes: str, what: str, jobs: Sequence[str]) -> None:

@@ -29,7 +29,8 @@ class Process:
 
     @property
     def lines(self) -> list[str]:
-        return self._out.read_text().splitlines()
+        """The complete lines so far."""
+        return self._out.read_text().split("\n")[:-1]
 
     def end(self) -> None:
         """kill -9."""

@@ -78,16 +78,19 @@ def test_two_services_share_a_rate_limit(tmp_path: Path) -> None:
         assert limiter.program.wait(HANG_S) == 0, limiter.lines
 
 
+def steps(worker: Process) -> list[int]:
+    return [int(line.split()[1].rstrip(",")) for line in worker.lines if line.startswith("step ")]
+
+
 def test_killed_worker_is_replaced(served: str, tmp_path: Path) -> None:
     with running(tmp_path / "one", "examples.elected_worker", served) as one:
-        one.says("step 3,")
+        eventually_in_thread("it works", lambda: len(steps(one)) >= 3)
         with running(tmp_path / "two", "examples.elected_worker", served) as two:
             one.end()
-            last = int(one.lines[-1].split()[1].rstrip(","))
-            first = two.says("step ")
-            assert int(first.split()[1].rstrip(",")) in (last + 1, last + 2), (
-                "it may have died before it said so"
-            )
+            two.says("step ")
+            # The kill, and each lost lease, can come between a step and its line.
+            unprinted = 1 + sum("not in office" in line for line in one.lines + two.lines)
+            assert 1 <= steps(two)[0] - steps(one)[-1] <= 1 + unprinted
 
 
 def test_flags_reach_every_process(served: str, tmp_path: Path) -> None:
@@ -105,9 +108,10 @@ def test_jobs_are_done_though_a_worker_is_killed(tmp_path: Path) -> None:
     jobs = [f"mail {number}" for number in range(12)]
     with running_cluster(tmp_path, 1, command="serve") as cluster, ExitStack() as stack:
         words = ("examples.job_queue", cluster.node_list)
-        one, two = (stack.enter_context(running(tmp_path / name, *words, "work")) for name in ("one", "two"))
         assert len(printed(*words, "put", *jobs).splitlines()) == len(jobs)
+        one = stack.enter_context(running(tmp_path / "one", *words, "work"))
         one.says("done by")
+        two = stack.enter_context(running(tmp_path / "two", *words, "work"))
         one.end()
 
         def done() -> bool:
