@@ -63,7 +63,7 @@ class Page:
     def open(self, url: str) -> None:
         """Open a page of the run player, and wait until it is ready."""
         self.call("Page.navigate", url=url)
-        self.wait("location.href.startsWith('file:') && document.documentElement.dataset.ready === 'yes'")
+        self.wait("location.href.startsWith('file:') && document.documentElement?.dataset.ready === 'yes'")
 
     def run(self, script: str) -> Any:
         """Return the value of an expression, which may be a promise. Raises AssertionError if it throws."""

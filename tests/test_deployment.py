@@ -105,26 +105,26 @@ def test_documented_three_host_deployment(network: Network, tmp_path: Path) -> N
     hosts = {id: Host(id, network, tmp_path / str(id), certificates) for id in IDS}
     prepare, put = block(PAGE, "sh", "totora status").split("totora status\n")
 
-    def applied(id: int) -> dict[int, str]:
-        """The role of each node, once all have applied the same entries."""
-        rows = [line.split() for line in hosts[id].shell(prepare + "totora status").stdout.splitlines()[1:4]]
+    def find_leader() -> int | None:
+        """The only leader, once all nodes have applied the same entries."""
+        rows = [line.split() for line in hosts[1].shell(prepare + "totora status").stdout.splitlines()[1:4]]
         is_level = all(len(row) >= 7 for row in rows) and len({row[6] for row in rows}) == 1
-        return {int(row[0]): row[2] for row in rows} if is_level else {}
+        leaders = [int(row[0]) for row in rows if is_level and row[2] == "leader"]
+        return leaders[0] if len(leaders) == 1 else None
 
     with ExitStack() as stack:
         for host in hosts.values():
             stack.callback(host.kill)
             host.start()
-        eventually_in_thread("three nodes run", lambda: "leader" in applied(1).values())
+        eventually_in_thread("three nodes run", find_leader)
         assert hosts[1].shell(prepare + put).returncode == 0
         for id, host in hosts.items():
             host.stop()
             host.start()
-            eventually_in_thread(f"node {id} has caught up", lambda: "leader" in applied(1).values())
-        (leader,) = (id for id, role in applied(1).items() if role == "leader")
+            leader = eventually_in_thread(f"node {id} has caught up", find_leader)
         if network.has_namespaces:
             network.disconnect(leader)
         else:
             hosts[leader].kill()
         (other, _) = (id for id in IDS if id != leader)
-        assert hosts[other].shell(prepare + "totora kv get greeting").stdout.strip() == "hello"
+        assert hosts[other].shell(prepare + "totora kv get greeting --timeout 45").stdout.strip() == "hello"

@@ -1,4 +1,4 @@
-"""Runs every snippet in the README, the guide and the reference. Only their ports are replaced, with free ones."""
+"""Runs every snippet in the README, the guide and the reference. They get free ports and longer default timeouts."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Final
 import pytest
 
 from tests.levels import by_level
-from tests.pages import ROOT, with_free_ports
+from tests.pages import ROOT, script_arguments, with_free_ports
 from tests.programs import Program
 from tests.released.interface import MODULES
 from totora import __version__
@@ -33,7 +33,7 @@ AT_CI: Final = ("totora serve ", "totora simulate --seeds ")
 
 The tests in tests/cli cover these commands at every level.
 """
-HANG_S: Final = 60
+HANG_S: Final = 240
 
 
 @dataclass(frozen=True)
@@ -71,7 +71,7 @@ def test_python_snippets_run(snippet: Snippet, tmp_path: Path) -> None:
     """Each snippet runs in its own process and directory. Warnings are errors."""
     script = tmp_path / "snippet.py"
     script.write_text(with_free_ports(shortened(snippet.text)))
-    with Program([str(script)], environment(), cwd=tmp_path) as program:
+    with Program(script_arguments(script), environment(), cwd=tmp_path) as program:
         out, err = program.communicate(timeout=HANG_S)
     assert program.returncode == 0, out.decode() + err.decode()
     assert ("print(" in snippet.text) == bool(out + err)

@@ -16,11 +16,12 @@ from support.ports import free_addresses
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 from tests.programs import Program
-from totora import NodeId
+from totora import Client, NodeId, NodeStatus
 
 __all__ = ["TOTORA", "Cluster", "Ended", "environment", "python", "running_cluster", "started", "totora"]
 
 MODULE: Final = ("-m", "totora.cli")
+LONG_TIMEOUTS: Final = ("-m", "support.long_timeouts", "totora")
 TOTORA: Final = (sys.executable, *MODULE)
 
 
@@ -62,7 +63,7 @@ class Ended:
 
 def totora(*words: str | Path, stdin: str | bytes = b"", **variables: str) -> Ended:
     """Run a command, and wait until it has ended."""
-    return python(*MODULE, *words, stdin=stdin, **variables)
+    return python(*LONG_TIMEOUTS, *words, stdin=stdin, **variables)
 
 
 def python(*words: str | Path, stdin: str | bytes = b"", **variables: str) -> Ended:
@@ -75,7 +76,7 @@ def python(*words: str | Path, stdin: str | bytes = b"", **variables: str) -> En
 
 def started(*words: str | Path, **variables: str) -> AbstractContextManager[Program]:
     """Start a command with pipes as its standard streams. It ends with the block at the latest."""
-    return _running([*MODULE, *words], variables)
+    return _running([*LONG_TIMEOUTS, *words], variables)
 
 
 @contextmanager
@@ -90,13 +91,21 @@ def _running(words: Sequence[str | Path], variables: Mapping[str, str]) -> Gener
 class Cluster:
     """Nodes by ID. `totora node` runs each of them, with its own data directory.
 
-    spelled: the value of --nodes. options: options for all nodes, in which {id} stands for the ID of the node.
+    node_list: the value of --nodes. options: options for all nodes, in which {id} stands for the ID of the node.
     command: `node`, or `serve` to run `totora serve`.
+    long_timeouts: see `support.long_timeouts`. False: for tests that wait for an election timeout.
     """
 
     def __init__(
-        self, folder: Path, count: int = 3, options: Sequence[str] = (), command: str = "node"
+        self,
+        folder: Path,
+        count: int = 3,
+        options: Sequence[str] = (),
+        command: str = "node",
+        *,
+        long_timeouts: bool = True,
     ) -> None:
+        self._program = LONG_TIMEOUTS if long_timeouts else MODULE
         self._command = command
         self.addresses = free_addresses(count)
         self.node_list = ",".join(f"{id}={host}:{port}" for id, (host, port) in self.addresses.items())
@@ -115,7 +124,9 @@ class Cluster:
         """Start these nodes. Default: all nodes."""
         for id in ids or self.addresses:
             words = [self._command, *self.others(id), "--data", str(self.data_dir(id)), "--json"]
-            self._processes.start(id, [*MODULE, *words, *(option.format(id=id) for option in self._options)])
+            self._processes.start(
+                id, [*self._program, *words, *(option.format(id=id) for option in self._options)]
+            )
 
     def events(self, id: NodeId) -> list[dict[str, Any]]:
         """Return the events that a node has printed since its last start."""
@@ -147,6 +158,26 @@ class Cluster:
 
         return eventually_in_thread("some node leads", found)
 
+    def statuses(self) -> dict[NodeId, NodeStatus]:
+        """Return the status of each running node that answers without TLS."""
+        with Client({id: self.addresses[id] for id in self._processes.running}) as client:
+            found = client.wait(client.statuses, timeout_s=HANG_S)
+        return {id: status for id, status in found.items() if isinstance(status, NodeStatus)}
+
+    def wait_until_replicated(self) -> None:
+        """Wait until the running nodes are linked with each other, and have stored and applied the whole log."""
+        running = self._processes.running
+
+        def is_replicated() -> bool:
+            found = self.statuses().values()
+            ends = {
+                end for each in found for end in (each.last_index, each.durable_index, each.applied_index)
+            }
+            is_linked = all(peer.linked for each in found for peer in each.peers if peer.id in running)
+            return len(found) == len(running) and is_linked and len(ends) == 1 and ends != {0}
+
+        eventually_in_thread("all nodes have the whole log", is_replicated, every_s=0.05)
+
     def failure(self, id: NodeId) -> str:
         """Wait until a node has failed, and return what it wrote to stderr."""
         assert self._processes.wait(id) == 1, self.stderr(id)
@@ -171,13 +202,20 @@ class Cluster:
 
 @contextmanager
 def running_cluster(
-    folder: Path, count: int = 3, options: Sequence[str] = (), command: str = "node"
+    folder: Path,
+    count: int = 3,
+    options: Sequence[str] = (),
+    command: str = "node",
+    *,
+    long_timeouts: bool = True,
 ) -> Generator[Cluster]:
-    """Run a cluster, and wait until it has a leader. All nodes are stopped cleanly at the end."""
-    cluster = Cluster(folder, count, options, command)
+    """Run a cluster, and wait until it has a leader and all nodes run. They are stopped cleanly at the end."""
+    cluster = Cluster(folder, count, options, command, long_timeouts=long_timeouts)
     try:
         cluster.start()
         cluster.leader()
+        if count > 2:  # Otherwise, the election needed all nodes.
+            cluster.wait_until_replicated()
         yield cluster
         cluster.stop()
     finally:

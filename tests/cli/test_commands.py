@@ -213,6 +213,7 @@ def test_status_of_all_nodes(cluster: Cluster) -> None:
 
 
 def test_status_text_output(cluster: Cluster) -> None:
+    cluster.wait_until_replicated()
     ended = cluster("status")
     assert (ended.code, ended.err) == (0, "")
     header, *rows = ended.lines
@@ -255,6 +256,7 @@ def test_broken_pipe_is_silent(cluster: Cluster, words: list[str]) -> None:
 
 @pytest.mark.parametrize("command", ["log", "status", "append"])
 def test_full_disk_is_an_error_in_one_line(cluster: Cluster, command: str) -> None:
+    appended(cluster, stdin="something to print")
     with Path("/dev/full").open("wb") as full:
         ended = subprocess.run(
             [*TOTORA, command, "--nodes", cluster.node_list],
@@ -274,6 +276,7 @@ def test_full_disk_is_an_error_in_one_line(cluster: Cluster, command: str) -> No
 
 def test_node_logs_events(cluster: Cluster) -> None:
     for id, (host, port) in cluster.addresses.items():
+        cluster.wait_until(id, "link_up")
         first, *_ = events = cluster.events(id)
         assert first["event"] == "started"
         assert (first["node"], first["address"], first["last_index"]) == (id, f"{host}:{port}", 0)
@@ -291,5 +294,6 @@ def test_appended_lines_reach_every_disk(tmp_path: Path) -> None:
         for id, (host, port) in cluster.addresses.items():
             read = totora("log", "--nodes", f"{id}={host}:{port}")
             assert len(read.lines) == len(lines), "a follower that has answered holds what it has shown"
+        cluster.wait_until_replicated()
     entries = [Entry(index, term, line) for index, line in enumerate(lines, first)]
     assert [read_log(tmp_path / f"node-{id}") for id in (1, 2, 3)] == [entries] * 3

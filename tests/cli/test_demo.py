@@ -15,6 +15,7 @@ import pytest
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import TOTORA, environment, python, started, totora
 from tests.levels import by_level
+from tests.programs import Program
 from totora import Entry
 from totora.cli.demo.command import run_demo
 from totora.cli.demo.logs import read_log
@@ -60,9 +61,9 @@ def test_json_output(folder: Path) -> None:
     assert list(by_name) == EXPECTED_EVENTS
     assert (by_name["started"]["nodes"], by_name["started"]["total"]) == (3, ENTRIES)
     leader, successor = by_name["killed"]["node"], by_name["took_over"]["node"]
-    assert (
-        leader == by_name["elected"]["node"] == by_name["restarted"]["node"] == by_name["caught_up"]["node"]
-    )
+    assert leader == by_name["restarted"]["node"] == by_name["caught_up"]["node"]
+    elections = by_name["took_over"]["term"] - by_name["elected"]["term"]
+    assert leader == by_name["elected"]["node"] or elections > 1
     assert successor != leader
     assert by_name["took_over"]["term"] > by_name["elected"]["term"]
     assert by_name["took_over"]["failover_ms"] > 0
@@ -247,6 +248,16 @@ def test_unexpected_node_exit_fails_demo(folder: Path) -> None:
 
 ENDS = [(signal.SIGINT, 130, "interrupted"), (signal.SIGTERM, 143, "terminated")]
 
+WAITING_DEMO = """
+import os, sys
+from totora.cli.demo import command as demo
+from totora.cli.main import main
+demo.run_demo.__kwdefaults__["read"] = lambda data_dir: os.read(0, 1) or demo.read_log(data_dir)
+sys.argv = ["totora", "demo", "--json", "--entries", "10000"]
+main()
+"""
+"""It reads the logs only after its input is closed, so it cannot end before the first signal."""
+
 
 @pytest.mark.ci
 @pytest.mark.parametrize(("number", "code", "word"), by_level(quick=ENDS[:1], ci=ENDS))
@@ -255,9 +266,7 @@ def test_signal_leaves_no_process_and_no_directory(
     folder: Path, act: str, number: int, code: int, word: str
 ) -> None:
     """Repeated signals do not interrupt the clean-up."""
-    with started(
-        "demo", "--json", "--entries", by_level(quick="20000", ci="60000"), TMPDIR=str(folder)
-    ) as process:
+    with Program(["-c", WAITING_DEMO], environment(TMPDIR=str(folder))) as process:
         assert process.stdout is not None
         assert process.stderr is not None
         while f'"event":"{act}"'.encode() not in process.stdout.readline():

@@ -61,8 +61,7 @@ def test_three_nodes_bootstrap_and_fourth_waits(cluster: Discovering) -> None:
     cluster.kill(2)
     cluster.start(2, 3)
     cluster.leader()
-    for id in (1, 3):
-        cluster.wait_until(id, "started")  # A majority is enough to elect a leader.
+    cluster.wait_until_replicated()
     cluster.append("begun")
     assert cluster.roles() == {1: "voter", 2: "voter", 3: "voter"}
     assert (
@@ -83,11 +82,13 @@ def test_restart_refuses_wiped_node(cluster: Discovering) -> None:
     cluster.start(1, 2, 3)
     cluster.leader()
     cluster.append("before")
+    cluster.wait_until_replicated()
     for id in (1, 2, 3):
         cluster.kill(id)
     cluster.start(1, 2, 3)
     cluster.leader()
     cluster.append("after")
+    cluster.wait_until_replicated()
     assert cluster.log() == ["before", "after"]
     assert not any(record["event"] == "looking" for id in (1, 2, 3) for record in cluster.events(id))
     cluster.kill(2)

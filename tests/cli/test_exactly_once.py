@@ -11,11 +11,10 @@ from typing import IO
 
 import pytest
 
-from support.waiting import HANG_S, eventually_in_thread, run
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster, started
 from tests.levels import by_level
 from tests.logs import read_log
-from totora import Client, NodeStatus
 
 CHUNK_LINES = 100
 
@@ -51,12 +50,7 @@ class LineWriter:
 
 
 def commit_index(cluster: Cluster) -> int:
-    async def asking() -> int:
-        async with Client(cluster.addresses, entry_type=str) as client:
-            found = (await client.statuses()).values()
-        return max(status.commit_index for status in found if isinstance(status, NodeStatus))
-
-    return run(asking())
+    return max(status.commit_index for status in cluster.statuses().values())
 
 
 def wait_for_more(cluster: Cluster) -> None:
@@ -69,6 +63,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path)
     try:
         cluster.start()
+        cluster.wait_until_replicated()
         yield cluster
     finally:
         cluster.abandon()

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.waiting import run
 from tests.cli.shell import Cluster, Ended, running_cluster, started, totora
 from tests.nodes import QUICK
-from totora import Node
+from totora import Node, Settings
 
 # -- no cluster
 
@@ -99,7 +100,7 @@ def test_status_explains_missing_leader(leaderless: Cluster) -> None:
 
 def test_append_resumes_after_election(tmp_path: Path) -> None:
     """The lines wait while only one of three nodes runs, until another one starts."""
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, long_timeouts=False)
 
     def late() -> Ended:
         return cluster("append", "--json", stdin="a\nb\n")
@@ -132,7 +133,7 @@ def test_cluster_with_other_entry_type_is_refused() -> None:
     node_list = f"1={host}:{port}"
 
     async def scenario() -> tuple[Ended, Ended, Ended]:
-        async with Node(1, nodes, entry_type=bytes, settings=QUICK) as node:
+        async with Node(1, nodes, entry_type=bytes, settings=Settings(**TIMEOUTS)) as node:
             await node.propose(b"\xff")
             append, log, status = await asyncio.gather(
                 asyncio.to_thread(totora, "append", "--nodes", node_list, stdin="text"),

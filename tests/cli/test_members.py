@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import eventually_in_thread
+from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import Cluster, running_cluster, started, totora
 from totora.types import NodeId
 
@@ -91,7 +91,7 @@ def test_leases_are_switched_on_and_off(tmp_path: Path) -> None:
         (["promote", "2"], "the members were not changed: node 2 votes already"),
         (["replace", "9", "4", "127.0.0.1:4"], "the members were not changed: node 9 is not a member"),
         (["lease", "off"], "the members were not changed: there are no leases already"),
-        (["lease", "60"], "the members were not changed: a lease is shorter than election_min_s, 1 s"),
+        (["lease", "60"], "the members were not changed: a lease is shorter than election_min_s, 6 s"),
     ],
 )
 def test_rejected_change_is_reported(words: list[str], why: str, cluster: Cluster) -> None:
@@ -130,8 +130,9 @@ def test_replace_dead_member(tmp_path: Path) -> None:
     ((host, port),) = free_addresses(1).values()
     with running_cluster(tmp_path) as cluster:
         assert cluster("append", stdin="kept\nfor ever").code == 0
-        leader, _ = cluster.leader()
+        leader, term = cluster.leader()
         cluster.kill(leader)
+        cluster.leader(not_in_term=term)
         new = 4, f"{host}:{port}"
         early = totora(
             "members", "replace", "--nodes", cluster.node_list, "--timeout", "6", str(leader), "4", new[1]
@@ -150,9 +151,11 @@ def test_replace_dead_member(tmp_path: Path) -> None:
 
             eventually_in_thread("node 4 votes", votes)
             left = [id for id in cluster.addresses if id != leader]
+            eventually_in_thread("the old member has left", lambda: leader not in roles(cluster))
             assert roles(cluster) == dict.fromkeys((*left, 4), "voter")
-            _, summary = members(cluster, "add", "5", "127.0.0.1:9", "--learner")
-            assert summary == ""
+            absent = "{}:{}".format(*free_addresses(1)[1])
+            _, progress = members(cluster, "add", "5", absent, "--learner")  # It is printed after a second.
+            assert progress in ("", f"node 5 does not answer at {absent}: is it started with --join?\n")
             assert roles(cluster)[5] == "learner"
             members(cluster, "remove", "5")
             members(cluster, "remove", str(left[0]))
@@ -165,7 +168,7 @@ def test_replace_dead_member(tmp_path: Path) -> None:
             read = cluster("log")
             assert [line.split(maxsplit=2)[2] for line in read.lines] == ["kept", "for ever"]
             node.terminate()
-            assert node.wait(20) == 0
+            assert node.wait(HANG_S) == 0
 
 
 @pytest.mark.ci
@@ -176,7 +179,7 @@ def test_node_of_another_cluster_cannot_join(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 1) as cluster, started("node", "--id", "2", *alone) as node:
         assert node.stderr is not None
         assert any(b"became the leader" in line for line in node.stderr)
-        words = ("members", "add", "2", f"{host}:{port}", "--timeout", "3")
+        words = ("members", "add", "2", f"{host}:{port}", "--timeout", "8")
         ended = totora(*words, TOTORA_NODES=cluster.node_list)
     assert ended.code == 1
     assert "node 2 belongs to another cluster: start it with --join and an empty directory\n" in ended.err

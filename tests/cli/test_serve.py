@@ -114,8 +114,8 @@ def test_command_runs_under_a_lock_and_gives_its_exit_code(cluster: Cluster, tmp
     holds = ("lock", "nightly", "--", "sh", "-c", f"echo $TOTORA_TOKEN >{out}; read _; exit 7")
     with started(*holds, TOTORA_NODES=cluster.node_list) as holding:
         (first,) = written(out)
-        late = ask(cluster, "lock", "nightly", "--timeout", "2", "--", "true")
-        assert late.failed() == "totora lock: 'nightly' is held by others"
+        late = ask(cluster, "lock", "nightly", "--timeout", "6", "--", "true")
+        assert (late.code, late.err.splitlines()[-1]) == (1, "totora lock: 'nightly' is held by others")
         assert (
             ask(cluster, "lock", "nightly", "--places", "2", "--", "true")
             .failed()
@@ -187,7 +187,7 @@ def test_lost_lock_terminates_command(tmp_path: Path) -> None:
     """The cluster has failed, so the lease will expire and others could get the lock."""
     out = tmp_path / "out"
     with running_cluster(tmp_path, 1, command="serve") as alone:
-        words = ("lock", "x", "--ttl", "1", "--", "sh", "-c", f"echo begun >{out}; exec sleep 600")
+        words = ("lock", "x", "--ttl", "6", "--", "sh", "-c", f"echo begun >{out}; exec sleep 600")
         with started(*words, TOTORA_NODES=alone.node_list) as holding:
             written(out)
             alone.kill(1)

@@ -8,6 +8,7 @@ import signal
 import socket
 import subprocess
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ SIGNALS = [(signal.SIGINT, 130, "interrupted"), (signal.SIGTERM, 143, "terminate
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running_cluster(tmp_path_factory.mktemp("cluster"), 1) as cluster:
+        cluster.wait_until_replicated()
         yield cluster
 
 
@@ -34,7 +36,7 @@ def ended(process: Program, number: signal.Signals) -> tuple[int, str]:
 
 
 def log_ends_at(cluster: Cluster) -> int:
-    return int(cluster("status", "--json").objects[0]["commit_index"])
+    return cluster.statuses()[1].commit_index
 
 
 @pytest.mark.parametrize(("number", "code", "word"), SIGNALS)
@@ -95,19 +97,20 @@ def test_interrupted_append_prints_json_summary(cluster: Cluster) -> None:
     assert b'"appended":1,"unknown":0,' in summary
 
 
-def test_append_under_load_accounts_for_every_line(cluster: Cluster, tmp_path: Path) -> None:
+def test_append_under_load_accounts_for_every_line(cluster: Cluster) -> None:
     """The command waits for the outcome of requests in flight, so that no outcome is unknown."""
     before = log_ends_at(cluster)
-    file = tmp_path / "text"
-    file.write_bytes(b"".join(b"%d\n" % n for n in range(2_000_000)))
-    with started("append", "--nodes", cluster.node_list, file) as process:
+    with ExitStack() as stack:
+        process = stack.enter_context(started("append", "--nodes", cluster.node_list))
+        numbers = stack.enter_context(subprocess.Popen(["seq", "0", "999999999"], stdout=process.stdin))
+        stack.callback(numbers.kill)
         eventually_in_thread("it has begun", lambda: log_ends_at(cluster) > before + 1_000)
         code, words = ended(process, signal.SIGINT)
     assert code == 130
     after = log_ends_at(cluster)
     assert words == f"totora append: interrupted; {after - before:,} lines appended\n"
     last = cluster("log", "--json", "--from", str(after)).objects[0]
-    assert last["value"] == str(after - before - 1), "the first lines of the file, without a gap"
+    assert last["value"] == str(after - before - 1), "the first lines of the input, without a gap"
 
 
 @pytest.mark.parametrize(("number", "code", "word"), SIGNALS)

@@ -131,9 +131,9 @@ def test_killed_lock_leaves_nothing_running(tmp_path: Path) -> None:
         for number in (signal.SIGKILL, signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
             with started(
                 "lock",
-                "x",
+                number.name,
                 "--ttl",
-                "1",
+                "60",
                 "--",
                 "sh",
                 "-c",

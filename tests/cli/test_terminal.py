@@ -32,13 +32,13 @@ def test_typed_lines_are_appended_one_by_one(cluster: Cluster) -> None:
     with terminal("append", "--nodes", cluster.node_list) as shell:
         shell.wait_for(r"each line becomes an entry; Ctrl-D ends\r\n")
         shell.keys("first\n")
-        first = int(shell.wait_for(r"  index ([\d,]+)\r\n")[1])
+        first = int(shell.wait_for(r"  index ([\d,]+)\r\n")[1].replace(",", ""))
         shell.keys("second\n")
-        shell.wait_for(rf"  index {first + 1}\r\n")
+        shell.wait_for(rf"  index {first + 1:,}\r\n")
         shell.keys("\x04")
         assert shell.end() == 0
     assert "\x1b" not in shell.shown
-    assert f"2 lines appended, indexes {first} to {first + 1}, in " in shell.shown
+    assert f"2 lines appended, indexes {first:,} to {first + 1:,}, in " in shell.shown
     log = cluster("log", "--json", "--from", str(first)).objects
     assert [entry["value"] for entry in log] == ["first", "second"]
 
@@ -47,7 +47,7 @@ def test_ctrl_c_ends_typing(cluster: Cluster) -> None:
     with terminal("append", "--nodes", cluster.node_list) as shell:
         shell.wait_for("Ctrl-D ends")
         shell.keys("only\n")
-        shell.wait_for(r"index \d+\r\n")
+        shell.wait_for(r"index [\d,]+\r\n")
         shell.keys("\x03")
         assert shell.end() == 130
     assert shell.shown.endswith("^C\r\ntotora append: interrupted; 1 line appended\r\n")
@@ -85,7 +85,8 @@ def test_ctrl_c_clears_progress_bar(cluster: Cluster, tmp_path: Path) -> None:
         shell.wait_for(r"[1-9][\d,]* lines  [\d,]+/s")
         shell.keys("\x03")
         assert shell.end() == 130
-    assert re.search(r"totora append: interrupted; [\d,]+ lines appended\r\n$", shell.shown)
+    late = r"(, the outcome of [\d,]+ more is unknown)?"
+    assert re.search(rf"totora append: interrupted; [\d,]+ lines appended{late}\r\n$", shell.shown)
     assert shell.shown.count("\x1b[?25l") == shell.shown.count("\x1b[?25h")
 
 

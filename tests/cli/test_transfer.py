@@ -26,10 +26,11 @@ def test_transfer_to_target(cluster: Cluster) -> None:
         ended = cluster("transfer", "--to", str(target), "--json")
         assert (ended.code, ended.err) == (0, "")
         assert ended.objects == [{"leader": target}]
-        assert cluster.leader()[0] == target
+        assert cluster.statuses()[target].role == "leader"
+    term = cluster.statuses()[3].term
     ended = cluster("transfer")
     assert (ended.code, ended.err) == (0, "")
-    (leader, _) = cluster.leader()
+    (leader, _) = cluster.leader(not_in_term=term)
     assert leader in (1, 2)
     assert ended.lines == [f"node {leader} leads"]
 
@@ -56,10 +57,7 @@ def test_stopping_leader_transfers_first(tmp_path: Path) -> None:
         known = {id: len(cluster.events(id)) for id in others}
         assert cluster.signal(leader, signal.SIGTERM) == 0
         events = [record["event"] for record in cluster.events(leader)]
-        assert events[-2:] == ["became_follower", "stopped"] or events[-3:-1] == [
-            "became_follower",
-            "link_lost",
-        ]
+        assert [event for event in events if event != "link_lost"][-2:] == ["became_follower", "stopped"]
         successor, its_term = cluster.leader(not_in_term=term)
         assert its_term == term + 1
         since = [record["event"] for id in others for record in cluster.events(id)[known[id] :]]
@@ -72,6 +70,6 @@ def test_stopping_leader_transfers_first(tmp_path: Path) -> None:
 
 def test_node_of_the_highest_priority_leads(tmp_path: Path) -> None:
     """If another node was elected first, it transfers leadership to that node."""
-    with running_cluster(tmp_path, 3, ["--priority", "{id}"]) as cluster:
+    with running_cluster(tmp_path, 3, ["--priority", "{id}"], long_timeouts=False) as cluster:
         eventually_in_thread("node 3 leads", lambda: cluster.leader()[0] == 3 or None)
         assert cluster("append", stdin="kept").code == 0

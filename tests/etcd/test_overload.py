@@ -124,6 +124,8 @@ LOADS = {
 
 LIMITED = """
 import resource, runpy
+from totora.http import connection
+connection.IDLE_S = 300  # On a slow machine, the connection for the checks is idle for longer.
 resource.setrlimit(resource.RLIMIT_DATA, (512 << 20, 512 << 20))
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256))
 runpy.run_module("totora.cli", run_name="__main__")
@@ -145,6 +147,12 @@ def node(tmp_path):
         process.kill()
     sys.stdout.write(text := log.read_text())
     assert not [word for word in ("MemoryError", "Traceback", "failed") if word in text]
+
+
+def put_once(key):
+    """A put that is repeated after a timeout would exceed the quota."""
+    put = kv.RequestOp(request_put=kv.PutRequest(key=key, value=VALUE))
+    return kv.TxnRequest(compare=[kv.Compare(key=key, version=0)], success=[put])
 
 
 async def succeed(client, method, message):
@@ -186,7 +194,7 @@ def test_node_survives_a_random_mix(port, node):
 
             await check()
             for number in range(42):
-                await succeed(client, "KV/Put", kv.PutRequest(key=b"%02d" % number, value=VALUE))
+                await succeed(client, "KV/Txn", put_once(b"%02d" % number))
             async with Clients(ports[port]) as clients:
                 for load in mix:
                     await load(clients)

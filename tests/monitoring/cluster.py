@@ -10,20 +10,20 @@ from typing import Any
 
 from support.ports import free_addresses
 from tests.nodes import QUICK
-from totora import Node
+from totora import Node, Settings
 from totora.objects import Counter
 
 
 @asynccontextmanager
 async def cluster(
-    count: int, data_dir: Path | None = None
+    count: int, data_dir: Path | None = None, settings: Settings = QUICK
 ) -> AsyncGenerator[list[tuple[Node[Any], Counter]]]:
     nodes = free_addresses(count)
     members = []
     for id in nodes:
         objects = [counter := Counter()]
         directory = data_dir and data_dir / str(id)
-        members.append((Node(id, nodes, objects=objects, data_dir=directory, settings=QUICK), counter))
+        members.append((Node(id, nodes, objects=objects, data_dir=directory, settings=settings), counter))
     async with asyncio.TaskGroup() as tasks:
         for node, _ in members:
             tasks.create_task(node.start())

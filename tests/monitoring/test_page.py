@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from support.browser import Page, browser
+from support.long_timeouts import TIMEOUTS
 from support.waiting import eventually, run
 from tests.monitoring.cluster import cluster
+from totora import Settings
 from totora.monitoring import Monitor
 
 pytestmark = pytest.mark.ci
@@ -17,16 +19,16 @@ pytestmark = pytest.mark.ci
 
 def test_page_shows_a_failover(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with cluster(3, tmp_path) as members:
-            leader = await eventually("a leader", lambda: members[0][0].status().leader)
+        async with cluster(3, tmp_path, Settings(**TIMEOUTS)) as members:
             await members[0][1].add()
+            leader = await eventually("a leader", lambda: members[0][0].status().leader)
             watched = members[leader % 3][0]
             watched._started()._log("warning", "peer_trouble", peer="<b>x</b>", why="<img src=x>")
             async with Monitor(watched).listen("127.0.0.1:0") as (host, port):
                 with browser() as chromium:
                     page: Page = await asyncio.to_thread(chromium.page)
                     await asyncio.to_thread(page.call, "Page.navigate", url=f"http://{host}:{port}/")
-                    title = "document.getElementById('title').textContent"
+                    title = "document.getElementById('title')?.textContent"
                     await asyncio.to_thread(page.wait, f"{title} === 'Node {leader} is the leader'")
                     assert (
                         await asyncio.to_thread(page.run, "document.querySelectorAll('#nodes tr').length")
@@ -45,6 +47,6 @@ def test_page_shows_a_failover(tmp_path: Path) -> None:
                     shown = await asyncio.to_thread(page.text, "nodes")
                     assert "no answer" in shown
                     assert f":{stopped_port}" in shown
-                    assert "max." in await asyncio.to_thread(page.text, "plots")
+                    await asyncio.to_thread(page.wait, "$('plots').textContent.includes('max.')")
 
     run(scenario())

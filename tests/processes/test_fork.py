@@ -84,9 +84,11 @@ def test_child_exits_node_context_cleanly(tmp_path: Path) -> None:
 
 AFTER: Final = """
 import os, sys
+from support.long_timeouts import extend_for_nodes
 from totora import Client, Node
 from totora.objects import Counter
 
+extend_for_nodes()
 nodes = {1: ("127.0.0.1", int(sys.argv[1]))}
 kept, remote = Counter(), Counter()
 

@@ -127,9 +127,12 @@ def test_bound_address_may_differ_from_the_advertised_one(tmp_path: Path) -> Non
             assert third.address == inside
             entry = await third.propose("through the port that is forwarded")
             assert await third.index_range(entry.index, entry.index) == [entry]
-            linked = [peer for node in started.values() for peer in node.status().peers if peer.id == 3]
-            assert [peer.address for peer in linked] == [f"{nodes[3][0]}:{nodes[3][1]}"] * 2
-            assert all(peer.linked for peer in linked)
+
+            def links():
+                return [peer for node in started.values() for peer in node.status().peers if peer.id == 3]
+
+            assert [peer.address for peer in links()] == [f"{nodes[3][0]}:{nodes[3][1]}"] * 2
+            await eventually("both are linked", lambda: all(peer.linked for peer in links()))
 
     run(scenario())
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import HANG_S, run
+from support.waiting import HANG_S, eventually, run
 from tests.processes.appends import Appends
 from tests.processes.cluster import Cluster
 from totora import Client
@@ -47,6 +47,9 @@ def test_members_are_replaced_while_others_are_killed(tmp_path: Path) -> None:
         with Cluster(tmp_path) as cluster:
             for id in founders:
                 await cluster.start_node(id, nodes=founders)
+            await eventually(
+                "all are members", lambda: all(cluster.status(id).commit_index for id in founders)
+            )
             async with Client(addresses, entry_type=str) as client, asyncio.TaskGroup() as tasks:
                 tasks.create_task(appends.run(client))
                 for new in range(4, 4 + replaced):

@@ -15,7 +15,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.processes.till import NewTill, Till
 from tests.programs import Program
-from totora import Client, VersionTooNew
+from totora import Client, Settings, VersionTooNew
 
 CALLERS = 8
 
@@ -67,8 +67,8 @@ def test_rolling_upgrade_is_transparent(tmp_path: Path) -> None:
             for id in addresses:
                 await start(id, 1)
             async with (
-                Client(addresses, objects=[old]),
-                Client(addresses, objects=[new]),
+                Client(addresses, objects=[old], settings=Settings(request_timeout_s=HANG_S)),
+                Client(addresses, objects=[new], settings=Settings(request_timeout_s=HANG_S)),
                 asyncio.TaskGroup() as tasks,
             ):
                 for _ in range(CALLERS):

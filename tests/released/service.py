@@ -14,8 +14,9 @@ from typing import Final
 
 import msgspec
 
+from support.waiting import HANG_S
 from tests.released.stock import Objects
-from totora import Client, Node, Replicated, command
+from totora import Client, Node, Replicated, Settings, command
 
 __all__ = ["CALLERS", "SKU", "Shop"]
 
@@ -69,7 +70,10 @@ async def call(ports: list[int]) -> None:
             count += 1
         return count
 
-    async with Client(nodes, objects=[*objects.all, shop]), asyncio.TaskGroup() as tasks:
+    async with (
+        Client(nodes, objects=[*objects.all, shop], settings=Settings(request_timeout_s=HANG_S)),
+        asyncio.TaskGroup() as tasks,
+    ):
         await objects.stock.add(SKU, 0)
         say("runs")
         adding = [tasks.create_task(add()) for _ in range(CALLERS)]

@@ -12,7 +12,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from totora import Node, Replicated, command, query
+from support.waiting import HANG_S
+from totora import Node, Replicated, Settings, command, query
 
 __all__ = ["Shelf"]
 
@@ -81,7 +82,13 @@ async def answer(node: Node[Any], shelf: Any, line: str) -> object:
 async def serve(id: int, folder: Path, ports: list[int]) -> None:
     nodes = {id: ("127.0.0.1", port) for id, port in enumerate(ports, start=1)}
     shelf = later()
-    async with Node(id, nodes, objects=[shelf], data_dir=folder / f"node-{id}") as node:
+    async with Node(
+        id,
+        nodes,
+        objects=[shelf],
+        data_dir=folder / f"node-{id}",
+        settings=Settings(request_timeout_s=HANG_S),
+    ) as node:
         reply: object = "runs"
         while True:
             sys.stdout.write(f"{reply}\n")

@@ -12,11 +12,11 @@ import msgspec
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import run
+from support.waiting import HANG_S, run
 from tests.cli.shell import totora
 from tests.released.release import CONTENT, data
 from tests.released.stock import Objects
-from totora import Node
+from totora import Node, Settings
 
 
 @asynccontextmanager
@@ -33,6 +33,7 @@ async def members(folder: Path, name: str, **options: Sequence[Any]) -> AsyncGen
                     id,
                     addresses,
                     data_dir=folder / f"{name}-{id}",
+                    settings=Settings(request_timeout_s=HANG_S),
                     **{option: values[position] for option, values in options.items()},
                 )
             )

@@ -87,6 +87,9 @@ class Servers(ExitStack):
         self.call("auth/user/grant", user="root", role="root")
         self.call("auth/enable")
 
+    def log_in(self, id):
+        return self.call("auth/authenticate", id=id, name="root", password="secret")["token"]
+
     def metrics(self):
         """The name of each series of any node, with the names of its labels."""
         lines = [
@@ -154,7 +157,9 @@ def test_rolling_upgrade_keeps_keys_and_users(tmp_path):
         for step, (id, source) in enumerate([(1, None), (2, None), (2, old), (2, None), (3, None)], start=1):
             servers.start(id, source)
             servers.wait()
-            token = servers.call("auth/authenticate", id=id, name="root", password="secret")["token"]
+            if id == 3:  # The last upgrade ends the tokens of the release, which have three parts.
+                eventually_in_thread("tokens have the new form", lambda: servers.log_in(3).count(".") == 3)
+            token = servers.log_in(id)
             servers.call("kv/put", id=id, token=token, key=b64(f"step {step}"), lease=7)
             ranges = [servers.call("kv/range", id=each, token=token, **EVERY_KEY) for each in (1, 2, 3)]
             assert ranges == [ranges[0]] * 3
@@ -164,9 +169,11 @@ def test_rolling_upgrade_keeps_keys_and_users(tmp_path):
 
 
 PROGRAM = """
-import asyncio, sys
+import asyncio, logging, sys
 from totora import ConfigurationError, Node
 from totora.etcd import Etcd
+
+logging.lastResort.addFilter(lambda record: not getattr(record, "event", "").startswith("slow"))
 
 async def main(port, *keys):
     async with Node(1, {1: ("127.0.0.1", int(port))}, objects=[kv := Etcd()], data_dir="data") as node:

@@ -89,6 +89,7 @@ def exit_while_waiting():
 def node():
     """Run the node with this ID and directory until the input ends."""
     id, nodes, folder = sys.argv[2:]
+    import_module("support.long_timeouts").extend_for_nodes()
     with import_module("totora").Node(int(id), nodes, objects=new_shop().service.objects, data_dir=folder):
         sys.stdin.read()
 

@@ -37,6 +37,7 @@ class Etcdctl:
     def __init__(self, endpoints: str) -> None:
         self._program = find_program("etcdctl", "etcd-client")
         self._environment = {**os.environ, "ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": endpoints}
+        self._environment |= {f"ETCDCTL_{kind}_TIMEOUT": "30s" for kind in ("DIAL", "COMMAND", "KEEPALIVE")}
 
     def run(self, *words: str, stdin: str = "") -> str:
         """Return what a command prints. It must succeed."""

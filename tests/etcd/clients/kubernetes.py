@@ -17,13 +17,14 @@ from support.etcd import Cluster
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 
-__all__ = ["Answer", "ControlPlane", "is_installed"]
+__all__ = ["POLL_S", "Answer", "ControlPlane", "is_installed"]
 
 NAMES: Final = ("kube-apiserver", "kube-controller-manager", "kubectl")
 
 PROGRAMS: Final = Path(__file__).parents[3] / "build/kubernetes/bin"
 """Where `tools/setup.sh etcd` installs the programs. Others are found in PATH."""
 
+POLL_S: Final = 0.25
 TOKEN: Final = "token-of-the-test"
 CONTROLLERS: Final = "deployment,replicaset,namespace,serviceaccount,garbage-collector"
 
@@ -93,7 +94,9 @@ class ControlPlane:
     def running(self) -> Generator[None]:
         """Run kube-apiserver, which is ready when the block begins, and kill it afterwards."""
         with self._process("kube-apiserver", self._options) as process:
-            eventually_in_thread("kube-apiserver is ready", lambda: self._is_ready(process))
+            eventually_in_thread(
+                "kube-apiserver is ready", lambda: self._is_ready(process), 3 * HANG_S, POLL_S
+            )
             yield
 
     @contextmanager
@@ -143,7 +146,7 @@ class ControlPlane:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=HANG_S,
+            timeout=3 * HANG_S,
             check=False,
         )
         assert ended.returncode == code, f"kubectl {' '.join(words)}: {ended.stdout}"

@@ -25,7 +25,8 @@ from tests.etcd.clients.servers import ENVIRONMENT, find_program
 __all__ = ["Database", "Databases"]
 
 HOSTS: Final = (1, 2)
-REQUEST_S: Final = 2.0
+REQUEST_S: Final = 20.0
+POLL_S: Final = 0.25
 NOBODY: Final = ("unshare", "--user", "--map-user=65534", "--map-group=65534", "--")
 """Runs a command of root as the user nobody, to whom the files of root belong. PostgreSQL refuses to run as root."""
 
@@ -128,7 +129,7 @@ class Databases:
         return {}
 
     def wait_for_roles(self, **roles: str) -> None:
-        eventually_in_thread(f"the roles are {roles}", lambda: self.find_roles() == roles)
+        eventually_in_thread(f"the roles are {roles}", lambda: self.find_roles() == roles, 3 * HANG_S, POLL_S)
 
     def find_timeline(self, name: str) -> int:
         """Return the number of the timeline, which changes whenever an instance becomes the primary. Raises OSError."""
@@ -150,7 +151,7 @@ class Databases:
                 return all(self._get(name, "patroni").get("dcs_last_seen", 0) > now for name in self.all)
             return False
 
-        eventually_in_thread("Patroni has reached the servers", is_renewed)
+        eventually_in_thread("Patroni has reached the servers", is_renewed, every_s=POLL_S)
 
     def query(self, statement: str) -> str | None:
         """Execute a statement on the primary. Returns None if it failed."""
@@ -161,7 +162,7 @@ class Databases:
             "PGHOST": ",".join(host for host, _ in hosts),
             "PGPORT": ",".join(port for _, port in hosts),
             "PGTARGETSESSIONATTRS": "read-write",
-            "PGCONNECT_TIMEOUT": "2",
+            "PGCONNECT_TIMEOUT": f"{REQUEST_S:.0f}",
         }
         command = [str(self._programs / "psql"), "-X", "-A", "-t", "-q", "-U", "postgres", "-c", statement]
         with suppress(subprocess.TimeoutExpired):

@@ -11,6 +11,7 @@ from typing import Final
 import pytest
 
 from support.etcd import Cluster, Etcd
+from tests.cli.shell import LONG_TIMEOUTS, MODULE
 from tests.etcd.clients.guide import find_command, replace_addresses
 from totora import NodeId
 
@@ -36,6 +37,10 @@ def find_program(name: str, package: str) -> str:
 class Totora(Cluster):
     """Three nodes of `totora serve`, with the command of the guide."""
 
+    def __init__(self, folder: Path, long_timeouts: bool) -> None:
+        super().__init__(folder)
+        self._program = LONG_TIMEOUTS if long_timeouts else MODULE
+
     def command(self, id: NodeId, data: Path) -> list[str]:
         text = (
             find_command().replace("--id 1", f"--id {id}").replace("--etcd 10.0.0.1", f"--etcd 10.0.0.{id}")
@@ -43,9 +48,9 @@ class Totora(Cluster):
         addresses = {(node, 7000): f"{host}:{port}" for node, (host, port) in self.peers.items()}
         addresses |= {(node, 2379): self.endpoint(node) for node in self.clients}
         text = replace_addresses(text, addresses).replace("/var/lib/totora/data", str(data))
-        return [sys.executable, "-m", "totora.cli", *text.split()]
+        return [sys.executable, *self._program, *text.split()]
 
 
-def running_servers(folder: Path, etcd: str | None = REFERENCE) -> Cluster:
+def running_servers(folder: Path, etcd: str | None = REFERENCE, *, long_timeouts: bool = False) -> Cluster:
     """Return three servers for a `with` block, with their data in `folder`. etcd: its program. None: use totora."""
-    return Totora(folder) if etcd is None else Etcd(folder, etcd)
+    return Totora(folder, long_timeouts) if etcd is None else Etcd(folder, etcd)

@@ -79,8 +79,8 @@ def test_leases(etcdctl: Etcdctl) -> None:
 
 
 def test_key_expires_with_its_lease(etcdctl: Etcdctl) -> None:
-    lease = etcdctl.run("lease", "grant", "2").split()[1]
     with etcdctl.start("watch", "short", "--rev", str(etcdctl.revision() + 1)) as watching:
+        lease = etcdctl.run("lease", "grant", "6").split()[1]
         etcdctl.run("put", "short", "1", "--lease", lease)
         assert watching.read(6) == ["PUT", "short", "1", "DELETE", "short", ""]
 
@@ -137,6 +137,9 @@ def test_election_has_one_winner(etcdctl: Etcdctl) -> None:
 
 def test_endpoints_and_members(etcdctl: Etcdctl, cluster: Cluster) -> None:
     endpoints = sorted(cluster.endpoints.split(","))
+    eventually_in_thread(
+        "all members are announced", lambda: all(map(etcdctl.run("member", "list").count, endpoints))
+    )
     members = [line.split(", ") for line in etcdctl.run("member", "list").splitlines()]
     assert sorted(member[4] for member in members) == [f"http://{endpoint}" for endpoint in endpoints]
     assert {(member[1], member[5]) for member in members} == {("started", "false")}

@@ -11,7 +11,7 @@ from typing import Any, Final
 import pytest
 
 from support.waiting import eventually_in_thread
-from tests.etcd.clients.kubernetes import ControlPlane
+from tests.etcd.clients.kubernetes import POLL_S, ControlPlane
 from tests.etcd.clients.servers import running_servers
 from tests.etcd.clients.writer import Writer
 
@@ -55,6 +55,7 @@ def book(title: str) -> dict[str, Any]:
     }
 
 
+@pytest.mark.timeout(600)
 def test_kubernetes_stores_its_objects(tmp_path: Path) -> None:
     """Create objects of many kinds, kill the leader while objects are written, start kube-apiserver again, and delete all."""
     with running_servers(tmp_path) as cluster:
@@ -64,7 +65,9 @@ def test_kubernetes_stores_its_objects(tmp_path: Path) -> None:
             check_custom_resources(control)
             control.kubectl("--namespace=shop", "create", "deployment", "web", "--image=web", "--replicas=3")
             eventually_in_thread(
-                "the deployment has pods", lambda: len(names(control, "/api/v1/namespaces/shop/pods")) == 3
+                "the deployment has pods",
+                lambda: len(names(control, "/api/v1/namespaces/shop/pods")) == 3,
+                every_s=POLL_S,
             )
             began = control.ask("GET", MAPS).content["metadata"]["resourceVersion"]
             seen: list[str] = []
@@ -120,6 +123,9 @@ def consistent_reads(control: ControlPlane) -> str:
 def check_custom_resources(control: ControlPlane) -> None:
     """Create a type of objects, and apply an object of it on the server."""
     control.kubectl("apply", "--server-side", "--filename=-", stdin=BOOKS)
+    eventually_in_thread(
+        "kubectl can discover the type", lambda: "example.com" in control.read("/apis"), every_s=POLL_S
+    )
     control.kubectl("wait", "--for=condition=Established", "crd/books.example.com")
     apply = ("apply", "--server-side", "--filename=-")
     control.kubectl(*apply, stdin=book("Raft"))
@@ -137,4 +143,6 @@ def check_pages(control: ControlPlane, expected: list[str]) -> None:
     second = control.ask("GET", rest).content
     assert [item["metadata"]["name"] for item in first["items"] + second["items"]] == expected
     control.kubectl("--namespace=shop", "annotate", "configmap", expected[0], "changed=yes")
-    eventually_in_thread("the revision is compacted", lambda: control.ask("GET", rest).status == 410)
+    eventually_in_thread(
+        "the revision is compacted", lambda: control.ask("GET", rest).status == 410, every_s=POLL_S
+    )

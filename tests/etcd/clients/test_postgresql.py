@@ -17,6 +17,7 @@ from tests.etcd.clients.writer import Writer
 pytestmark = pytest.mark.ci
 
 
+@pytest.mark.timeout(600)
 def test_no_acknowledged_row_is_lost(tmp_path: Path) -> None:
     """Switch over, kill the primary, start it again, and kill the leader of the servers that Patroni uses."""
     with ExitStack() as stack:
@@ -24,6 +25,7 @@ def test_no_acknowledged_row_is_lost(tmp_path: Path) -> None:
         etcdctl = (
             find_program("etcdctl", "etcd-client"),
             f"--endpoints={cluster.endpoints}",
+            f"--dial-timeout={HANG_S}s",
             f"--command-timeout={HANG_S}s",
         )
         for words in find_user_commands():
@@ -63,5 +65,5 @@ def test_no_acknowledged_row_is_lost(tmp_path: Path) -> None:
         databases.wait_for_renewal()
         writer.wait_for_more(5)
         databases.check_rows(writer.acknowledged)
-        assert databases.find_roles() == {"db1": "leader", "db2": "sync_standby"}
+        databases.wait_for_roles(db1="leader", db2="sync_standby")
         assert databases.find_timeline("db1") == timeline, "no other instance became the primary"

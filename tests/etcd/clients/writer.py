@@ -10,6 +10,9 @@ from support.waiting import eventually_in_thread
 
 __all__ = ["Writer"]
 
+PAUSE_S = 0.1
+"""Without a pause, failing writes would take the processor from the servers that are recovering."""
+
 
 class Writer(threading.Thread):
     """Calls `write` with 1, 2, 3 and so on, and remembers the numbers for which it returned true: these are acknowledged."""
@@ -30,7 +33,7 @@ class Writer(threading.Thread):
 
     def run(self) -> None:
         number = 0
-        while not self._stopping.is_set():
+        while not self._stopping.wait(PAUSE_S):
             number += 1
             if self._write(number):
                 self.acknowledged.add(number)

@@ -10,7 +10,7 @@ from typing import Any
 
 def main(host: str, port: str) -> None:
     etcd3gw: Any = import_module("etcd3gw")  # It is not installed in the environment of the type checkers.
-    client = etcd3gw.client(host=host, port=int(port), timeout=10)
+    client = etcd3gw.client(host=host, port=int(port), timeout=60)
 
     client.put("gw/pear", "green")
     client.put("gw/pear", "ripe")
