@@ -19,6 +19,7 @@ from tests.cli.in_process import invoke
 from tests.cli.shell import TOTORA, Ended, environment
 from tests.pages import ROOT, block
 from tests.programs import Program
+from totora.cli.support.supervisor import FORWARDED
 
 pytestmark = pytest.mark.ci
 
@@ -36,7 +37,7 @@ class Total(Replicated):
         return self.value
 
 total = Total()
-service = Service(total, settings=Settings(request_timeout_s=60))
+service = Service(total, settings=Settings(request_timeout_s=60, election_min_s=6, election_max_s=8))
 """
 
 SERVER = """
@@ -105,6 +106,18 @@ def printed(text, count=1):
     return eventually_in_thread(f"{text!r} is printed", found)[0]
 
 
+def ready(process, count=1):
+    """Wait for the first line of the server. It may appear before totora handles the signals for the server."""
+
+    def forwards_signals():
+        caught = Path(f"/proc/{process.pid}/status").read_text().split("SigCgt:")[1].split()[0]
+        return int(caught, 16) >> (FORWARDED[-1] - 1) & 1
+
+    line = printed("ready ", count)
+    eventually_in_thread("totora forwards signals", forwards_signals)
+    return line
+
+
 def wait_for_end(pid):
     eventually_in_thread("the process ends", lambda: not is_running(pid))
 
@@ -118,7 +131,7 @@ def is_running(pid):
 
 def test_signals_reach_the_server_once_and_it_ends_first(node):
     with running(*node, "--", sys.executable, "-c", SERVER) as process:
-        worker = printed("ready ").split()[1]
+        worker = ready(process).split()[1]
         os.killpg(process.pid, signal.SIGINT)  # As Ctrl-C does.
         assert printed("SIGINT") == "SIGINT 1 None"
         for count, number in enumerate((signal.SIGHUP, signal.SIGUSR1, signal.SIGTERM), 2):
@@ -135,7 +148,7 @@ def test_signals_reach_the_server_once_and_it_ends_first(node):
 def test_server_that_ignores_sigterm_is_killed(node, number, code):
     script = "trap '' TERM; echo ready $$; exec sleep 600"
     with running(*node, "--grace", "0.01", "--", "sh", "-c", script) as process:
-        server = printed("ready ").split()[1]
+        server = ready(process).split()[1]
         process.send_signal(number)
         assert process.wait(HANG_S) == code
         wait_for_end(server)
@@ -167,7 +180,7 @@ def test_arguments_of_the_service_configure_the_node():
     words = "run", "state:service", "--id", "1", "--data", "data", "--etcd", etcd
     script = "echo ready $TOTORA_NODES $TOTORA_DEV_NODES; exec sleep 600"
     with running(*words, "--", "sh", "-c", script, TOTORA_NODES="x", TOTORA_DEV_NODES="x") as process:
-        assert printed("ready ") == f"ready {nodes}"
+        assert ready(process) == f"ready {nodes}"
         with urllib.request.urlopen(f"http://{etcd}/version", timeout=HANG_S) as response:
             assert "etcdserver" in json.load(response)
         process.terminate()
@@ -265,7 +278,7 @@ def test_dev_reloads_and_resets_only_data_that_does_not_fit():
 
     server = SERVER.replace(", signal.SIGTERM}", "}").replace("== signal.SIGTERM", "== signal.SIGINT")
     with running("run", "state:service", "--dev", "--", sys.executable, "-c", server) as process:
-        printed("ready ")
+        ready(process)
         process.send_signal(signal.SIGHUP)
         assert printed("SIGHUP") == "SIGHUP 1 None"
         edit(STATE + "(")
@@ -275,7 +288,7 @@ def test_dev_reloads_and_resets_only_data_that_does_not_fit():
         assert printed("SIGHUP", 2) == "SIGHUP 11 None"
         edit(STATE.replace("value", "renamed"))
         printed("the state is empty now")
-        printed("ready ", 2)
+        ready(process, 2)
         os.killpg(process.pid, signal.SIGINT)
         assert process.wait(HANG_S) == 7
     assert printed("SIGINT") == "SIGINT 1 None"
