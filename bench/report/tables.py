@@ -62,11 +62,16 @@ def headline(results: Results) -> str:
 
 
 def machine(results: Results) -> str:
+    failures = "".join(
+        f" **`bench.{name}` failed or missed its limit.**"
+        for name, case in results.cases.items()
+        if case.errors
+    )
     return _paragraph(
         results,
         f"Commit {results.commit} was measured on {results.date}, on {results.hardware}, with "
         f"{', '.join(results.software)}. A round trip on loopback and one `fdatasync`, the minimum for "
-        f"a durable write, took {results['compare'].samples('floor_us')} µs.",
+        f"a durable write, took {results['compare'].samples('floor_us')} µs.{failures}",
     )
 
 
