@@ -12,6 +12,7 @@ from bench.report.results import Case, Results, Samples, format_number
 __all__ = ["BLOCKS"]
 
 BUSY: Final = str(Load("node", 16, 1024))
+CLIENT: Final = str(Load("dict client", 256, 64))
 SINGLE: Final = str(Load("node", 16, 1))
 
 
@@ -35,13 +36,25 @@ def _columns(case: Case, key: str, columns: dict[str, str], **where: object) -> 
 
 
 def _comparison(case: Case, *systems: str) -> str:
+    def row(load: str, system: str) -> list[object]:
+        ratios = (
+            case.samples(field, system="totora", load=load).ratio(
+                case.samples(field, system=system, load=load)
+            )
+            for field in ("per_s", "cpu_us")
+        )
+        return [load, system, case.samples("per_s", system=system, load=load), *ratios]
+
     rows = [
-        [load, system, theirs, case.samples("per_s", system="totora", load=load).ratio(theirs)]
+        row(load, name)
         for load in case.distinct("load")
-        for system in systems
-        if (theirs := case.samples("per_s", system=system, load=load))
+        for name in systems
+        if case.select(system=name, load=load)
     ]
-    return _table(["load", "system", "its requests/s", "totora's rate divided by it"], rows)
+    return _table(
+        ["load", "system", "its requests/s", "totora's relative rate", "totora's relative processor time"],
+        rows,
+    )
 
 
 def headline(results: Results) -> str:
@@ -50,12 +63,14 @@ def headline(results: Results) -> str:
             "**Figures.** This release is not measured yet. `make bench` [measures it](docs/performance.md)."
         )
     rate = results["compare"].samples("per_s", system="totora", load=BUSY).median
+    puts = results["compare"].samples("per_s", system="totora", load=CLIENT).median
     latency = results["compare"].samples("p50_ms", system="totora", load=SINGLE).median
     failover = results["failover"].samples("failover_ms", system="totora").median
     return _paragraph(
         results,
         f"**Figures.** Three nodes together on {results.hardware}, every write synced to disk: "
-        f"{rate} small writes per second with 1,024 in flight, {latency} ms for a single write, and "
+        f"{rate} small log entries per second at the leader (1,024 in flight), {latency} ms for a single "
+        f"one, {puts} `Dict.put` per second from a client (64 in flight), and "
         f"{failover} ms until a new leader answers after `kill -9`. If a host loses power, this takes "
         "1 to 2 s. [Performance](docs/performance.md) has all figures, their spread and comparisons.",
     )
