@@ -7,17 +7,19 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Final
 
+from support.waiting import HANG_S
 from totora import Address, Node, NodeId, Settings
 
 QUICK: Final = Settings(
     heartbeat_s=0.05,
-    election_min_s=0.3,
-    election_max_s=0.6,
+    election_min_s=1.5,
+    election_max_s=2.0,
+    request_timeout_s=HANG_S / 2,
     segment_bytes=1 << 20,
     batch_max_bytes=256 << 10,
     entry_max_bytes=256 << 10,
 )
-"""Short timeouts and small files, for tests that do not depend on these values."""
+"""Frequent heartbeats and small files. The timeouts are long, so that a pause of the host does not reach them."""
 
 
 @asynccontextmanager

@@ -6,11 +6,8 @@ from collections.abc import AsyncGenerator, Sized
 from contextlib import asynccontextmanager
 from typing import Any
 
-from totora import (
-    Address,
-    Client,
-    NodeId,
-)
+from support.waiting import HANG_S
+from totora import Address, Client, NodeId, Settings
 from totora.aio.remote.client_link import ClientLink
 
 
@@ -29,7 +26,7 @@ def begin_with(client: Client[Any], address: Address) -> None:
 
 @asynccontextmanager
 async def client_of(nodes: dict[NodeId, Address], first: NodeId | None = None) -> AsyncGenerator[Client[str]]:
-    async with Client(nodes, entry_type=str) as client:
+    async with Client(nodes, entry_type=str, settings=Settings(request_timeout_s=HANG_S)) as client:
         if first is not None:
             begin_with(client, nodes[first])
         yield client

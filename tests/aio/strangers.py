@@ -177,7 +177,7 @@ async def node_alone(
 ) -> AsyncGenerator[Host]:
     """Run a cluster of one node. At the end, check that it works, and that it keeps nothing about closed connections.
 
-    complaints: the collected log. It must contain nothing worse than a warning. patient: whether to use the default deadlines.
+    records: the collected log. It must contain nothing worse than a warning. long_timeouts: whether to use the default deadlines.
     """
     nodes = free_addresses(1)
     settings = _LONG_TIMEOUTS if long_timeouts else _SETTINGS

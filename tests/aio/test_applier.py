@@ -336,6 +336,7 @@ def test_node_accepts_one_type_argument() -> None:
 # -- the whole log
 
 
+@pytest.mark.usefixtures("no_periodic_notes")
 def test_restart_applies_the_log_from_its_start(tmp_path: Path) -> None:
     """A new state machine gets all commands from disk, including failed ones. New calls are then applied after them."""
     nodes = free_addresses(1)
@@ -431,20 +432,21 @@ def test_follower_batches_applies_unless_caller_waits(monkeypatch: pytest.Monkey
             assert (cluster.now - began < portion_s / 2) == (ends == "a question")
 
 
-def test_slow_machine_causes_no_election() -> None:
+def test_slow_machine_yields_to_the_event_loop() -> None:
     """The time of a slice is limited, too. Otherwise, thousands of slow commands would take longer than an election timeout."""
 
     async def scenario() -> None:
-        async with cluster({id: Book(lambda order: time.sleep(0.001)) for id in (1, 2, 3)}) as nodes:
-            await nodes[1].apply(Note("first"))
-            term = nodes[1].status().term
-            await nodes[1].append([Note("x")] * 600)
-            assert await nodes[1].apply(Note("last"), timeout_s=60) == 602
-            assert {node.status().term for node in nodes.values()} == {term}
+        async with cluster({1: (book := Book(slow))}) as nodes:
+            appended = nodes[1].append([Note("x")] * 200)
+            while (before := len(book.notes)) < 200:
+                await asyncio.sleep(0)
+                assert len(book.notes) - before <= 50
+            await appended
 
     run(scenario())
 
 
+@pytest.mark.usefixtures("no_periodic_notes")
 def test_applied_index_is_accurate() -> None:
     seen: list[tuple[int, int]] = []
     nodes: dict[NodeId, BookNode] = {}

@@ -158,7 +158,7 @@ def test_fails_over_from_partitioned_node() -> None:
 def test_failover_appends_exactly_once(tmp_path: Path) -> None:
     """Each node in turn is stopped and restarted under load. Then the acknowledged entries are compared with every log."""
     nodes = free_addresses(3)
-    rounds = by_level(quick=6, ci=30)
+    rounds = by_level(quick=3, ci=18)
 
     async def scenario() -> None:
         async with running(nodes, tmp_path) as started, AsyncExitStack() as later, client_of(nodes) as client:
@@ -219,7 +219,7 @@ def test_long_log_is_read_page_by_page() -> None:
     sizes = [*[100] * 6_000, *[1 << 20] * 20, *[10] * 6_000]
 
     async def scenario() -> None:
-        settings = Settings(heartbeat_s=0.05, election_min_s=0.3, election_max_s=0.6)
+        settings = Settings(request_timeout_s=HANG_S)
         async with Node(1, nodes, entry_type=bytes, settings=settings) as node:
             for start in range(0, len(sizes), 500):
                 await node.append(

@@ -40,8 +40,15 @@ def test_unsent_request_is_unavailable() -> None:
     """No node runs. The error contains the reason for each node, arrives in time, and means that the request had no effect."""
     nodes = free_addresses(2)
 
+    async def refusals(client) -> int:
+        with pytest.raises(Unavailable) as raised:
+            await client.read_index(timeout_s=0.05)
+        return str(raised.value).count("connection refused")
+
     async def scenario() -> None:
         async with client_of(nodes) as client:
+            while await refusals(client) < len(nodes):
+                pass
             for call in (
                 client.propose("entry", timeout_s=0.2),
                 client.append(["a", "b"], timeout_s=0.2),

@@ -74,6 +74,7 @@ CALLS: Final[list[tuple[str, Callable[[Audited], Any]]]] = [
 """All combinations of calling and called methods."""
 
 
+@pytest.mark.usefixtures("no_periodic_notes")
 def test_nested_call_error_suggests_direct() -> None:
     """This applies to nodes and clients. The log contains only the commands that the test itself calls."""
 

@@ -27,7 +27,7 @@ from totora.wire.presence import discovery_hello
 from totora.wire.types.entry_types import NodeTypes
 
 SHORT = Settings(
-    heartbeat_s=0.05, election_min_s=0.3, election_max_s=0.6, handshake_timeout_s=0.5, segment_bytes=1 << 20
+    heartbeat_s=0.05, election_min_s=1.5, election_max_s=2.0, handshake_timeout_s=0.5, segment_bytes=1 << 20
 )
 
 

@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import eventually, run
+from support.waiting import HANG_S, eventually, run
 from tests.aio.strangers import Host, Stranger, hello, node_alone
 from tests.levels import by_level
 from tests.logs import events
@@ -83,7 +83,7 @@ def test_thousand_silent_connections(caplog: pytest.LogCaptureFixture) -> None:
             assert host.unidentified <= UNIDENTIFIED_MAX
             await host.append()
             async with Client({1: host.address}, entry_type=str) as client:
-                await client.propose("from a client that came after them")
+                await client.propose("from a client that came after them", timeout_s=HANG_S)
             ends = await asyncio.gather(*(stranger.rest() for stranger in silent))
             assert ends == [b""] * SILENT, "each is dropped, without a word"
             for stranger in silent:

@@ -46,6 +46,7 @@ class Endless(Plain):
         """This is not called, because no snapshot is ever complete."""
 
 
+@pytest.mark.usefixtures("no_periodic_notes")
 def test_snapshot_on_request(tmp_path: Path) -> None:
     """A snapshot contains all committed entries. The second one removes the entries that the first one contains.
 

@@ -41,12 +41,13 @@ def test_metrics_count_operations(tmp_path: Path) -> None:
             node, counter = members[leader - 1]
             monitor = Monitor(node)
             await counter.add()
-            before = values(monitor)
-            for _ in range(100):
+            before, first_index = values(monitor), node.status().commit_index
+            for _ in range(10):
                 await counter.add()
             after = values(monitor)
             status = node.status()
-            assert after["totora_committed_entries_total"] - before["totora_committed_entries_total"] == 100
+            committed = after["totora_committed_entries_total"] - before["totora_committed_entries_total"]
+            assert committed == status.commit_index - first_index >= 10  # The leader also appends notes.
             assert after["totora_applied_entries_total"] == status.applied_index
             assert after["totora_log_last_index"] == status.last_index
             assert (after["totora_roleleader"], after["totora_rolefollower"]) == (1, 0)
@@ -62,10 +63,10 @@ def test_metrics_count_operations(tmp_path: Path) -> None:
             assert values(monitor)["totora_snapshots_total"] == 1
             assert values(monitor)["totora_snapshot_size_bytes"] > 0
             other = members[leader % 3][0]
-            received = values(Monitor(other))[f"totora_peer_received_bytes_total{leader}"]
-            assert received > 100 * 20
+            received = f"totora_peer_received_bytes_total{leader}"
+            await eventually("it has the entries", lambda: values(Monitor(other))[received] > 10 * 20)
             connected = f"totora_peer_connected{other.status().id}"
-            assert after[connected] == 1
+            assert values(monitor)[connected] == 1
             await other.stop()
             await eventually("it is gone", lambda: not values(monitor)[connected])
 

@@ -38,7 +38,7 @@ T = TypeVar("T")
 Pair: TypeAlias = tuple[Requests[T], Responses[T]]
 
 LONG_TIMEOUTS: Final = Settings(
-    heartbeat_s=0.05, election_min_s=0.3, election_max_s=0.6, segment_bytes=1 << 20, request_timeout_s=HANG_S
+    heartbeat_s=0.05, election_min_s=1.5, election_max_s=2.0, segment_bytes=1 << 20, request_timeout_s=HANG_S
 )
 """Requests wait for as long as a test may take."""
 

@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from support.waiting import eventually
+from support.waiting import HANG_S, eventually
 from totora.aio import Node
 from totora.aio.links.interface import Counters
 from totora.aio.system.network import AsyncioNetwork
@@ -32,7 +32,12 @@ __all__ = [
 ]
 
 UDP: Final = Settings(
-    heartbeat_s=0.1, election_min_s=1.0, election_max_s=2.0, segment_bytes=1 << 20, transport="udp"
+    heartbeat_s=0.1,
+    election_min_s=1.0,
+    election_max_s=2.0,
+    request_timeout_s=HANG_S / 2,
+    segment_bytes=1 << 20,
+    transport="udp",
 )
 """Small files; timeouts that a busy machine does not reach."""
 
