@@ -55,3 +55,29 @@ def test_waiter_leaves_before_its_client_stops(monkeypatch, end):
         with locks.lock("x", ttl_s=TTL_S):
             run(connect_and_cancel())
         assert locks.lock("x").holders.wait() == []
+
+
+@pytest.mark.parametrize("depth", [0, 3])
+def test_cancelled_workers_release_before_their_client_stops(monkeypatch, depth):
+    monkeypatch.setattr(cleanups, "CLEANUP_S", HANG_S)
+    locks, remote, nodes = Locks(), Locks(), free_addresses(1)
+
+    async def work(depth, entered):
+        if depth:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(work(depth - 1, entered))
+        else:
+            async with remote.lock("outer", ttl_s=TTL_S), remote.lock("inner", ttl_s=TTL_S):
+                entered.set()
+                await asyncio.Event().wait()
+
+    async def scenario():
+        async with Node(1, nodes, objects=[locks]):
+            async with Client(nodes, objects=[remote]):
+                worker = asyncio.create_task(work(depth, entered := asyncio.Event()))
+                await entered.wait()
+                worker.cancel()
+            await asyncio.wait([worker])
+            assert [name async for name, _ in locks.items(timeout_s=HANG_S)] == []
+
+    run(scenario())

@@ -133,3 +133,28 @@ def test_lost_lock_is_free_after_an_outage(cluster):
     with pytest.raises(LeaseLost):
         holding.result()
     assert cluster.heal().advance(10).machine(1).objects["leases"].ttls == {}
+
+
+@pytest.mark.parametrize("then", ["give_back", "done"])
+def test_worker_decides_after_a_refused_done(cluster, monkeypatch, then):
+    jobs = cluster.attach(Queue(str, ttl_s=TTL_S))
+
+    async def work(_):
+        await jobs.put("")
+        with monkeypatch.context() as patch, pytest.raises(RaftError):
+            async with await jobs.take() as task:
+                patch.setattr(applier, "PENDING_CALLS_MAX", 0)
+        await asyncio.sleep(2)
+        await getattr(task, then)()
+        return await jobs.count()
+
+    count = cluster.call(work)
+    assert (count.waiting, count.taken) == (then == "give_back", 0)
+
+
+def test_repeated_done_mentions_the_first_call(cluster):
+    jobs = cluster.attach(Queue(str, ttl_s=TTL_S))
+    _, task = cluster.call(lambda _: asyncio.gather(jobs.put(""), jobs.take()))
+    cluster.call(lambda _: give_up(task.done, "cancel", 1e-6))
+    with pytest.raises(LeaseLost, match="an earlier call has succeeded"):
+        cluster.call(lambda _: task.done())

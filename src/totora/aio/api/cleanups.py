@@ -5,12 +5,24 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from typing import Any, Final
+from weakref import WeakSet
 
-__all__ = ["finish_cleanups", "start_cleanup"]
+__all__ = ["finish_cleanups", "register_holder", "start_cleanup"]
 
 CLEANUP_S: Final = 0.5
 
+NESTING_MAX: Final = 8
+"""A cancellation is followed through this many task groups. Each takes one iteration of the event loop."""
+
 _NAME: Final = "totora-cleanup"
+
+_holders: Final = WeakSet[asyncio.Task[Any]]()
+
+
+def register_holder() -> None:
+    """The current task uses a lease. If it is cancelled, `finish_cleanups` waits for it."""
+    if (task := asyncio.current_task()) is not None:
+        _holders.add(task)
 
 
 def start_cleanup(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -21,15 +33,18 @@ def start_cleanup(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, Non
 
 
 async def finish_cleanups(*, owns_loop: bool = True) -> None:
-    """Wait up to `CLEANUP_S` for the cleanups of the running event loop.
+    """Wait up to `CLEANUP_S` for the cleanups and the cancelled holders of the running event loop.
 
     owns_loop: the loop runs nothing but a node or client and its calls. Then also wait for all cancelled tasks.
     """
-    cancelled = [
-        task for task in asyncio.all_tasks() if task.cancelling() and task is not asyncio.current_task()
-    ]
-    if cancelled:
-        await asyncio.sleep(0)  # A call that was just cancelled starts its cleanup.
-    cleanups = [task for task in asyncio.all_tasks() if task.get_name() == _NAME]
-    if tasks := cleanups + (cancelled if owns_loop else []):
+    if _cancelled():
+        for _ in range(1 + NESTING_MAX):
+            await asyncio.sleep(0)
+    tasks = [task for task in asyncio.all_tasks() if task.get_name() == _NAME]
+    tasks += [task for task in _cancelled() if owns_loop or task in _holders]
+    if tasks:
         await asyncio.wait(tasks, timeout=CLEANUP_S)
+
+
+def _cancelled() -> list[asyncio.Task[Any]]:
+    return [task for task in asyncio.all_tasks() if task.cancelling() and task is not asyncio.current_task()]
