@@ -225,3 +225,16 @@ def test_first_request_gets_history_problems_and_addresses():
             assert "node 3: connection refused" in state["problems"]
 
     run(scenario())
+
+
+def test_collector_repeats_a_read_that_a_change_interrupted():
+    errors = [RuntimeError("dictionary changed size during iteration")]
+
+    def source():
+        if errors:
+            raise errors.pop()
+        return ()
+
+    with Node(1, free_addresses(1), entry_type=str) as node:
+        node.metric_sources["changing"] = source
+        assert "totora_term" in {family.name for family in Monitor(node).collect()}

@@ -516,7 +516,7 @@ class Links:
     def received_bytes(self) -> dict[NodeId, int]:
         """The number of bytes that each peer has sent over TCP since the start."""
         total = Counter(self._received_bytes)
-        for end, hello in self._accepted.items():
+        for end, hello in self._accepted.copy().items():  # A collector calls this from another thread.
             if hello.role != "client":
                 total[hello.node_id] += end.received_bytes
         return dict(total)
