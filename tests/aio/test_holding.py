@@ -109,17 +109,20 @@ async def expect_timeout(step: Callable[[], Awaitable[Any]]) -> None:
 def test_step_that_times_out_does_not_end_an_iteration() -> None:
     async def scenario() -> None:
         flags, locks, jobs = Dict(str, "flags"), Locks(), Queue(str, "jobs")
-        async with Node(1, free_addresses(1), objects=[flags, locks, jobs], settings=QUICK) as node:
+        async with (
+            Node(1, free_addresses(1), objects=[flags, locks, jobs], settings=QUICK),
+            Node(1, free_addresses(1), entry_type=str, settings=QUICK) as log,  # It gets no renewals.
+        ):
             election = locks.election("office")
 
             async def elected() -> None:
                 assert await election.try_acquire()
 
             cases: list[tuple[AsyncIterator[Any], Callable[[], Awaitable[Any]]]] = [
-                (flags.watch(), lambda: flags.put("a", "1")),
+                (flags.watch(revision=0), lambda: flags.put("a", "1")),
                 (election.observe(), elected),
                 (aiter(jobs), lambda: jobs.put("mail")),
-                (node.watch(), lambda: flags.put("b", "2")),
+                (log.watch(from_index=1), lambda: log.propose("entry")),
             ]
             assert await anext(cases[1][0]) is None
             for steps, change in cases:
@@ -127,6 +130,7 @@ def test_step_that_times_out_does_not_end_an_iteration() -> None:
                 await change()
                 assert await asyncio.wait_for(anext(steps), 10)
 
+            await flags.put("b", "2")
             items = flags.items()
             reading = asyncio.ensure_future(anext(items))
             await asyncio.sleep(0)
