@@ -78,3 +78,11 @@ def test_invalid_record_does_not_raise(monkeypatch, capfd):
     printer.handle(logging.makeLogRecord({"msg": "%d", "args": ("x",), "pathname": "shop.py", "lineno": 7}))
     printer.finish()
     assert "shop.py:7: TypeError" in capfd.readouterr().err
+
+
+def test_events_are_printed_after_dict_config(monkeypatch, capfd):
+    monkeypatch.setattr(log_printer, "CLOSE_S", HANG_S)
+    monkeypatch.setattr(logging.getLogger("totora"), "disabled", True)
+    with LogPrinter(1, as_json=False):
+        log_event(logging.ERROR, "stopped", {"node": 1})
+    assert "node 1 has stopped" in capfd.readouterr().err

@@ -49,6 +49,7 @@ class LogPrinter(logging.Handler):
                 self._replaced.append(handler)
                 logging.root.removeHandler(handler)
         logging.root.addHandler(self)
+        logging.getLogger("totora").disabled = False  # By default, `dictConfig` disables existing loggers.
 
     def __exit__(self, *_: object) -> None:
         logging.root.removeHandler(self)
