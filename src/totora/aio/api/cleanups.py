@@ -26,7 +26,10 @@ def register_holder() -> None:
 
 
 def start_cleanup(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-    """Run `work` in the background. Its errors are ignored, because a lease also ends by expiring."""
+    """Run `work` in the background. Its errors are ignored, because a lease also ends by expiring.
+
+    The request or timer that it waits for keeps the task alive.
+    """
     task = loop.create_task(work, name=_NAME)
     task.add_done_callback(lambda task: task.cancelled() or task.exception())
     return task
