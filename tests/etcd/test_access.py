@@ -15,6 +15,7 @@ from tests.etcd.logins import asked, enable, login
 from tests.etcd.serving import GRPC, Member
 from tests.http.clients import Client2, connected
 from totora import Node, Replicated, Settings
+from totora.aio.api.eager import eager
 from totora.etcd import Etcd
 from totora.etcd.server import passwords, readiness
 from totora.etcd.server.methods import BY_NAME, METHODS, Right
@@ -462,13 +463,38 @@ def test_calls_that_require_a_leader(is_voter, tmp_path):
                 while code := await send(status, "grpc").outcome():
                     assert code == UNAVAILABLE  # A stall has caused an election.
                 await cluster.leader.node.stop()
-                await eventually("no leader", lambda: not member.node.status().peers[0].linked)
+                await eventually("no leader", lambda: not readiness.leader_of(member.node.status()))
                 await asyncio.sleep(readiness.STATUS_AGE_S)
                 assert await send(status, "grpc", "false").outcome() == 0
                 for case, protocol in product(CASES, PROTOCOLS):
                     if case.method not in ("Watch", "LeaseKeepAlive", "Observe"):
                         answer = await send(case, protocol).message(0)
                         assert (answer["code"], answer["message"]) == (UNAVAILABLE, "etcdserver: no leader")
+
+    run(scenario())
+
+
+def test_member_serves_with_eager_tasks(tmp_path):
+    def create_task(loop, work, **options):
+        """Like `asyncio.eager_task_factory` of Python 3.12, for the tasks of the server."""
+        frame = getattr(work, "cr_frame", None)
+        is_ours = frame and frame.f_globals["__name__"].startswith("totora.etcd.server")
+        return asyncio.Task(eager(work) if is_ours else work, loop=loop, **options)
+
+    async def scenario():
+        async with cluster_with_users(tmp_path) as cluster:
+            member, loop = await cluster.serving(), asyncio.get_running_loop()
+            async with connected(member.address) as streams:
+                client = Client2(*streams)
+                loop.set_task_factory(create_task)
+                for _ in range(2):  # The member catches up before each refusal.
+                    assert await Call(client, "grpc", Case("Status", "", "", {}), "").outcome() == NO_USER
+                await cluster.leader.node.stop()
+                await eventually("no leader", lambda: not readiness.leader_of(member.node.status()))
+                await asyncio.sleep(readiness.STATUS_AGE_S)
+                watch = Case("Watch", "", "", {"create_request": OWN})
+                assert await Call(client, "grpc", watch, "").outcome() == NO_USER
+                loop.set_task_factory(None)
 
     run(scenario())
 

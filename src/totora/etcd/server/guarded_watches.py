@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
+from ...aio.system.dialling import task_of
 from ...errors import RaftError
 from ...http.exchange import Exchange
 from ..store import Store
@@ -62,7 +63,7 @@ class GuardedWatches:
         self._is_open = True
         readiness.add_stream(self._end, self._origin)
         if authorizer.try_now(_RIGHT, self._origin) is None:
-            self._starting = asyncio.create_task(self._start())
+            self._starting = task_of(self._start())
 
     async def _start(self) -> None:
         try:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
-from typing import Final
+from collections.abc import Coroutine
+from typing import Any, Final
 
 from ...aio.api.futures import new_future, settle
+from ...aio.system.dialling import task_of
 from .sender import when_done
 
 __all__ = ["SharedTask"]
@@ -15,9 +16,9 @@ __all__ = ["SharedTask"]
 class SharedTask:
     """A task that continues when a caller is cancelled. With `asyncio.shield`, cancelling all takes quadratic time."""
 
-    def __init__(self, work: Awaitable[None]) -> None:
+    def __init__(self, work: Coroutine[Any, Any, None]) -> None:
         self._callers: dict[asyncio.Future[None], None] = {}
-        self.task: Final[asyncio.Future[None]] = when_done(work, self._finish)
+        self.task: Final[asyncio.Future[None]] = when_done(task_of(work), self._finish)
 
     async def wait(self) -> None:
         """Wait for the task, which must be unfinished. Raises its error, or NodeStopped if it is cancelled."""
