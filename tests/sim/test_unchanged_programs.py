@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.sim.bookings import Service, release
-from totora import Replicated, command, query
+from totora import RepairFailed, Replicated, command, query
 from totora.core import versions
 from totora.machines.objects import Objects
 from totora.machines.snapshots.unsaved import CALLS
@@ -380,20 +380,39 @@ def test_restart_reports_a_state_that_it_cannot_restore(action):
         assert service.host(1).running.status().diverged is None
 
 
+@pytest.mark.parametrize(("action", "has_snapshot"), [("raise", False), ("clamp", False), ("drop", True)])
 @pytest.mark.parametrize(("ids", "quarantined"), [([3], [3]), ([2, 3], [])])
-def test_state_that_was_not_restored_has_no_vote(ids, quarantined):
+def test_state_that_was_not_restored_has_no_vote(action, has_snapshot, ids, quarantined):
     with Service() as service:
-        service.deploy(with_limit("raise", 10)).ask(1, "book", 8)
+        service.deploy(with_limit(action, 10)).ask(1, "book", 8)
         service.advance(8)
+        for id in ids if has_snapshot else ():
+            service.call(lambda node: node.snapshot(), at=id)
+        for _ in range(2):  # The second start has only the stored report.
+            for id in ids:
+                service.stop(id)
+            service.deploy(with_limit(action, 5), *ids).advance(8)
+            statuses = {id: service.host(id).running.status() for id in service.ids}
+            assert [id for id, status in statuses.items() if status.diverged] == ids
+            assert [id for id, status in statuses.items() if status.quarantined] == quarantined
         for id in ids:
-            service.stop(id)
-        service.deploy(with_limit("raise", 5), *ids).advance(8)
-        statuses = {id: service.host(id).running.status() for id in service.ids}
-        assert [id for id, status in statuses.items() if status.diverged] == ids
-        assert [id for id, status in statuses.items() if status.quarantined] == quarantined
-        for id in ids:
-            service.stop(id).deploy(with_limit("raise", 10), id).advance(3)
+            service.stop(id).deploy(with_limit(action, 10), id).advance(3)
         assert service.seats() == [[8]] * 3
+
+
+@pytest.mark.parametrize("action", ["raise", "drop"])
+def test_failed_restore_undoes_the_repair(action):
+    async def repair(node):
+        with pytest.raises(RepairFailed, match=r"Bookings\.bookings"):
+            await node.repair()
+
+    with Service() as service:
+        service.deploy(with_limit(action, 10), 1, 2).deploy(with_limit(action, 5), 3).advance(3)
+        for seats in 1, 8:
+            service.ask(1, "book", seats)
+        service.advance(8).stop(3).deploy(with_limit(action, 5), 3).advance(3).call(repair, at=3)
+        assert service.objects[3].all.direct() == [1]
+        assert service.stop(3).deploy(with_limit(action, 5), 3).host(3).running.status().quarantined
 
 
 def test_log_of_a_cycle_is_compacted_after_the_upgrade(monkeypatch):

@@ -34,7 +34,7 @@ from ...errors import (
 )
 from ...machines.running import RUNNING, marked_steps
 from ...machines.signature import Signature
-from ...machines.snapshots.footer import require_same_state
+from ...machines.snapshots.footer import check_restored
 from ...machines.steps import Steps, Unfinished, advance
 from ...ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
 from ...types import LogIndex
@@ -114,6 +114,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     restored_index: the entry after which it has begun.
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
     state_bytes: the size of the state in the last snapshot.
+    not_restored: the attributes and fields that differed from their saved values after the last restore.
     refusal: why calls are refused; None: they are not.
     on_slow: gets the name and the duration of a slow command or query.
     """
@@ -153,6 +154,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
         self.batch_count = self.state_bytes = 0
         self.chunk: Sequence[Batch] = ()
+        self.not_restored: list[str] = []
         self.refusal: str | None = None
         self.listener: ApplyObserver | None = None
         self._is_replaying = True
@@ -303,7 +305,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         with marked():
             machine.restore(map(count, parts))
         if self.signature.has_objects and last:
-            require_same_state(cast("Objects", machine).objects, last[0], self.program)
+            self.not_restored = check_restored(cast("Objects", machine).objects, last[0], self.program)
 
     def restores_exactly(self, read: Callable[[], Iterator[bytes]]) -> bool:
         """Restore a custom state machine before its start, and return whether it saves the same parts again."""

@@ -67,7 +67,7 @@ class Checkpoints:
         self.mismatch = label.mismatch if context.raft.link_peers else None
         is_inherited = label.program != context.program
         self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
-        self._saved_label = self._label
+        self._saved_label: Label | None = self._label
         self.newest = opened.checkpoint
         self._former = opened.origin.former_checkpoints
         self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
@@ -228,6 +228,10 @@ class Checkpoints:
 
     def is_pinned(self, checkpoint: Snapshot) -> bool:
         return checkpoint in self._pinned
+
+    def save_again(self) -> None:
+        """Take a checkpoint soon, even if nothing changes."""
+        self._saved_label = None
 
     def replaced(self, checkpoint: Snapshot) -> None:
         """The checkpoint of another member has replaced all of this node."""

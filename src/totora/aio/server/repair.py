@@ -1,6 +1,6 @@
 """`Repair`: replaces the state of this node with that of another member. The log stays as it is.
 
-save a copy of the own state -> ask the member for a checkpoint -> download it -> restore it
+save a copy of the own state -> ask the member for a checkpoint -> download it -> restore it, or else the copy
 """
 
 from __future__ import annotations
@@ -11,20 +11,30 @@ from functools import partial
 from typing import Final
 
 from ...core.summary import Snapshot
-from ...errors import RaftError, RepairFailed
+from ...errors import ConfigurationError, RaftError, RepairFailed
 from ...storage.checkpoints import CheckpointFiles, Label, state_of
 from ...storage.snapshots import SnapshotWriter
 from ...types import LogIndex, NodeId, RepairStatus
+from .applier import AnyApplier
 from .checkpoints import Checkpoints
 from .context import Context
+from .restoring import index_of
 from .saver import SaveJob
 
-__all__ = ["Repair"]
+__all__ = ["Repair", "restore_difference"]
 
 COPIES_MAX: Final = 3
 """The number of replaced states that are kept."""
 
 OFFERS_MAX: Final = 16
+
+
+def restore_difference(applier: AnyApplier) -> str | None:
+    """A sentence about values that the last restore has changed. None: there are none."""
+    if not applier.not_restored:
+        return None
+    name = applier.not_restored[0]
+    return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
 
 
 class Repair:
@@ -34,6 +44,7 @@ class Repair:
     source: the member that supplies the state; None: there is no repair.
     wanted_index: its checkpoint must include this entry; 0: none is wanted at the moment.
     offers: the files whose downloads belong to a repair.
+    was_undone: the last checkpoint could not be restored, so the node has returned to its own state.
     """
 
     def __init__(
@@ -42,18 +53,24 @@ class Repair:
         self._context, self._applier = context, context.applier
         self._checkpoints = checkpoints
         self._done = done
-        self._copy = ""
+        self._copies = CheckpointFiles(checkpoints.files.disk, "replaced")
+        self._copy: Snapshot | None = None
+        self._may_stop = self.was_undone = False
         self.source: NodeId | None = None
         self.wanted_index: LogIndex = 0
         self.offers = deque[Snapshot](maxlen=OFFERS_MAX)
 
-    def start(self, source: NodeId, *, was_served: bool) -> None:
-        """was_served: callers have seen the present state, so it is only replaced if its copy succeeds."""
-        self.source = source
+    def start(self, source: NodeId, *, was_served: bool, may_stop: bool = False) -> None:
+        """Begin a repair.
+
+        was_served: callers have seen the present state, so it is only replaced if its copy succeeds.
+        may_stop: the node must not continue with the present state, so an error of the restore stops it.
+        """
+        self.source, self._may_stop = source, may_stop
         self._applier.at(0, partial(self._save_copy, is_required=was_served))
 
     def _save_copy(self, *, is_required: bool) -> None:
-        files = CheckpointFiles(self._checkpoints.files.disk, "replaced")
+        files = self._copies
         files.log_needs_bytes = self._checkpoints.files.log_needs_bytes
         index, term = self._applier.applied_index, self._applier.time.term
 
@@ -68,10 +85,7 @@ class Repair:
                     f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
                 )
             else:
-                self._copy = (
-                    "no file" if job.snapshot is None else f"{files.disk.path}/{files.name_of(job.snapshot)}"
-                )
-                self.wanted_index = index
+                self._copy, self.wanted_index = job.snapshot, index
 
         self._context.saver.start(SaveJob(create, saved))
 
@@ -96,29 +110,47 @@ class Repair:
         if index < context.snapshot_index:  # The leader has sent a snapshot in the meantime.
             self.wanted_index = context.snapshot_index
             return
-        status, self.wanted_index = RepairStatus(source=self.source, index=index, copy=self._copy), 0
+        copy = self._copy
+        path = "no file" if copy is None else f"{self._copies.disk.path}/{self._copies.name_of(copy)}"
+        status, self.wanted_index = RepairStatus(source=self.source, index=index, copy=path), 0
+        fallback = None if self._may_stop or index_of(copy) < context.snapshot_index else copy
 
-        def restored(_: None, error: BaseException | None) -> None:
-            if error is None:
-                context.guard(self._restored, checkpoint, status)
-            else:
+        def restored(failure: str | None, error: BaseException | None) -> None:
+            if error is not None:
                 context.fail(error)
+            elif failure is not None:
+                context.guard(self._undone, index_of(fallback), failure)
+            else:
+                context.guard(self._restored, checkpoint, status)
 
         context.saver.cancel()
         self._applier.suspend()
-        context.keeper.submit(partial(self._restore, checkpoint), restored)
+        context.keeper.submit(partial(self._restore, checkpoint, fallback), restored)
 
-    def _restore(self, checkpoint: Snapshot) -> None:
-        files = self._checkpoints.files
+    def _restore(self, checkpoint: Snapshot, fallback: Snapshot | None) -> str | None:
+        """Returns why the fallback was restored instead; None: it was not."""
+        files, copies = self._checkpoints.files, self._copies
         try:
             self._applier.restore(state_of(files.parts(checkpoint)))
-        except Exception:
+            if (difference := restore_difference(self._applier)) is not None:
+                raise ConfigurationError(difference)
+        except Exception as error:
             files.keep_only(set(files.found()) - {checkpoint})
-            raise
+            if fallback is None:
+                raise
+            self._applier.restore(state_of(copies.parts(fallback)))
+            return str(error) or type(error).__name__
         files.keep_only([checkpoint])
+        return None
+
+    def _undone(self, index: LogIndex, failure: str) -> None:
+        self.was_undone = True
+        self._applier.restored(index)
+        self._checkpoints.save_again()  # The download has replaced any checkpoint with the same index.
+        self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
 
     def _restored(self, checkpoint: Snapshot, status: RepairStatus) -> None:
-        self.source = None
+        self.source, self.was_undone = None, False
         self._checkpoints.replaced(checkpoint)
         self._applier.restored(status.index)
         self._context.log("warning", "repaired", peer=status.source, index=status.index, copy=status.copy)

@@ -16,8 +16,7 @@ from typing import cast
 from ...core.log import RaftLog
 from ...machines.objects import Objects
 from ...machines.snapshots.capture import Capture
-from ...machines.snapshots.checksums import differing
-from ...machines.snapshots.footer import read_footer
+from ...machines.snapshots.footer import changed_since
 from ...ports import Ports
 from ...types import LogIndex
 from ..system.worker import on_worker
@@ -31,11 +30,8 @@ __all__ = ["replay"]
 
 async def replay(
     plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports, log: Callable[..., None]
-) -> list[str]:
-    """Give an applier that has not started the state of the checkpoint. Raises the errors of `restore()`.
-
-    Returns the attributes and fields whose values neither the replay nor the restore could reproduce.
-    """
+) -> None:
+    """Give an applier that has not started the state of the checkpoint. Raises the errors of `restore()`."""
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
     temporary, replayed = applier.duplicate(), None
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
@@ -47,13 +43,15 @@ async def replay(
     applier.state_bytes = sum(map(len, saved))
     has_objects = applier.signature.has_objects
     if replayed == (saved[:-1] if has_objects else saved):  # The last part of objects is their footer.
-        return []
+        return
     if not (
         has_objects and replayed and await on_worker(ports.keeper, partial(_agree, applier, replayed, saved))
     ):
         with explained(opened.checkpoints):
             await _restore(plan, applier, replayed, ports, log)
-    return await on_worker(ports.keeper, partial(_changed, applier, saved)) if has_objects else []
+    if has_objects:
+        objects = cast("Objects", applier.machine).objects
+        applier.not_restored = await on_worker(ports.keeper, partial(changed_since, objects, saved[-1]))
 
 
 async def _restore(
@@ -105,14 +103,6 @@ async def _parts(applier: AnyApplier, ports: Ports) -> list[bytes]:
 def _agree(applier: AnyApplier, replayed: list[bytes], saved: list[bytes]) -> bool:
     """Whether a restore would correct nothing. That includes a checkpoint that can no longer be decoded."""
     return _checksums(applier, saved) in (None, _checksums(applier, replayed))
-
-
-def _changed(applier: AnyApplier, saved: list[bytes]) -> list[str]:
-    """The attributes and fields that have other checksums than when they were saved."""
-    try:
-        return differing(read_footer(saved[-1])[1], cast("Objects", applier.machine).checksums())
-    except Exception:  # The next checkpoint reports a state that cannot be saved.
-        return []
 
 
 def _checksums(applier: AnyApplier, parts: Iterable[bytes]) -> dict[str, int] | None:

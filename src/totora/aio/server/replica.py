@@ -20,6 +20,7 @@ from .divergence import Auditor
 from .note_writer import NoteWriter
 from .notes import CHECKED_RULES, note_in
 from .opening import Opened
+from .repair import restore_difference
 
 __all__ = ["Replica"]
 
@@ -47,17 +48,15 @@ class Replica:
 
     # -- the start
 
-    async def start(self, changed: list[str]) -> None:
+    async def start(self) -> None:
         """If another program has left notes about commands that must be replayed, wait until they are compared.
-
-        changed: the attributes and fields that differ from the checkpoint.
 
         The node has failed afterwards if this program must not run.
         """
         context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
         self._applier.listener = self
-        if changed:
-            self.auditor.not_restored(changed[0])
+        if (difference := restore_difference(self._applier)) is not None:
+            self.auditor.contradicted(self._applier.restored_index, difference, is_fatal=False)
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)

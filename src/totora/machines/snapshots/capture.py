@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, Self
 from zlib import crc32
 
 from ...errors import SnapshotFailed
@@ -77,6 +77,12 @@ class Capture:
                 add_checksums(sums, label, attribute.layout, piece, start)
         if by_bytes:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
+
+    def verify_all(self) -> Self:
+        """Encode and verify the whole state in one step, for its checksums."""
+        for part in self.parts():
+            self.verify(part)
+        return self
 
     @property
     def needs_new_release(self) -> bool:

@@ -1,7 +1,7 @@
 """The last part of a snapshot of objects: the checksums of the state, and the program that wrote it.
 
-A restore runs code of the user: `__post_init__` and `prepare()`. If a later program has edited that code, it
-could change stored values without any command. The footer shows this.
+A restore runs code of the user: `__post_init__` and `prepare()`. After an edit of that code, or in another
+environment, it could change stored values without any command. The footer shows this.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ..replicated import Replicated
 from .capture import Capture
 from .checksums import differing
 
-__all__ = ["footer_of", "read_footer", "require_same_state"]
+__all__ = ["changed_since", "check_restored", "footer_of"]
 
 _PREFIX: Final = "="
 """The footer is stored like `corrections`, so that earlier releases ignore it."""
@@ -33,21 +33,33 @@ def footer_of(capture: Capture, program: int) -> list[bytes]:
     return [msgspec.msgpack.encode((owner, _PREFIX + text, None)) for owner in owners[:1]]
 
 
-def read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
+def _read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
     """The program and the checksums. A snapshot without a footer has program 0 and no checksums."""
     _, stored, _ = PART.decode(last_part)
     return _DECODE(stored.removeprefix(_PREFIX)) if stored.startswith(_PREFIX) else (0, {})
 
 
-def require_same_state(objects: Mapping[str, Replicated], last_part: bytes, program: int) -> None:
-    """Raises ConfigurationError if this program has restored other values than another one has saved."""
-    writer, saved = read_footer(last_part)
-    if writer in (0, program):
-        return
-    capture = Capture({name: each for name, each in objects.items() if _runs_code(type(each))})
+def changed_since(objects: Mapping[str, Replicated], last_part: bytes) -> list[str]:
+    """The attributes and fields that have other checksums than when this program saved them."""
     try:
-        for part in capture.parts():
-            capture.verify(part)
+        return differing(_read_footer(last_part)[1], Capture(objects).verify_all().checksums)
+    except Exception:  # The next checkpoint reports a state that cannot be saved.
+        return []
+
+
+def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program: int) -> list[str]:
+    """The attributes and fields that a restore has changed.
+
+    Raises ConfigurationError instead if another program has saved them, because only an edit may be refused.
+    """
+    writer, saved = _read_footer(last_part)
+    if not writer:
+        return []
+    objects = {name: each for name, each in objects.items() if _runs_code(type(each))}
+    if writer == program:
+        return changed_since(objects, last_part)
+    try:
+        capture = Capture(objects).verify_all()
     except SnapshotFailed as error:
         raise ConfigurationError(
             f"this program cannot save the state that it has restored: {error.why}"
@@ -57,6 +69,7 @@ def require_same_state(objects: Mapping[str, Replicated], last_part: bytes, prog
             f"this program changes the stored values of {names[0]} when it restores them: change them in a "
             "@migration, not in __post_init__ or prepare()"
         )
+    return []
 
 
 def _runs_code(kind: type[Replicated]) -> bool:
