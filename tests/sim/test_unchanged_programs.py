@@ -164,8 +164,18 @@ def timers(title):
     return Timers
 
 
+def timers_in_place(title):
+    class Timers(timers(title)):
+        def _index(self):
+            self.heap.clear()
+            self.heap.extend(sorted(self.due))
+
+    return Timers
+
+
+@pytest.mark.parametrize("timers", [timers, timers_in_place])
 @pytest.mark.parametrize("title", ["same", "edited"])
-def test_rebuilt_index_compares_equal(title):
+def test_rebuilt_index_compares_equal(timers, title):
     with Service() as service:
         service.deploy(timers("same"))
         for second in (3, 2, 1):
@@ -413,6 +423,18 @@ def test_failed_restore_undoes_the_repair(action):
         service.advance(8).stop(3).deploy(with_limit(action, 5), 3).advance(3).call(repair, at=3)
         assert service.objects[3].all.direct() == [1]
         assert service.stop(3).deploy(with_limit(action, 5), 3).host(3).running.status().quarantined
+
+
+def test_installed_snapshot_is_compared():
+    with Service() as service:
+        service.deploy(with_limit("drop", 10)).advance(3).stop(3)
+        for _ in range(2):
+            service.ask(1, "book", 8)
+            service.advance(8)
+            for id in 1, 2:
+                service.call(lambda node: node.snapshot(), at=id)
+        assert service.deploy(with_limit("drop", 5), 3).advance(8).events("snapshot_installed")
+        assert "cannot be restored" in service.host(3).running.status().diverged
 
 
 def test_log_of_a_cycle_is_compacted_after_the_upgrade(monkeypatch):

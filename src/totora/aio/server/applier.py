@@ -101,6 +101,10 @@ class ApplyObserver(Protocol):
         """The program no longer has the code for the version of this entry."""
         ...
 
+    def restored(self) -> None:
+        """The state comes from a snapshot or a checkpoint."""
+        ...
+
     def noted(self, batch: Batch) -> None:
         """The state includes this entry of a leader, which may contain checksums."""
         ...
@@ -325,6 +329,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.digests.restart()
         self.time.begin()
         self._know_version()
+        if self.listener is not None:
+            self.listener.restored()
         self._release()
 
     # -- the log

@@ -55,8 +55,7 @@ class Replica:
         """
         context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
         self._applier.listener = self
-        if (difference := restore_difference(self._applier)) is not None:
-            self.auditor.contradicted(self._applier.restored_index, difference, is_fatal=False)
+        self.restored()
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
@@ -90,6 +89,11 @@ class Replica:
         difference = f"entry {index:,} needs code from before the Baseline of this program"
         self.auditor.contradicted(index, difference, is_fatal=True)
         self.expedite()
+
+    def restored(self) -> None:
+        if (difference := restore_difference(self._applier)) is not None:
+            self.auditor.contradicted(self._applier.restored_index, difference, is_fatal=False)
+            self.expedite()
 
     def noted(self, batch: Batch) -> None:
         note = note_in(batch)

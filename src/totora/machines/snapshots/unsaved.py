@@ -45,7 +45,7 @@ _NOT_SAVED: Final = (
     "no snapshot contains it: keep its data in an annotated attribute, or assign it in prepare() if a "
     "restart may reset it"
 )
-_RESET: Final = "prepare() resets it: remove that assignment, or the annotation if a restart may reset it"
+_RESET: Final = "prepare() resets it: remove that statement, or the annotation if a restart may reset it"
 
 K = TypeVar("K")
 
@@ -68,21 +68,22 @@ def _used_by_prepare(kind: type[Replicated]) -> dict[str, bool]:
         if name not in used:
             used[name] = is_assigned
             for code in filter(None, (_code_of(vars(base).get(name)) for base in kind.__mro__)):
-                for step in _accesses_to_self(code):
-                    visit(step.argval, step.opname == "STORE_ATTR")
+                for access in _accesses_to_self(code):
+                    visit(*access)
 
     visit("prepare", False)
     return {name: used[name] for name in used.keys() & state_of(kind).attributes}
 
 
-def _accesses_to_self(code: CodeType) -> Iterator[dis.Instruction]:
+def _accesses_to_self(code: CodeType) -> Iterator[tuple[str, bool]]:
+    """The name in each access, and whether it is an assignment. `clear()` counts as one."""
     steps = (step for step in dis.get_instructions(code) if step.opname not in ("COPY", "EXTENDED_ARG"))
-    for before, step in pairwise(steps):
+    for (before, step), (_, after) in pairwise(pairwise(steps)):
         if isinstance(step.argval, CodeType):
             yield from _accesses_to_self(step.argval)
         # Since Python 3.13, one instruction may load two variables.
         elif _is_access(step) and before.argrepr.rpartition(" ")[2] == "self":
-            yield step
+            yield step.argval, step.opname == "STORE_ATTR" or (_is_access(after) and after.argval == "clear")
 
 
 def _is_access(step: dis.Instruction) -> bool:
