@@ -373,3 +373,24 @@ def test_python_calls_refuse_invalid_numbers(number):
                     await request()
 
     run(scenario())
+
+
+def test_python_transactions_are_checked():
+    async def scenario():
+        async with serving() as [(_, store, _)]:
+            put = kv.PutRequest(b"a", b"1")
+            for compare, request, message in (
+                ([], kv.PutRequest(b"a", 0), "value must be bytes"),
+                ([put], put, "not PutRequest"),
+                ([kv.Compare(key=b"a", value=b"1")], put, "CompareTarget.VALUE"),
+                ([], kv.TxnRequest([kv.Compare(key=b"a", mod_revision=2)], [put]), "CompareTarget.MOD"),
+            ):
+                with pytest.raises(InvalidRequest, match=message):
+                    await store.txn(compare, [request])
+            nested = kv.TxnRequest(success=[put, kv.RequestOp(request_put=kv.PutRequest(b"b"))])
+            await store.txn([kv.Compare(key=b"a", create_revision=0)], [nested])
+            is_one = kv.Compare(key=b"a", target=kv.CompareTarget.VALUE, value=b"1")
+            await store.txn([is_one], [kv.PutRequest(b"c", "")])
+            assert [each.key async for each in store.items()] == [b"a", b"b", b"c"]
+
+    run(scenario())

@@ -25,6 +25,7 @@ from .store.watching import Cursor
 from .wire.kv import (
     CompactionRequest,
     Compare,
+    CompareTarget,
     DeleteRangeRequest,
     DeleteRangeResponse,
     Event,
@@ -48,6 +49,14 @@ __all__ = ["QUOTA_BYTES", "Etcd", "end_of_prefix"]
 
 PAGE: Final = 500
 """Keys that `items` reads at a time."""
+
+_TARGETS: Final = {
+    "version": CompareTarget.VERSION,
+    "create_revision": CompareTarget.CREATE,
+    "mod_revision": CompareTarget.MOD,
+    "value": CompareTarget.VALUE,
+    "lease": CompareTarget.LEASE,
+}
 
 
 def end_of_prefix(prefix: bytes) -> bytes:
@@ -192,11 +201,7 @@ class Etcd(ReadyMade[Store]):
 
         Requests are `PutRequest`, `RangeRequest`, `DeleteRangeRequest` and `TxnRequest`.
         """
-        message = TxnRequest(
-            compare=list(compare),
-            success=list(map(_operation, success)),
-            failure=list(map(_operation, failure)),
-        )
+        message = _transaction(compare, success, failure)
         check_structure(message)
         return _decoded(
             TxnResponse, await self._call(options, "txn_reads" if only_reads(message) else "txn", message)
@@ -267,6 +272,8 @@ def _check_numbers(message: Message) -> None:
     """Raises InvalidRequest for a number that protobuf would turn into another one."""
     for field in fields_of(type(message)):
         if not (value := getattr(message, field.name)):
+            if field.content is bytes and value == 0:
+                raise InvalidRequest(f"{field.name} must be bytes, not {type(value).__name__}")
             continue
         if field.kind is Kind.MESSAGE:
             for inner in value if field.is_list else (value,):
@@ -288,6 +295,26 @@ def _decoded(kind: type[M], answer: Answer) -> M:
     return decode(kind, _accepted(answer).body)
 
 
+def _transaction(
+    compare: Iterable[Compare], success: Iterable[Message], failure: Iterable[Message]
+) -> TxnRequest:
+    return TxnRequest(
+        compare=list(map(_condition, compare)),
+        success=list(map(_operation, success)),
+        failure=list(map(_operation, failure)),
+    )
+
+
+def _condition(condition: object) -> Compare:
+    """Raises InvalidRequest for a field that the store would ignore, because it belongs to another target."""
+    if not isinstance(condition, Compare):
+        raise InvalidRequest(f"a condition is a Compare, not {type(condition).__name__}")
+    for name, target in _TARGETS.items():
+        if getattr(condition, name) and condition.target != target:
+            raise InvalidRequest(f"Compare({name}=...) needs target=CompareTarget.{target.name}")
+    return condition
+
+
 def _operation(message: Message) -> RequestOp:
     match message:
         case RangeRequest():
@@ -297,6 +324,8 @@ def _operation(message: Message) -> RequestOp:
         case DeleteRangeRequest():
             return RequestOp(request_delete_range=message)
         case TxnRequest():
-            return RequestOp(request_txn=message)
+            return RequestOp(request_txn=_transaction(message.compare, message.success, message.failure))
+        case RequestOp():
+            return message
         case _:
             raise TypeError(f"a transaction cannot contain {message!r}")

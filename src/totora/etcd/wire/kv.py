@@ -204,7 +204,8 @@ class CompareTarget(IntEnum):
 class Compare(Message):
     """A condition of a transaction: a property of a key, or of all keys of a range, compared with a value.
 
-    At most one of the fields from `version` to `lease` is set. A missing one counts as zero or empty.
+    At most one of the fields from `version` to `lease` is set, and `target` must name it:
+    `Compare(key=b"owner", target=CompareTarget.VALUE, value=b"ann")`. A missing one counts as zero or empty.
     """
 
     result: Annotated[CompareResult, 1] = CompareResult.EQUAL
