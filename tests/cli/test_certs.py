@@ -146,3 +146,17 @@ def test_etcdctl_accepts_the_certificates(tmp_path):
     command += f" --dial-timeout {HANG_S}s --command-timeout {HANG_S}s put a b"
     with running_cluster(tmp_path, 1, options, "serve"):
         assert subprocess.check_output(command.split(), text=True) == "OK\n"
+
+
+@pytest.mark.parametrize("name", ["client", "ca"])
+def test_renewal_keeps_the_rest_of_a_bundle(name):
+    certs("client")
+    path, key, other = Path(f"certs/{name}.pem"), files()[f"{name}.key"], trustme.CA().cert_pem.bytes()
+    old = path.read_bytes()
+    path.write_bytes(key + old + other)
+    path.chmod(0o600)
+    certs("--renew", name)
+    new = path.read_bytes()
+    assert old not in new
+    assert (new[: len(key)], new[-len(other) :], new.count(b"-----BEGIN")) == (key, other, 3)
+    assert path.stat().st_mode & 0o777 == 0o600

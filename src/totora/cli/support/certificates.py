@@ -33,6 +33,7 @@ CLOCK_SKEW: Final = timedelta(hours=1)
 _NAME: Final = re.compile(r"\w[\w.@-]{0,63}", re.ASCII)
 _NODE: Final = re.compile(r"node-[0-9]+")
 _HOSTNAME: Final = re.compile(r"(?=.{1,253}$)(\*\.)?([\w-]{1,63}\.)*[\w-]{1,63}", re.ASCII)
+_CERTIFICATE: Final = re.compile(rb"-----BEGIN (X509 )?CERTIFICATE-----.*?CERTIFICATE-----", re.DOTALL)
 
 _Key: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
@@ -152,9 +153,12 @@ class Authority:
 
     def _save(self, name: str, builder: x509.CertificateBuilder, signer: _Key) -> x509.Certificate:
         certificate = builder.sign(signer, hashes.SHA256())
+        path, pem, mode = self.path(name), certificate.public_bytes(serialization.Encoding.PEM), 0o644
+        if path.exists():  # It may also contain a key, or further certificates.
+            pem, mode = _CERTIFICATE.sub(pem.strip(), path.read_bytes(), count=1), path.stat().st_mode
         with tempfile.TemporaryDirectory(dir=self._directory) as folder:
-            _write_new(Path(folder, name), certificate.public_bytes(serialization.Encoding.PEM), 0o644)
-            Path(folder, name).replace(self.path(name))
+            _write_new(Path(folder, name), pem, mode)
+            Path(folder, name).replace(path)
         return certificate
 
 
