@@ -9,6 +9,7 @@ from subprocess import CalledProcessError
 from types import ModuleType
 from uuid import UUID
 
+import pydantic
 import pytest
 from msgspec.structs import replace
 
@@ -96,3 +97,27 @@ def test_stored_result_keeps_remote_line():
     with pytest.raises(ValueError, match="invalid") as raised:
         int("a")
     assert "in test_stored_result_keeps_remote_line" in str(sent(sent(raised.value)).__cause__)
+
+
+def test_error_that_lists_itself():
+    """Django's ValidationError has this structure."""
+    inner = Plain("taken")
+    inner.error_list = [inner]
+    for arrived in sent(inner), *sent(Plain({"seat": [inner]})).value["seat"]:
+        assert vars(arrived) == {"value": "taken", "error_list": [arrived]}
+
+
+def test_validation_error_of_pydantic():
+    with pytest.raises(pydantic.ValidationError) as raised:
+        pydantic.TypeAdapter(dict[str, list[pydantic.PositiveInt]]).validate_python({"a": [0, object()]})
+    arrived = sent(sent(raised.value))
+    brief = {"include_url": False, "include_context": False, "include_input": False}
+    assert (arrived.title, arrived.errors(**brief)) == (raised.value.title, raised.value.errors(**brief))
+
+
+def test_nested_exceptions():
+    group = ExceptionGroup("several", [Plain(1), KeyError("a")])
+    group.exceptions[0].group = group
+    arrived = sent(group)
+    assert repr(arrived) == repr(group)
+    assert vars(arrived.exceptions[0]) == {"value": 1}

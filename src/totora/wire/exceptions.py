@@ -30,6 +30,8 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _PLAIN: Final = (str, int, float, bool, bytes, type(None))
 _CONTAINERS: Final[dict[str, type]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, dict)}
 _KNOWN_PACKAGES: Final = frozenset(("builtins", "datetime", "decimal", "totora", "uuid"))
+_PYDANTIC_ERROR: Final = "pydantic_core._pydantic_core:ValidationError"
+"""It has neither `args` nor attributes nor a constructor."""
 
 
 class Raised(msgspec.Struct, frozen=True, array_like=True):
@@ -60,8 +62,11 @@ class RemoteTraceback(Exception):
         return f"raised on the node:\n{self.args[0]}"
 
 
-def encode_exception(position: int, error: Exception) -> Raised:
-    """Arguments and attributes may be any objects. What cannot be encoded is left out."""
+def encode_exception(position: int, error: Exception, *, is_nested: bool = False) -> Raised:
+    """Arguments and attributes may be any objects. What cannot be encoded is left out.
+
+    is_nested: it is inside another exception. Those inside it are not encoded, because they may form a cycle.
+    """
     arguments = fields = typed = None
     with suppress(Exception):
         arguments = _ENCODE(error.args)
@@ -69,7 +74,7 @@ def encode_exception(position: int, error: Exception) -> Raised:
         encoded = _ENCODE(vars(error))
         fields = encoded if msgspec.msgpack.decode(encoded) == vars(error) else None
     with suppress(Exception):
-        typed = _typed(error, has_fields=fields is not None)
+        typed = _typed(error, has_fields=fields is not None, is_nested=is_nested)
     kind = _name_of(type(error))
     return Raised(position, kind, describe_error(error), arguments, fields, typed, _frames_of(error))
 
@@ -78,7 +83,9 @@ def _name_of(kind: type) -> str:
     return f"{kind.__module__}:{kind.__qualname__}"
 
 
-def _typed(error: Exception, *, has_fields: bool) -> bytes | None:
+def _typed(error: Any, *, has_fields: bool, is_nested: bool) -> bytes | None:
+    if _name_of(error.__class__) == _PYDANTIC_ERROR:
+        return _ENCODE((error.title, [(each["type"], each["loc"], each["msg"]) for each in error.errors()]))
     state = object.__getstate__(error)
     slots = state[1] if isinstance(state, tuple) else {}
     attributes = vars(error) | slots
@@ -87,17 +94,22 @@ def _typed(error: Exception, *, has_fields: bool) -> bytes | None:
     encoded = {}
     for name, value in attributes.items():
         with suppress(Exception):
-            encoded[name] = msgspec.Raw(_ENCODE(_tagged(value)))
-    return _ENCODE((list(map(_tagged, error.args)), encoded))
+            encoded[name] = msgspec.Raw(_ENCODE(_tagged(value, error, is_nested)))
+    return _ENCODE(([_tagged(each, error, is_nested) for each in error.args], encoded))
 
 
-def _tagged(value: Any) -> Any:
+def _tagged(value: Any, owner: Exception, is_nested: bool) -> Any:
     """A plain value as it is, and any other as a pair of its type and its content."""
     kind = type(value)
     if kind in _PLAIN:
         return value
     if kind in _CONTAINERS.values():
-        return kind.__name__, list(map(_tagged, value.items() if kind is dict else value))
+        items = value.items() if kind is dict else value
+        return kind.__name__, [_tagged(each, owner, is_nested) for each in items]
+    if value is owner:  # Django's ValidationError has `error_list = [self]`.
+        return "self", None
+    if isinstance(value, Exception) and not is_nested:
+        return "exception", encode_exception(0, value, is_nested=True)
     return _name_of(kind), encode(value)
 
 
@@ -157,11 +169,12 @@ def _imported(name: str) -> type | None:
 
 
 def _recreated(kind: type[Exception], raised: Raised, packages: frozenset[str]) -> Exception:
+    if raised.kind == _PYDANTIC_ERROR:
+        return _pydantic_error(*msgspec.msgpack.decode(raised.typed or b""))
     if raised.typed is not None:
         arguments, attributes = msgspec.msgpack.decode(raised.typed)
         packages |= set(map(_package_of, (kind, *_declared_in(kind))))
         arguments = [_untagged(each, packages) for each in arguments]
-        attributes = {name: _untagged(each, packages) for name, each in attributes.items()}
     else:
         arguments = msgspec.msgpack.decode(raised.arguments or b"")
         if raised.fields is None:
@@ -170,11 +183,23 @@ def _recreated(kind: type[Exception], raised: Raised, packages: frozenset[str]) 
     if isinstance(kind.__init__, FunctionType):
         # Skip a constructor written in Python, because its parameters often differ from `args`.
         error = kind.__new__(kind, *arguments)
-        attributes["args"] = arguments
+        BaseException.__setattr__(error, "args", arguments)
     else:
         error = kind(*arguments)
+    if raised.typed is not None:
+        attributes = {name: _untagged(each, packages, error) for name, each in attributes.items()}
     for name, value in attributes.items():
         BaseException.__setattr__(error, name, value)  # Also for slots and frozen dataclasses.
+    return error
+
+
+def _pydantic_error(title: str, problems: list[Any]) -> Exception:
+    core = sys.modules["pydantic_core"]
+    details = [
+        {"type": core.PydanticCustomError(kind, message), "loc": tuple(location), "input": None}
+        for kind, location, message in problems
+    ]
+    error: Exception = core.ValidationError.from_exception_data(title, details, hide_input=True)
     return error
 
 
@@ -187,13 +212,17 @@ def _declared_in(kind: type[Exception]) -> list[type]:
     return found
 
 
-def _untagged(value: Any, packages: frozenset[str]) -> Any:
+def _untagged(value: Any, packages: frozenset[str], owner: Exception | None = None) -> Any:
     """The reverse of `_tagged`. A value of another package, or whose class has changed, becomes plain data."""
     if not isinstance(value, list):
         return value
     name, content = value
     if name in _CONTAINERS:
-        return _CONTAINERS[name](_untagged(each, packages) for each in content)
+        return _CONTAINERS[name](_untagged(each, packages, owner) for each in content)
+    if name == "self":
+        return owner
+    if name == "exception":
+        return decode_exception(msgspec.convert(content, Raised), packages)
     kind = _imported(name)
     if kind is not None and (issubclass(kind, Enum) or _package_of(kind) in packages):
         with suppress(NameError, TypeError, ValueError):
