@@ -181,3 +181,10 @@ def test_bytecode_does_not_count():
     for function in (Row.total, Row.__init__):  # Another Python compiles the same source differently.
         function.__code__ = function.__code__.replace(co_consts=(*function.__code__.co_consts, 0))
     assert fingerprint_of([Row]) == before
+
+
+def test_function_without_a_module():
+    """Libraries such as SQLAlchemy generate these, and count as the user's code after `pip install --target`."""
+    kinds = [type("Shop", (), {"price": eval(f"lambda self: {n}", {})}) for n in (1, 1, 2)]  # noqa: S307
+    first, same, changed = (fingerprint_of([kind]) for kind in kinds)
+    assert first == same != changed

@@ -134,7 +134,7 @@ class Walk:
 
     def _add_parameters(self, owner: type | FunctionType, values: Mapping[str, object]) -> None:
         """Add the constants of a definition that a function or `exec` has made, because no source shows them."""
-        if "<locals>" in owner.__qualname__ or not self._source_of(owner.__module__):
+        if "<locals>" in owner.__qualname__ or not self._source_of(str(owner.__module__)):
             described = ((name, _describe(value)) for name, value in values.items())
             self.facts.update(f"{owner.__qualname__} {name} {text}" for name, text in described if text)
 
