@@ -4,6 +4,7 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from threading import Event
+from unittest.mock import create_autospec
 
 import pytest
 
@@ -110,6 +111,12 @@ def test_reading_state_is_an_error(shop, name):
             getattr(seats, name)
         assert repr(seats) == "<Seats>"
     assert Seats().is_free("A1"), "other objects of the class have a state"
+
+
+def test_object_can_be_the_spec_of_a_mock():
+    seats = create_autospec(Shop().seats)
+    seats.take.wait("A1")
+    seats.take.wait.assert_called_once_with("A1")
 
 
 def test_thread_name_does_not_allow_reading_state(shop):
