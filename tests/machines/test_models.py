@@ -235,6 +235,7 @@ REFUSED = {
     "Private._token is a private attribute": row(list[Private]),
     "Row has extra='allow'": row(int, extra="allow"),
     "Row.it.*use_enum_values": row(Color | None, use_enum_values=True),
+    "Row is a table": row(int, table=True),
     "Page is generic": Page,
     "Row refers to the unknown name 'Missing'": row("Missing"),
     "Row.it.*union": row(Seat | Folder),
@@ -374,6 +375,12 @@ def test_model_is_not_saved_as_another_class(hint, value):
     value = hint(**value) if isinstance(value, dict) else value
     with pytest.raises(SnapshotFailed, match=r"Shop\.rows.*(Seat|Sofa)"):
         restart(holder(rows=(list[hint], [value])))
+
+
+def test_old_pydantic_is_refused(monkeypatch):
+    monkeypatch.setattr(pydantic, "VERSION", "2.5.3")
+    with pytest.raises(ConfigurationError, match=r"pydantic 2\.6 or newer"):
+        Dict(row(int))
 
 
 def test_pydantic_is_not_imported():

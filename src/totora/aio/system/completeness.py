@@ -31,6 +31,7 @@ from msgspec import Struct
 from ...machines.encoding.state import state_of
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Method, Replicated
+from ...wire.types.models import is_model
 from ...wire.types.type_info import fields_of
 from .program import Walk, is_library, is_reserved, wrapped_by
 
@@ -172,6 +173,7 @@ def _unsaved(kind: type, members: Mapping[str, object]) -> Iterator[object]:
     """The members of a class or its instance that are not part of the state."""
     saved = {"_abc_impl", "_field_defaults", "model_config", *getattr(kind, "_fields", ())}
     saved.update(state_of(kind).attributes if issubclass(kind, Replicated) else ())
+    saved.update(("model_fields", "model_computed_fields") if is_model(kind) else ())  # Before pydantic 2.10.
     return (value for name, value in members.items() if name not in saved and not is_reserved(name))
 
 

@@ -38,7 +38,9 @@ def is_model(kind: Any) -> bool:
 @lru_cache(maxsize=1_024)
 def model_hints(model: Any) -> dict[str, Any]:
     """The type of each field of a model. Raises TypeError if the fields do not describe all of its data."""
-    name = model.__name__
+    name, version = model.__name__, sys.modules["pydantic"].VERSION
+    if tuple(map(int, version.split(".")[:2])) < (2, 6):  # A restored model might not equal the original.
+        raise TypeError(f"{name} needs pydantic 2.6 or newer, not {version}")
     try:
         model.model_rebuild()
     except NameError as error:
@@ -49,6 +51,8 @@ def model_hints(model: Any) -> dict[str, Any]:
         raise TypeError(f"{name}.{min(private)} is a private attribute: make it a field with exclude=True")
     if model.model_config.get("extra") == "allow":
         raise TypeError(f"{name} has extra='allow': remove it, and add a field `extra: dict[str, JsonValue]`")
+    if model.model_config.get("table"):  # Its instances need the state that SQLAlchemy adds.
+        raise TypeError(f"{name} is a table of SQLModel: use a model without table=True")
     hints, use_enum_values = {}, model.model_config.get("use_enum_values", False)
     for field, info in model.model_fields.items():
         # pydantic accepts `note: str = None`.
