@@ -106,7 +106,8 @@ def _fields(model: Any) -> tuple[mi.Field, ...]:
     fields = []
     for name, hint in model_hints(model).items():
         declared = model.model_fields[name]
-        field = mi.Field(name, name, mi.type_info(with_unions(hint)), declared.is_required())
+        is_required = declared.is_required() or declared.default is ...  # pydantic 2.6 may keep the `...`.
+        field = mi.Field(name, name, mi.type_info(with_unions(hint)), is_required)
         if declared.default_factory is not None:
             field.default_factory = declared.default_factory
         elif not field.required:
