@@ -384,6 +384,7 @@ def test_python_transactions_are_checked():
                 ([put], put, "not PutRequest"),
                 ([kv.Compare(key=b"a", value=b"1")], put, "CompareTarget.VALUE"),
                 ([], kv.TxnRequest([kv.Compare(key=b"a", mod_revision=2)], [put]), "CompareTarget.MOD"),
+                ([], kv.RequestOp(request_txn=kv.TxnRequest([kv.Compare(key=b"a", lease=2)])), "LEASE"),
             ):
                 with pytest.raises(InvalidRequest, match=message):
                     await store.txn(compare, [request])
@@ -392,5 +393,17 @@ def test_python_transactions_are_checked():
             is_one = kv.Compare(key=b"a", target=kv.CompareTarget.VALUE, value=b"1")
             await store.txn([is_one], [kv.PutRequest(b"c", "")])
             assert [each.key async for each in store.items()] == [b"a", b"b", b"c"]
+
+    run(scenario())
+
+
+def test_python_transactions_accept_absent_fields():
+    async def scenario():
+        async with serving() as [(_, store, _)]:
+            inner = kv.TxnRequest(None, [kv.RequestOp(request_put=kv.PutRequest(b"a"))], None)
+            await store.txn([], [kv.TxnRequest(None, [kv.RequestOp(request_txn=inner)], None)])
+            is_first = kv.Compare(key=b"a", target=None, version=1)
+            answer = await store.txn([is_first], [kv.RangeRequest(b"a", range_end=False)])
+            assert answer.responses[0].response_range.count == 1
 
     run(scenario())

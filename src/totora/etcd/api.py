@@ -9,6 +9,8 @@ from functools import partial
 from secrets import randbits
 from typing import Final, Unpack
 
+from msgspec.structs import replace
+
 from ..config import SECONDS_MAX
 from ..errors import ConfigurationError, InvalidRequest
 from ..http.listening import checked_listener
@@ -272,8 +274,8 @@ def _check_numbers(message: Message) -> None:
     """Raises InvalidRequest for a number that protobuf would turn into another one."""
     for field in fields_of(type(message)):
         if not (value := getattr(message, field.name)):
-            if field.content is bytes and value == 0:
-                raise InvalidRequest(f"{field.name} must be bytes, not {type(value).__name__}")
+            if field.name == "value" and value == 0:
+                raise InvalidRequest(f"value must be bytes, not {type(value).__name__}")
             continue
         if field.kind is Kind.MESSAGE:
             for inner in value if field.is_list else (value,):
@@ -305,12 +307,17 @@ def _transaction(
     )
 
 
+def _nested(request: TxnRequest) -> TxnRequest:
+    """As everywhere in a message, None counts as an absent field."""
+    return _transaction(request.compare or (), request.success or (), request.failure or ())
+
+
 def _condition(condition: object) -> Compare:
     """Raises InvalidRequest for a field that the store would ignore, because it belongs to another target."""
     if not isinstance(condition, Compare):
         raise InvalidRequest(f"a condition is a Compare, not {type(condition).__name__}")
     for name, target in _TARGETS.items():
-        if getattr(condition, name) and condition.target != target:
+        if getattr(condition, name) and (condition.target or CompareTarget.VERSION) != target:
             raise InvalidRequest(f"Compare({name}=...) needs target=CompareTarget.{target.name}")
     return condition
 
@@ -324,7 +331,9 @@ def _operation(message: Message) -> RequestOp:
         case DeleteRangeRequest():
             return RequestOp(request_delete_range=message)
         case TxnRequest():
-            return RequestOp(request_txn=_transaction(message.compare, message.success, message.failure))
+            return RequestOp(request_txn=_nested(message))
+        case RequestOp(request_txn=TxnRequest() as inner):
+            return replace(message, request_txn=_nested(inner))
         case RequestOp():
             return message
         case _:
