@@ -202,6 +202,7 @@ class Etcd(ReadyMade[Store]):
         """Execute the requests in `success` if all conditions hold, otherwise those in `failure`, in one step.
 
         Requests are `PutRequest`, `RangeRequest`, `DeleteRangeRequest` and `TxnRequest`.
+        A transaction that only reads is a query like `get`: first await the writes that it must see.
         """
         message = _transaction(compare, success, failure)
         check_structure(message)
