@@ -43,8 +43,8 @@ def dict_pieces(value: dict[Any, Any]) -> Iterator[bytes | memoryview]:
 
 def model_pieces(value: Any) -> Iterator[bytes]:
     """The encoding of nested lists and dictionaries of pydantic models, which are converted in Python."""
-    is_list = type(value) is list
-    if is_list or type(value) in (dict, defaultdict):
+    if (kind := type(value)) in (list, dict, defaultdict):
+        is_list = kind is list
         yield _header(len(value), is_list=is_list)
         for item in value if is_list else chain.from_iterable(value.items()):
             yield from model_pieces(item)

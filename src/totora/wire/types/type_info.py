@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections.abc import Callable, Iterator
-from enum import EnumType
+from enum import Enum
 from functools import lru_cache
 from typing import Any, TypeAlias, cast, get_origin
 
@@ -85,7 +85,8 @@ def _expanded(hint: Any, model_info: Callable[[type, str | None, str | int | Non
             case mi.Field():
                 return msgspec.structs.replace(part, type=expand(part.type))
             case mi.CustomType(cls=Scalar(hint=kind)):
-                return (EnumValueType if isinstance(kind, EnumType) else TextType)(kind)
+                is_enum = isinstance(kind, type) and issubclass(kind, Enum)
+                return EnumValueType(kind) if is_enum else TextType(kind)
             case mi.CustomType(cls=ModelUnion() as union):
                 models = (model_info(model, union.tag_field, tag) for tag, model in union.models.items())
                 others = [mi.type_info(union_of(*union.others))] if union.others else []
