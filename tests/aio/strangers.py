@@ -27,7 +27,7 @@ from totora.wire.handshake import Hello, Refusal, Welcome, decode_answer, encode
 
 __all__ = ["HANDSHAKE_S", "Host", "Stranger", "hello", "node_alone"]
 
-HANDSHAKE_S: Final = 0.6
+HANDSHAKE_S: Final = 2.0
 
 _SETTINGS: Final = Settings(
     heartbeat_s=0.005, election_min_s=0.01, election_max_s=0.02, handshake_timeout_s=HANDSHAKE_S

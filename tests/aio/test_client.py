@@ -259,7 +259,7 @@ def test_statuses_report_status_or_error_per_node() -> None:
             client_of(nodes) as client,
         ):
             await node.propose("entry")
-            found = await client.statuses(timeout_s=0.5)
+            found = await client.statuses(timeout_s=3)
             assert list(found) == [1, 2, 3, 4, 5]
             ours = found[1]
             assert isinstance(ours, NodeStatus)

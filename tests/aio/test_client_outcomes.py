@@ -17,6 +17,7 @@ from support.waiting import HANG_S, eventually, run
 from tests.aio.answering import Answer, answering, responds_with
 from tests.aio.clients import at_least, client_of, link
 from tests.nodes import QUICK, running
+from tests.timeouts import times_out
 from totora import (
     Client,
     ConfigurationError,
@@ -40,25 +41,16 @@ def test_unsent_request_is_unavailable() -> None:
     """No node runs. The error contains the reason for each node, arrives in time, and means that the request had no effect."""
     nodes = free_addresses(2)
 
-    async def refusals(client) -> int:
-        with pytest.raises(Unavailable) as raised:
-            await client.read_index(timeout_s=0.05)
-        return str(raised.value).count("connection refused")
-
     async def scenario() -> None:
         async with client_of(nodes) as client:
-            while await refusals(client) < len(nodes):
-                pass
             for call in (
-                client.propose("entry", timeout_s=0.2),
-                client.append(["a", "b"], timeout_s=0.2),
-                client.index_range(1, 1, timeout_s=0.2),
-                client.read_index(timeout_s=0.2),
+                lambda seconds: client.propose("entry", timeout_s=seconds),
+                lambda seconds: client.append(["a", "b"], timeout_s=seconds),
+                lambda seconds: client.index_range(1, 1, timeout_s=seconds),
+                lambda seconds: client.read_index(timeout_s=seconds),
             ):
-                with pytest.raises(Unavailable) as raised:
-                    await call
                 for host, port in nodes.values():
-                    assert f"{host}:{port} connection refused" in str(raised.value)
+                    await times_out(call, Unavailable, f"{host}:{port} connection refused")
             async with Node(1, {1: nodes[1]}, entry_type=str, settings=QUICK) as node:
                 entry = await client.propose("the only one")
                 assert [found async for found in node.entries()] == [entry]
@@ -94,8 +86,11 @@ def test_unanswered_request_has_unknown_outcome() -> None:
 
     async def scenario() -> None:
         async with answering(nodes[1], swallowing), client_of(nodes) as client:
-            with pytest.raises(OutcomeUnknown, match="it may still take effect"):
-                await client.propose("entry", timeout_s=0.3)
+            await times_out(
+                lambda seconds: client.propose("entry", timeout_s=seconds),
+                OutcomeUnknown,
+                "it may still take effect",
+            )
             with pytest.raises(Unavailable):
                 await client.read_index(timeout_s=0.1)
             assert swallowing.swallowed
@@ -271,8 +266,11 @@ def test_client_waits_for_bootstrap(tmp_path: Path) -> None:
                 # The client would learn this with its next connection.
                 link(client)._connection._cluster_id = bytes.fromhex(status.cluster_id or "")
             async with answering(nodes[1], responds_with(b"".join(encode_handshake(welcome)))):
-                with pytest.raises(Unavailable, match="does not know yet which cluster it belongs to"):
-                    await client.propose("second", timeout_s=0.3)
+                await times_out(
+                    lambda seconds: client.propose("second", timeout_s=seconds),
+                    Unavailable,
+                    "does not know yet which cluster it belongs to",
+                )
             async with running(nodes, tmp_path) as started:
                 await client.propose("third", timeout_s=HANG_S)
                 assert [entry.value async for entry in started[1].entries()] == ["first", "third"]

@@ -11,6 +11,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import run
 from tests.aio.descriptors import exhausted_descriptors, null
+from tests.timeouts import times_out
 from totora import Client, Node, Settings
 from totora.aio.system import descriptors
 from totora.aio.system.descriptors import FOR_FILES, KEPT, LIMITS, hold, opened, raise_limit, refill, release
@@ -85,8 +86,11 @@ def test_node_survives_descriptor_exhaustion(tmp_path: Path, monkeypatch: pytest
                 (again,) = await node.index_range(first.index, first.index)
                 assert again.value == b"first"
                 async with client:
-                    with pytest.raises(Unavailable, match="no file descriptors for more clients"):
-                        await client.propose(b"x", timeout_s=1)
+                    await times_out(
+                        lambda seconds: client.propose(b"x", timeout_s=seconds),
+                        Unavailable,
+                        "no file descriptors for more clients",
+                    )
             async with Client(nodes, entry_type=bytes) as client:
                 await client.propose(b"y")
 

@@ -9,6 +9,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests.timeouts import times_out
 from totora import Node, RaftError, Replicated, Settings, Stale, Unavailable, command, query
 from totora.aio.server import applier, replica
 from totora.machines import steps
@@ -139,8 +140,11 @@ def test_commands_wait_for_a_query_until_its_timeout():
             BLOCKED.clear()
             assert (await scan, await add) == ((0, 0), 1)
             BLOCKED[pair] = False
-            with pytest.raises(Unavailable, match="did not finish the query"):
-                await pair.scan.using(read=Stale(HANG_S), timeout_s=0.02)()
+            await times_out(
+                lambda seconds: pair.scan.using(read=Stale(HANG_S), timeout_s=seconds)(),
+                Unavailable,
+                "did not finish the query",
+            )
             assert await seen.add(1)
 
     run(scenario())

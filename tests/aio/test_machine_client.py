@@ -15,6 +15,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.nodes import QUICK
+from tests.timeouts import times_out
 from totora import (
     Address,
     Client,
@@ -174,8 +175,7 @@ def test_query_waits_after_not_yet() -> None:
             ]
             with pytest.raises(NotYet, match="fewer than 1"):
                 await client.query(AtLeast("a", 1), timeout_s=3)
-            with pytest.raises(NotYet):
-                await members[3].query(AtLeast("a", 1), timeout_s=0.1)
+            await times_out(lambda seconds: members[3].query(AtLeast("a", 1), timeout_s=seconds), NotYet)
             assert not any(call.done() for call in waiting)
             await members[3].apply(Add("a", 1))
             assert await waiting[1] == Total("a", 1)

@@ -11,6 +11,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.nodes import QUICK
+from tests.timeouts import times_out
 from totora import (
     Client,
     Compacted,
@@ -84,8 +85,11 @@ def test_node_and_client_get_same_results_and_errors() -> None:
                     assert sold_out.value.sku == "pear"
                 with pytest.raises(KeyError, match="plum"):
                     await inventory.left("plum")
-                with pytest.raises(NotYet, match="fewer than 9"):
-                    await inventory.at_least.using(timeout_s=1.3)("pear", 9)
+                await times_out(
+                    lambda seconds, each=inventory: each.at_least.using(timeout_s=seconds)("pear", 9),
+                    NotYet,
+                    "fewer than 9",
+                )
         assert here.stock == {"pear": 0}, "the node's object is its state"
         assert there.stock == {}, "the client's is not"
 

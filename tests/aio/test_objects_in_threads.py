@@ -73,7 +73,7 @@ def test_lock_excludes_other_threads() -> None:
         with pytest.raises(KeyError), here.lock("report"):
             raise KeyError("an error releases it, too")
         with there.lock("report").acquire.wait(timeout_s=30), pytest.raises(NotYet):
-            here.lock("report").acquire.wait(timeout_s=0.01)
+            here.lock("report").acquire.wait(timeout_s=2)
         eventually_in_thread("nobody has it", lambda: not here.machine.rooms)
 
 

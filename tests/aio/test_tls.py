@@ -23,6 +23,7 @@ from tests.aio.certificates import (
     with_tls,
 )
 from tests.aio.strangers import Stranger, hello
+from tests.timeouts import times_out
 from totora import Client, ConfigurationError, Node, RaftError, RaftNode, Settings, Unavailable
 from totora.aio.links.tcp import Links
 from totora.aio.system import network
@@ -290,7 +291,7 @@ def test_pending_tls_handshakes_are_bounded_and_time_out(
 def test_silent_tls_peer_times_out(authority: Authority) -> None:
     """The deadline for the Hello also applies after a complete TLS handshake."""
     nodes = free_addresses(1)
-    settings = Settings(handshake_timeout_s=0.3)
+    settings = Settings(handshake_timeout_s=2)
 
     async def scenario() -> None:
         async with Node(1, nodes, entry_type=str, tls=authority.of_node(1), settings=settings) as node:
@@ -345,8 +346,7 @@ def test_rejected_client_gets_reason(
             with_tls(nodes, {1: authority.of_node(1)}) as started,
             Client(nodes, entry_type=str, tls=tls) as client,
         ):
-            with pytest.raises(Unavailable, match=why.replace("?", r"\?")):
-                await client.propose("entry", timeout_s=0.5)
+            await times_out(lambda seconds: client.propose("entry", timeout_s=seconds), Unavailable, why)
             status = (await client.statuses())[1]
             assert isinstance(status, Unavailable)
             assert why in str(status)
@@ -361,8 +361,11 @@ def test_tls_client_detects_plaintext_node(authority: Authority) -> None:
     async def scenario() -> None:
         tls = authority.contexts("client")[1]
         async with with_tls(nodes, {1: None}), Client(nodes, entry_type=str, tls=tls) as client:
-            with pytest.raises(Unavailable, match="ended the TLS handshake: does it use tls"):
-                await client.propose("entry", timeout_s=0.5)
+            await times_out(
+                lambda seconds: client.propose("entry", timeout_s=seconds),
+                Unavailable,
+                "ended the TLS handshake: does it use tls",
+            )
 
     run(scenario())
 

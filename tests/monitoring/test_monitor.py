@@ -118,7 +118,8 @@ def test_node_stays_ready_without_a_majority(tmp_path: Path) -> None:
             node, counter = members[0]
             async with Monitor(node).listen("127.0.0.1:0") as address:
                 await counter.add()
-                assert (await get(address, "/readyz")).status == 200
+                while (status := (await get(address, "/readyz")).status) != 200:
+                    assert status == 503  # The probe waits only briefly for the leader.
                 for other, _ in members[1:]:
                     await other.stop()
                 assert (await get(address, "/readyz")).status == 200

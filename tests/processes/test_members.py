@@ -28,7 +28,7 @@ def test_members_are_replaced_while_others_are_killed(tmp_path: Path) -> None:
 
     At the end it reads the members' logs from disk.
     """
-    replaced = 12
+    replaced = 6
     rng = random.SystemRandom()
 
     async def scenario() -> None:

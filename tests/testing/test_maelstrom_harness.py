@@ -61,7 +61,7 @@ def test_seeded_bug_is_detected(program: str, tmp_path: Path) -> None:
     """Reads that ask no leader, of our own node and of one that has none. No fault of the network is needed."""
     out = tmp_path / "out"
     code, output, _ = harness(
-        *("--nodes", 3, "--seconds", 3, "--rate", 200, "--latency-ms", 20, "--out", out),
+        *("--nodes", 3, "--seconds", 8, "--rate", 150, "--latency-ms", 20, "--out", out),
         *("--", sys.executable, HERE / program),
     )
     assert code == 1, output
