@@ -2,11 +2,12 @@
 
 import sys
 from collections import defaultdict
+from configparser import ConfigParser
 from dataclasses import dataclass
 from heapq import heappush
 from itertools import count
 from random import Random
-from types import ModuleType
+from types import MappingProxyType, ModuleType
 from typing import Any
 
 import pytest
@@ -184,6 +185,53 @@ def test_rebuilt_index_compares_equal(timers, title):
         assert service.deploy(timers(title), 3).ask(3, "add", 4) == 1
         assert not service.advance(8).events("diverged")
     assert set(Objects([timers(title)()]).checksums()) == {"Timers.due"}
+
+
+@pytest.mark.parametrize(
+    ("body", "is_compared"),
+    [
+        ("self.heap[:] = sorted(self.due)", False),
+        ("del self.heap[:]; self.heap += sorted(self.due)", False),
+        ("self.heap.clear(); self.heap += self.sorted_due", False),
+        ("self.heap = self.sorted_heap", True),
+        ("self.heap[:] = sorted(self.heap)", True),
+        ("self.heap = self.heap[:]", True),
+        ("del self.heap[9:]", True),
+        ("del self.heap[:-9]", True),
+    ],
+)
+def test_which_attributes_prepare_computes(body, is_compared):
+    exec(f"def prepare(self): {body}", scope := {})  # noqa: S102
+
+    class Timers(Replicated):
+        due: set[int]
+        heap: list[int]
+        prepare = scope["prepare"]
+        sorted_due = property(lambda self: sorted(self.due))
+        sorted_heap = property(lambda self: sorted(self.heap))
+
+        @command
+        def add(self, second: int) -> None:
+            self.due.add(second)
+            heappush(self.heap, second)
+
+    assert ("Timers.heap" in Objects([Timers()]).checksums()) == is_compared
+    with Service(1) as service:
+        service.deploy(Timers).ask(1, "add", 1)
+        assert service.stop(1).files(1, ".checkpoint")
+
+
+def test_start_with_a_read_only_view_of_a_custom_mapping():
+    settings = MappingProxyType(ConfigParser({"step": "2"})["DEFAULT"])
+
+    class Steps(Replicated):
+        @command
+        def step(self) -> str:
+            return settings["step"]
+
+    with Service(1) as service:
+        assert service.deploy(Steps).ask(1, "step") == "2"
+        assert service.stop(1).deploy(Steps).events("replaying")
 
 
 def test_restart_keeps_data_that_prepare_initializes():

@@ -117,7 +117,10 @@ class Completeness:
             is_record = id(kind) in self._known and (is_dataclass(kind) or issubclass(kind, Struct | tuple))
             if not (is_record or kind in _COLLECTIONS + _MAPPINGS):
                 return False
-            self._watched[id(value)] = value, (contents := _contents(value))
+            try:
+                self._watched[id(value)] = value, (contents := _contents(value))
+            except Exception:  # A read-only view may wrap any mapping, also one without `copy()`.
+                return False
             values.extend(contents)
         return True
 

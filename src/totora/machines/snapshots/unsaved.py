@@ -67,7 +67,9 @@ def _used_by_prepare(kind: type[Replicated]) -> dict[str, bool]:
     def visit(name: str, is_assigned: bool) -> None:
         if name not in used:
             used[name] = is_assigned
-            for code in filter(None, (_code_of(vars(base).get(name)) for base in kind.__mro__)):
+            members = (vars(base).get(name) for base in kind.__mro__)
+            methods = (each.fget if isinstance(each, property) else each for each in members)
+            for code in filter(None, map(_code_of, methods)):
                 for access in _accesses_to_self(code):
                     visit(*access)
 
@@ -76,14 +78,27 @@ def _used_by_prepare(kind: type[Replicated]) -> dict[str, bool]:
 
 
 def _accesses_to_self(code: CodeType) -> Iterator[tuple[str, bool]]:
-    """The name in each access, and whether it is an assignment. `clear()` counts as one."""
-    steps = (step for step in dis.get_instructions(code) if step.opname not in ("COPY", "EXTENDED_ARG"))
-    for (before, step), (_, after) in pairwise(pairwise(steps)):
+    """The name in each access, and whether it is an assignment or discards all items."""
+    steps = [step for step in dis.get_instructions(code) if step.opname not in ("COPY", "EXTENDED_ARG")]
+    for after, (before, step) in enumerate(pairwise(steps), 2):
         if isinstance(step.argval, CodeType):
             yield from _accesses_to_self(step.argval)
         # Since Python 3.13, one instruction may load two variables.
         elif _is_access(step) and before.argrepr.rpartition(" ")[2] == "self":
-            yield step.argval, step.opname == "STORE_ATTR" or (_is_access(after) and after.argval == "clear")
+            yield step.argval, step.opname == "STORE_ATTR" or _discards_items(steps[after : after + 4])
+
+
+def _discards_items(steps: Sequence[dis.Instruction]) -> bool:
+    """Whether the instructions after loading `x` are those of `x.clear()`, `x[:] = ...` or `del x[:]`."""
+    match [step.argval if step.opname == "LOAD_CONST" else step.opname for step in steps]:
+        case (
+            [None, None, "BUILD_SLICE", "STORE_SUBSCR" | "DELETE_SUBSCR"]
+            | [None, None, "STORE_SLICE", *_]  # Since Python 3.12.
+            | [slice(start=None, stop=None, step=None), "STORE_SUBSCR" | "DELETE_SUBSCR", *_]  # Since 3.14.
+        ):
+            return True
+        case _:
+            return _is_access(steps[0]) and steps[0].argval == "clear"
 
 
 def _is_access(step: dis.Instruction) -> bool:
