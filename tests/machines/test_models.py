@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Annotated, Any, Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 
@@ -17,8 +18,20 @@ from pydantic import BaseModel, Field, RootModel, create_model
 from typing_extensions import TypeAliasType
 
 from support.ports import free_addresses
+from support.waiting import HANG_S
 from tests.machines.holders import holder, restart
-from totora import Client, ConfigurationError, InvalidRequest, Node, Replicated, command, evolved, query
+from totora import (
+    Client,
+    ConfigurationError,
+    InvalidRequest,
+    Node,
+    Replicated,
+    Service,
+    Settings,
+    command,
+    evolved,
+    query,
+)
 from totora.aio.api.execution import Execution
 from totora.aio.api.machine_api import codec_of
 from totora.aio.system.completeness import Completeness
@@ -300,6 +313,34 @@ def test_unset_fields_survive_a_rename():
 def test_missing_field_is_not_computed():
     with pytest.raises(ValueError, match="missing required field `id`"):
         EntryCodec(Order).decode(msgspec.msgpack.encode({"cents": 1}))
+
+
+def test_swap_accepts_an_equal_model():
+    seats = Dict(list[Seat])
+    with Service(seats, settings=Settings(request_timeout_s=HANG_S)).testing():
+        assert not seats.swap.wait("a", [Seat()], [])
+        assert seats.swap.wait("a", None, [Seat()])
+        assert not seats.swap.wait("a", [Seat(row=1)], [])
+        assert seats.swap.wait("a", [Seat(row=0)], [Seat(row=2)])
+        assert seats.get.wait("a") == [Seat(row=2)]
+
+
+@pytest.mark.parametrize(("between", "result"), [(Seat(row=0), 2), (Seat(row=1), 1)])
+def test_swap_compares_again_after_a_change(between, result):
+    seats = Dict(Seat)
+    with Service(seats, settings=Settings(request_timeout_s=HANG_S)).testing():
+        seats.put.wait("a", Seat())
+        get = seats.machine.get
+
+        async def get_then_change(key):
+            seats.machine.get = get
+            item = await get(key)
+            await seats.put(key, between)
+            return item
+
+        seats.machine.get = SimpleNamespace(using=lambda: get_then_change)
+        assert seats.swap.wait("a", Seat(row=0), Seat(row=2)) == (result == 2)
+        assert seats.get.wait("a") == Seat(row=result)
 
 
 def test_unset_fields_do_not_count_in_comparisons():
