@@ -154,9 +154,9 @@ def test_renewal_keeps_the_rest_of_a_bundle(name):
     path, key, other = Path(f"certs/{name}.pem"), files()[f"{name}.key"], trustme.CA().cert_pem.bytes()
     old = path.read_bytes()
     path.write_bytes(key + old + other)
-    path.chmod(0o600)
+    path.chmod(0o660)  # The usual umask would change it.
     certs("--renew", name)
     new = path.read_bytes()
     assert old not in new
     assert (new[: len(key)], new[-len(other) :], new.count(b"-----BEGIN")) == (key, other, 3)
-    assert path.stat().st_mode & 0o777 == 0o600
+    assert path.stat().st_mode & 0o777 == 0o660

@@ -9,8 +9,10 @@ from __future__ import annotations
 import ipaddress
 import os
 import re
+import sys
 import tempfile
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -155,11 +157,22 @@ class Authority:
         certificate = builder.sign(signer, hashes.SHA256())
         path, pem, mode = self.path(name), certificate.public_bytes(serialization.Encoding.PEM), 0o644
         if path.exists():  # It may also contain a key, or further certificates.
-            pem, mode = _CERTIFICATE.sub(pem.strip(), path.read_bytes(), count=1), path.stat().st_mode
+            pem, mode = _CERTIFICATE.sub(pem.strip(), path.read_bytes(), count=1), 0o600
         with tempfile.TemporaryDirectory(dir=self._directory) as folder:
             _write_new(Path(folder, name), pem, mode)
+            if path.exists():
+                _copy_access(path.stat(), Path(folder, name))
             Path(folder, name).replace(path)
         return certificate
+
+
+def _copy_access(old: os.stat_result, new: Path) -> None:
+    """Keep a file readable for its users, also after a renewal by root or with another umask."""
+    if sys.platform != "win32":
+        with suppress(OSError):  # Only root may change the owner.
+            os.chown(new, -1, old.st_gid)
+            os.chown(new, old.st_uid, -1)
+    new.chmod(old.st_mode)
 
 
 def _subject(name: str) -> x509.Name:
