@@ -1,9 +1,10 @@
 """Exceptions keep their class and the types of their values, and no message causes an import."""
 
 import sys
+from collections import defaultdict
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
 from http import HTTPStatus
 from subprocess import CalledProcessError
 from types import ModuleType
@@ -121,3 +122,25 @@ def test_nested_exceptions():
     arrived = sent(group)
     assert repr(arrived) == repr(group)
     assert vars(arrived.exceptions[0]) == {"value": 1}
+
+
+class Detail(str):
+    """Like the ErrorDetail of Django REST framework."""
+
+    __slots__ = ("__dict__",)
+
+
+def test_subclasses_of_str_and_dict():
+    detail = Detail("taken")
+    detail.code = "conflict"
+    arrived = sent(sent(Plain(defaultdict(list, seat=[detail, UUID(int=1)]))))
+    assert arrived.value == {"seat": ["taken", UUID(int=1)]}
+    assert arrived.value["seat"][0].code == "conflict"
+    unrelated = decode_exception(encode_exception(0, KeyError(detail)), frozenset())
+    assert type(unrelated.args[0]) is str
+
+
+def test_error_of_decimal():
+    with pytest.raises(InvalidOperation) as raised:
+        Decimal("1,50")
+    assert repr(sent(sent(raised.value))) == repr(raised.value)

@@ -100,9 +100,16 @@ def _typed(error: Any, *, has_fields: bool, is_nested: bool) -> bytes | None:
 
 def _tagged(value: Any, owner: Exception, is_nested: bool) -> Any:
     """A plain value as it is, and any other as a pair of its type and its content."""
-    kind = type(value)
+    kind: type = type(value)
     if kind in _PLAIN:
         return value
+    if isinstance(value, str) and not isinstance(value, Enum):
+        # The messages of Django REST framework have the attribute `code`.
+        attributes = _tagged(getattr(value, "__dict__", {}), owner, is_nested)
+        return "text", (_name_of(kind), str.__str__(value), attributes)
+    if isinstance(value, type) and issubclass(value, Exception):  # The errors of `decimal` list their causes.
+        return "class", _name_of(value)
+    kind = next((base for base in (dict, list) if issubclass(kind, base)), kind)
     if kind in _CONTAINERS.values():
         items = value.items() if kind is dict else value
         return kind.__name__, [_tagged(each, owner, is_nested) for each in items]
@@ -223,7 +230,22 @@ def _untagged(value: Any, packages: frozenset[str], owner: Exception | None = No
         return owner
     if name == "exception":
         return decode_exception(msgspec.convert(content, Raised), packages)
-    kind = _imported(name)
+    if name == "class":
+        return _imported(content) or content
+    if name == "text":
+        return _text(_imported(content[0]), content[1], _untagged(content[2], packages, owner), packages)
+    return _decoded(_imported(name), content, packages)
+
+
+def _text(kind: type | None, text: str, attributes: dict[str, Any], packages: frozenset[str]) -> str:
+    if kind is not None and issubclass(kind, str) and _package_of(kind) in packages:
+        text = str.__new__(kind, text)
+        for name, value in attributes.items():
+            setattr(text, name, value)
+    return text
+
+
+def _decoded(kind: type | None, content: bytes, packages: frozenset[str]) -> Any:
     if kind is not None and (issubclass(kind, Enum) or _package_of(kind) in packages):
         with suppress(NameError, TypeError, ValueError):
             return decoder_of(kind)(content)
