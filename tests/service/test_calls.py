@@ -113,6 +113,25 @@ def test_reading_state_is_an_error(shop, name):
     assert Seats().is_free("A1"), "other objects of the class have a state"
 
 
+def test_assigning_state_is_an_error(shop):
+    for seats in shop.seats, Shop().seats:
+        with pytest.raises(ConfigurationError, match=r"Seats.taken .* @command"):
+            seats.taken = ["A1"]
+        seats.note = "not part of the state"
+    assert shop.seats.all.wait() == []
+
+
+def test_own_setattr_is_kept():
+    class Own(Seats):
+        def __setattr__(self, name, value):
+            super().__setattr__(name, value)
+
+    own = Own.__setattr__
+    with Client(free_addresses(1), objects=[Own()]):
+        assert Own.__setattr__ is own
+    assert Own.__setattr__ is own
+
+
 def test_object_can_be_the_spec_of_a_mock():
     seats = create_autospec(Shop().seats)
     seats.take.wait("A1")
@@ -130,7 +149,7 @@ def test_reading_state_at_client_warns():
 
     with Client(free_addresses(1), objects=[seats := Own()]), pytest.warns(RuntimeWarning, match="@query"):
         assert seats.is_free("A1")
-    assert "__getattribute__" not in vars(Own)
+    assert vars(Own).keys().isdisjoint(("__getattribute__", "__setattr__"))
 
 
 def test_node_takes_over_the_objects():

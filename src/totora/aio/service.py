@@ -53,8 +53,8 @@ class Service:
     insecure_plaintext: allow unencrypted traffic to other hosts. Default: TOTORA_INSECURE_PLAINTEXT.
     settings: for the clients and the node.
 
-    Calls raise ConfigurationError if no cluster is configured. So does reading the state of an object
-    outside of its commands and queries.
+    Calls raise ConfigurationError if no cluster is configured. So does reading or assigning the state of an
+    object outside of its commands and queries.
     """
 
     def __init__(
@@ -115,7 +115,7 @@ class Service:
     def _attach(self) -> None:
         for replica in self._replicas:
             replica.__totora__.portal = self._portal
-            guard(replica, _refuse_read)
+            guard(replica, _refuse_access)
 
     def _portal(self) -> Portal:
         """The event loop of this process's client, which is started if necessary."""
@@ -278,7 +278,7 @@ def _without_event(event: str) -> Generator[None]:
         logger.removeFilter(is_wanted)
 
 
-def _refuse_read(message: str) -> None:
+def _refuse_access(message: str) -> None:
     # The threads of a test's node read the state for snapshots and deadlines.
     if not is_own_thread():
         raise ConfigurationError(message)

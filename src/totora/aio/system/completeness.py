@@ -31,6 +31,7 @@ from msgspec import Struct
 from ...machines.encoding.state import state_of
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Method, Replicated
+from ...machines.state_guard import checked_setattr
 from ...wire.types.models import is_model
 from ...wire.types.type_info import fields_of
 from .program import Walk, is_library, is_reserved, wrapped_by
@@ -168,8 +169,9 @@ def _is_frozen(kind: type) -> bool:
 
 
 def _written_members(kind: type) -> set[str]:
-    """The members of a class, without the `__setattr__` of a frozen dataclass."""
-    return vars(kind).keys() - (["__setattr__"] if _is_frozen(kind) else [])
+    """The members of a class, without the `__setattr__` of a frozen dataclass or of `state_guard`."""
+    is_added = _is_frozen(kind) or vars(kind).get("__setattr__") is checked_setattr
+    return vars(kind).keys() - (["__setattr__"] if is_added else [])
 
 
 def _unsaved(kind: type, members: Mapping[str, object]) -> Iterator[object]:
