@@ -80,6 +80,17 @@ def test_burst_of_large_results(monkeypatch):
     served(scenario, quota_bytes=8 << 20)
 
 
+def test_reading_transaction_may_exceed_the_result_of_a_command(monkeypatch):
+    monkeypatch.setattr(limits, "RESULT_BYTES_MAX", 100)
+
+    async def scenario(member, client):
+        await member.kv.put("a", value := bytes(50_000))
+        [read] = (await member.kv.txn([], [kv.RangeRequest(**ALL)])).responses
+        assert read.response_range.kvs[0].value == value
+
+    served(scenario)
+
+
 def test_omitted_result_leaves_no_digest(monkeypatch):
     """A leader of an earlier release writes the digest of the whole result to the log."""
     monkeypatch.setattr(limits, "LIMITS_RULES", RULES + 1)

@@ -18,7 +18,7 @@ from tests.aio.certificates import Authority
 from tests.etcd.logins import asked, enable, login
 from tests.etcd.serving import Member, ask, serving
 from tests.http.clients import Client1, connected
-from totora import Client, ConfigurationError
+from totora import Client, ConfigurationError, EntryTooLarge
 from totora.etcd import Etcd, EtcdError, PutRequest
 from totora.etcd.server import passwords
 from totora.etcd.store import requests
@@ -303,7 +303,7 @@ def test_python_calls_have_the_limits_of_the_node(caller):
             Client({1: member.node.address}, objects=[remote := Etcd()]),
         ):
             kv = member.kv if caller == "node" else remote
-            with pytest.raises(EtcdError, match="request is too large"):
+            with pytest.raises(EntryTooLarge):
                 await kv.put("a", bytes(1_600_000))
             await kv.put("a", bytes(1_200_000))
             for refused in kv.put("b", bytes(900_000)), kv.txn([], [PutRequest(b"b", bytes(900_000))]):

@@ -134,6 +134,17 @@ def test_requests_up_to_the_limit_work(size: int) -> None:
     run(scenario())
 
 
+def test_reading_transaction_keeps_the_order_of_calls() -> None:
+    async def scenario() -> None:
+        async with serving() as [member]:
+            store = member.kv
+            calls = store.put("a", "1"), store.txn([], [kv.RangeRequest(key=b"a")]), store.put("a", "2")
+            _, read, _ = await asyncio.gather(*calls)
+            assert [each.value for each in read.responses[0].response_range.kvs] == [b"1"]
+
+    run(scenario())
+
+
 def test_larger_requests_are_refused() -> None:
     async def scenario() -> None:
         async with serving() as [member]:

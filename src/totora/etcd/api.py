@@ -45,7 +45,7 @@ from .wire.kv import (
 )
 from .wire.message import Kind, M, Message, fields_of
 from .wire.protobuf import decode, encode
-from .wire.status import EtcdError
+from .wire.status import Code, EtcdError
 
 __all__ = ["QUOTA_BYTES", "Etcd", "end_of_prefix"]
 
@@ -202,13 +202,14 @@ class Etcd(ReadyMade[Store]):
         """Execute the requests in `success` if all conditions hold, otherwise those in `failure`, in one step.
 
         Requests are `PutRequest`, `RangeRequest`, `DeleteRangeRequest` and `TxnRequest`.
-        A transaction that only reads is a query like `get`: first await the writes that it must see.
         """
         message = _transaction(compare, success, failure)
         check_structure(message)
-        return _decoded(
-            TxnResponse, await self._call(options, "txn_reads" if only_reads(message) else "txn", message)
-        )
+        answer = await self._call(options, "txn", message)
+        if answer.code in (Code.RESOURCE_EXHAUSTED, Code.UNKNOWN) and only_reads(message):
+            # A command keeps the order of the calls, but only a query can have a large result.
+            answer = await self._call(options, "txn_reads", message)
+        return _decoded(TxnResponse, answer)
 
     @writes
     async def compact(self, options: Options, revision: int) -> None:

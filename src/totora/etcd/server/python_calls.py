@@ -9,14 +9,14 @@ from typing import Any, Final
 from ...aio.api.eager import eager
 from ...aio.api.futures import new_future, settle
 from ...aio.client import Client
-from ...errors import RaftError
+from ...errors import EntryTooLarge, RaftError
 from ...machines.wrapper import Options
 from ..store import Answer, Store
 from ..store.rights import ROOT
 from ..store.store import QUERIES
 from ..wire.cluster import StatusResponse
 from ..wire.protobuf import decode
-from .sender import Sender, User
+from .sender import REQUEST_BYTES_MAX, Sender, User
 
 __all__ = ["PythonCalls"]
 
@@ -38,6 +38,8 @@ class PythonCalls:
         """Call a method of the store. Raises EtcdError, RaftError."""
         if method in QUERIES:
             return await self._sender.query(method, request, self._user, **options)
+        if len(request) > REQUEST_BYTES_MAX:
+            raise EntryTooLarge(len(request), REQUEST_BYTES_MAX, "a request")
         started: asyncio.Future[asyncio.Task[Answer]] = new_future()
 
         async def send(timeout_s: float | None) -> Answer:
