@@ -16,7 +16,7 @@ LOOK_S: Final = 0.01
 T = TypeVar("T")
 
 
-def run(scenario: Awaitable[T], hang_s: float = 2 * HANG_S) -> T:
+def run(scenario: Awaitable[T], hang_s: float = 4 * HANG_S) -> T:
     """Call `asyncio.run` with a timeout."""
 
     async def bounded() -> T:

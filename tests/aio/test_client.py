@@ -196,7 +196,7 @@ def test_failover_appends_exactly_once(tmp_path: Path) -> None:
                 own = [entry.value for entry in log if entry.value.startswith(f"{name}.")]
                 assert own == [f"{name}.{n}{tick}" for n in range(len(own) // 2) for tick in ("", "'")]
 
-    run(scenario(), hang_s=4 * HANG_S)
+    run(scenario())
 
 
 def test_idle_client_reconnects(tmp_path: Path) -> None:

@@ -69,7 +69,6 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         cluster.abandon()
 
 
-@pytest.mark.timeout(600)
 def test_append_survives_kill_9_of_the_leader(cluster: Cluster) -> None:
     """In each round, the leader is killed while requests are in flight, and restarted afterwards."""
     leader, term = cluster.leader()

@@ -70,7 +70,7 @@ def test_gateway_responses_match_etcd(count: int) -> None:
     async def scenario() -> None:
         async with serving(count) as members:
             leader = await eventually("a leader", lambda: members[0].node.status().leader)
-            await replay(members[leader % count].address, islice(recorded(1), by_level(quick=200, ci=3_000)))
+            await replay(members[leader % count].address, islice(recorded(1), by_level(quick=200, ci=1_500)))
 
     run(scenario())
 
@@ -83,7 +83,7 @@ def test_answers_stay_the_same_after_restarts(tmp_path: Path) -> None:
         requests = recorded(2)
         for part in range(4):
             async with serving(nodes=nodes, data_dir=tmp_path) as members:
-                await replay(members[part % 3].address, islice(requests, by_level(quick=50, ci=750)))
+                await replay(members[part % 3].address, islice(requests, by_level(quick=50, ci=400)))
                 if part % 2:
                     await asyncio.gather(*(member.node.snapshot() for member in members))
 

@@ -6,8 +6,6 @@ import asyncio
 import random
 from pathlib import Path
 
-import pytest
-
 from support.ports import free_addresses
 from support.waiting import run
 from tests.levels import by_level
@@ -16,7 +14,6 @@ from tests.processes.cluster import Cluster
 from totora import Client
 
 
-@pytest.mark.timeout(600)
 def test_sigkill_loses_and_duplicates_nothing(tmp_path: Path) -> None:
     """A client appends to three processes.
 

@@ -20,7 +20,6 @@ from totora import Client
 
 
 @pytest.mark.ci  # tests/cli/test_members.py replaces members of real processes at each level.
-@pytest.mark.timeout(600)
 def test_members_are_replaced_while_others_are_killed(tmp_path: Path) -> None:
     """The test replaces the three members one by one with new processes.
 

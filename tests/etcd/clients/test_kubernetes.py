@@ -55,7 +55,6 @@ def book(title: str) -> dict[str, Any]:
     }
 
 
-@pytest.mark.timeout(600)
 def test_kubernetes_stores_its_objects(tmp_path: Path) -> None:
     """Create objects of many kinds, kill the leader while objects are written, start kube-apiserver again, and delete all."""
     with running_servers(tmp_path) as cluster:

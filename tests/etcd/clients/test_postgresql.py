@@ -17,7 +17,6 @@ from tests.etcd.clients.writer import Writer
 pytestmark = pytest.mark.ci
 
 
-@pytest.mark.timeout(600)
 def test_no_acknowledged_row_is_lost(tmp_path: Path) -> None:
     """Switch over, kill the primary, start it again, and kill the leader of the servers that Patroni uses."""
     with ExitStack() as stack:
