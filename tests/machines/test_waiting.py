@@ -104,6 +104,16 @@ def test_unused_prefixes_are_forgotten():
     assert list(table._idle._prefixes) == list(table.__totora__.waiters._prefixes) == ["9"]
 
 
+def test_unused_prefixes_are_forgotten_in_steps():
+    table = Dictionary()
+    for n in range(2 * STEP_ITEMS):
+        topic_for(partial(table.changes_since.direct, 0, str(n)))
+    table.pass_time(idle_prefixes.UNUSED_NS)
+    for prefix, left in (("a", STEP_ITEMS + 1), ("b", 2)):
+        topic_for(partial(table.changes_since.direct, 0, prefix))
+        assert len(table._idle._prefixes) == left
+
+
 class Counting(dict):
     """Counts iterations. Even the first step of one passes the slots of all deleted items."""
 

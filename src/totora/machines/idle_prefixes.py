@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from ..errors import NotYet
 from .own import Metadata
+from .steps import STEP_ITEMS
 from .waiters import Topic
 
 __all__ = ["IdlePrefixes"]
@@ -102,9 +103,11 @@ class IdlePrefixes:
         return Topic(self._own.waiters, prefix=prefix, reports_progress=True).not_yet(why)
 
     def _evict(self) -> None:
-        while self._prefixes:
+        """Forget the oldest prefixes: those beyond the memory limit, and up to `STEP_ITEMS` unused ones."""
+        for count in range(len(self._prefixes)):
             prefix, oldest = next(iter(self._prefixes.items()))
-            if self._size_bytes <= SIZE_BYTES_MAX and self._own.log_age_ns < oldest.used_ns + UNUSED_NS:
+            is_used = self._own.log_age_ns < oldest.used_ns + UNUSED_NS
+            if self._size_bytes <= SIZE_BYTES_MAX and (is_used or count >= STEP_ITEMS):
                 return
             del self._prefixes[prefix]
             self._size_bytes -= PREFIX_BYTES + len(prefix)
