@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from itertools import pairwise
 
 import pytest
@@ -10,7 +11,8 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.timeouts import times_out
-from totora import Node, RaftError, Replicated, Settings, Stale, Unavailable, command, query
+from totora import DecodeFailed, Node, RaftError, Replicated, Settings, Stale, Unavailable, command, query
+from totora.aio.api.steps import RUN_MAX
 from totora.aio.server import applier, replica
 from totora.machines import steps
 from totora.machines.containers import pages
@@ -282,5 +284,62 @@ def test_set_is_read_in_pages_while_it_changes(monkeypatch):
                 found.append(member)
                 await seen.remove(member)
             assert (sorted(found), [each async for each in seen.items()]) == (sorted(members), [])
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("method", ["entries", "watch", "items"])
+def test_iterators_decode_in_steps(method):
+    decoded, count = [], 3 * RUN_MAX
+
+    @dataclass
+    class Value:
+        number: int
+
+        def __post_init__(self):
+            decoded.append(self.number)
+
+    async def read(iterator):
+        for _ in range(count):
+            await anext(iterator)
+
+    async def scenario():
+        table, values = Dict(Value), [Value(n) for n in range(count)]
+        contents = {"objects": [table]} if method == "items" else {"entry_type": Value}
+        async with Node(1, free_addresses(1), settings=SETTINGS, **contents) as node:
+            if method == "items":
+                await asyncio.gather(*(table.put(str(value), value) for value in values))
+                iterator = table.items()
+            else:
+                await node.append(values)
+                iterator = getattr(node, method)(1)
+            assert 0 < await most_per_iteration(read(iterator), lambda: len(decoded)) <= RUN_MAX + 1
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("method", ["entries", "watch"])
+def test_iterators_do_not_skip_an_undecodable_entry(method):
+    refused = set()
+
+    @dataclass
+    class Value:
+        number: int
+
+        def __post_init__(self):
+            if self.number in refused:
+                raise ValueError("refused")
+
+    async def scenario():
+        async with Node(1, free_addresses(1), entry_type=Value, settings=SETTINGS) as node:
+            await node.append([Value(n) for n in range(3)])
+            refused.add(1)
+            iterator = getattr(node, method)(1)
+            assert (await anext(iterator)).value.number == 0
+            for _ in range(2):
+                with pytest.raises(DecodeFailed):
+                    await anext(iterator)
+            refused.clear()
+            assert [(await anext(iterator)).value.number for _ in range(2)] == [1, 2]
 
     run(scenario())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.api.watching import Watch
+from totora.aio.api.watching import LogCursor
 from totora.aio.server.applier import Applier
 from totora.aio.server.calls import _Range
 from totora.aio.server.requests import Requests
@@ -117,7 +117,7 @@ BUGS: Final = (
         "end_of_a_page_not_watched",
         "A watch returns every entry.",
         "the guide, guarantees",
-        [(Watch._entries, "if index > end:", "if index >= end:")],
+        [(LogCursor._entries, "if index > end:", "if index >= end:")],
         tests=["test_watch_yields_each_entry_once_in_order"],
         unlikely="No client watches in random runs.",
     ),

@@ -13,6 +13,9 @@ __all__ = ["Steps"]
 
 T = TypeVar("T")
 
+RUN_MAX: Final = 256
+"""After this many values, an iterator lets the event loop run: a node on it must answer its peers."""
+
 
 class Steps(Generic[T]):
     """An iterator over values that are read in portions.
@@ -25,11 +28,16 @@ class Steps(Generic[T]):
         self._read: Final = read
         self._values: Iterator[T] | None = iter(())
         self._reading: Final = asyncio.Lock()
+        self._run = 0
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> T:
+        self._run += 1
+        if self._run > RUN_MAX:
+            self._run = 0
+            await asyncio.sleep(0)
         while (values := self._values) is not None:
             for value in values:
                 return value
