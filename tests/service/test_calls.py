@@ -132,6 +132,28 @@ def test_own_setattr_is_kept():
     assert Own.__setattr__ is own
 
 
+def test_hooks_of_later_base_classes_run():
+    class Own(Seats):
+        pass
+
+    class Hooks(Seats):
+        def __getattribute__(self, name):
+            return "read" if name == "computed" else super().__getattribute__(name)
+
+        def __setattr__(self, name, value):
+            super().__setattr__(name, value.upper() if name == "note" else value)
+
+    class Both(Own, Hooks):
+        pass
+
+    with Client(free_addresses(1), objects=[Own(), guarded := Both()]):
+        for seats in guarded, Both():
+            seats.note = "set"
+            assert (seats.note, seats.computed) == ("SET", "read")
+        with pytest.warns(RuntimeWarning, match="@command"):
+            guarded.taken = []
+
+
 def test_object_can_be_the_spec_of_a_mock():
     seats = create_autospec(Shop().seats)
     seats.take.wait("A1")

@@ -14,7 +14,12 @@ from .own import is_ready_made
 from .replicated import Replicated
 from .running import running_here
 
-__all__ = ["checked_setattr", "guard", "unguard"]
+__all__ = ["guard", "is_check", "unguard"]
+
+_ADVICE: Final = {
+    "__getattribute__": "read it in a method with @query",
+    "__setattr__": "set it in a method with @command",
+}
 
 _guarded: Final = Counter[type]()
 """The number of guarded objects of each class."""
@@ -22,39 +27,43 @@ _guarded: Final = Counter[type]()
 
 def guard(replica: Replicated, report: Callable[[str], None]) -> None:
     """Call `report` with a message at each read or assignment of the state outside of commands and queries."""
-    kind: Any = type(replica)
-    if is_ready_made(kind) or kind.__getattribute__ not in (object.__getattribute__, _checked_getattribute):
+    kind, own = type(replica), replica.__totora__
+    if is_ready_made(kind):
         return
-    own = replica.__totora__
     if not own.guards:
         _guarded[kind] += 1
     own.guards = dict.fromkeys((*state_of(kind).attributes, *own.derived), report)
-    kind.__getattribute__ = _checked_getattribute
-    if kind.__setattr__ in (object.__setattr__, checked_setattr):
-        kind.__setattr__ = checked_setattr
+    for method in _ADVICE:
+        if method not in vars(kind):
+            setattr(kind, method, _checked(kind, method))
 
 
 def unguard(replica: Replicated) -> None:
     kind, own = type(replica), replica.__totora__
-    if own.guards:
-        own.guards = {}
-        _guarded[kind] -= 1
-        if not _guarded[kind]:
-            del _guarded[kind], kind.__getattribute__
-            if vars(kind).get("__setattr__") is checked_setattr:
-                del kind.__setattr__
+    if not own.guards:
+        return
+    own.guards = {}
+    _guarded[kind] -= 1
+    if not _guarded[kind]:
+        del _guarded[kind]
+        for method in _ADVICE:
+            if is_check(vars(kind).get(method)):
+                delattr(kind, method)
 
 
-def _checked_getattribute(replica: Replicated, name: str) -> Any:
-    own = object.__getattribute__(replica, "__dict__").get("__totora__")
-    if own is not None and (report := own.guards.get(name)) and running_here() is None:
-        report(f"{own.name}.{name} is on the nodes, not in this process: read it in a method with @query")
-    return object.__getattribute__(replica, name)
+def is_check(member: object) -> bool:
+    """Whether `guard` has added this member to its class."""
+    return getattr(member, "__module__", None) == __name__
 
 
-def checked_setattr(replica: Replicated, name: str, value: object) -> None:
-    """The `__setattr__` of a class that has guarded objects."""
-    own = object.__getattribute__(replica, "__dict__").get("__totora__")
-    if own is not None and (report := own.guards.get(name)) and running_here() is None:
-        report(f"{own.name}.{name} is on the nodes, not in this process: set it in a method with @command")
-    object.__setattr__(replica, name, value)
+def _checked(kind: Any, method: str) -> Callable[..., Any]:
+    """Subclasses inherit the result, so it must call the method of their next base class."""
+
+    def check(replica: Any, name: str, *value: object) -> Any:
+        own = object.__getattribute__(replica, "__dict__").get("__totora__")
+        report = own is not None and own.guards.get(name)
+        if report and type(replica) is kind and running_here() is None:
+            report(f"{own.name}.{name} is on the nodes, not in this process: {_ADVICE[method]}")
+        return getattr(super(kind, replica), method)(name, *value)
+
+    return check

@@ -31,7 +31,7 @@ from msgspec import Struct
 from ...machines.encoding.state import state_of
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Method, Replicated
-from ...machines.state_guard import checked_setattr
+from ...machines.state_guard import is_check
 from ...wire.types.models import is_model
 from ...wire.types.type_info import fields_of
 from .program import Walk, is_library, is_reserved, wrapped_by
@@ -170,7 +170,7 @@ def _is_frozen(kind: type) -> bool:
 
 def _written_members(kind: type) -> set[str]:
     """The members of a class, without the `__setattr__` of a frozen dataclass or of `state_guard`."""
-    is_added = _is_frozen(kind) or vars(kind).get("__setattr__") is checked_setattr
+    is_added = _is_frozen(kind) or is_check(vars(kind).get("__setattr__"))
     return vars(kind).keys() - (["__setattr__"] if is_added else [])
 
 
