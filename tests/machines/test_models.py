@@ -325,6 +325,24 @@ def test_swap_accepts_an_equal_model():
         assert seats.get.wait("a") == [Seat(row=2)]
 
 
+def test_swap_notices_changes_that_eq_ignores():
+    class Account(BaseModel):
+        id: int
+        cents: int = 0
+        __hash__ = None
+
+        def __eq__(self, other):
+            return self.id == other.id
+
+    accounts = Dict(dict[str, list[Account]])
+    with Service(accounts, settings=Settings(request_timeout_s=HANG_S)).testing():
+        accounts.put.wait("a", {"open": [Account(id=1, cents=5)], "closed": []})
+        assert not accounts.swap.wait("a", {"open": [Account(id=1)], "closed": []}, None)
+        assert accounts.swap.wait("a", {"closed": [], "open": [Account(id=1, cents=5)]}, None)
+        accounts.machine.put.wait("a", msgspec.msgpack.encode("another type"))
+        assert not accounts.swap.wait("a", {}, None)
+
+
 @pytest.mark.parametrize(("between", "result"), [(Seat(row=0), 2), (Seat(row=1), 1)])
 def test_swap_compares_again_after_a_change(between, result):
     seats = Dict(Seat)
