@@ -140,6 +140,23 @@ def test_subclasses_of_str_and_dict():
     assert type(unrelated.args[0]) is str
 
 
+class FrozenDetail(str):
+    __slots__ = ("code", "source")
+
+    def __setattr__(self, name, value):
+        raise AttributeError(name)
+
+
+@pytest.mark.parametrize("kind", [Detail, FrozenDetail])
+def test_text_keeps_its_simple_attributes(kind):
+    detail = kind("taken")
+    object.__setattr__(detail, "code", HTTPStatus.CONFLICT)
+    for source in object(), detail:
+        object.__setattr__(detail, "source", source)
+        arrived = sent(sent(Plain(detail))).value
+        assert (type(arrived), arrived, arrived.code) == (kind, "taken", HTTPStatus.CONFLICT)
+
+
 def test_error_of_decimal():
     with pytest.raises(InvalidOperation) as raised:
         Decimal("1,50")

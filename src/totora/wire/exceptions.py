@@ -86,8 +86,7 @@ def _name_of(kind: type) -> str:
 def _typed(error: Any, *, has_fields: bool, is_nested: bool) -> bytes | None:
     if _name_of(error.__class__) == _PYDANTIC_ERROR:
         return _ENCODE((error.title, [(each["type"], each["loc"], each["msg"]) for each in error.errors()]))
-    state = object.__getstate__(error)
-    slots = state[1] if isinstance(state, tuple) else {}
+    slots = _slots_of(error)
     attributes = vars(error) | slots
     if has_fields and not slots and all(type(each) in _PLAIN for each in (*error.args, *attributes.values())):
         return None
@@ -98,6 +97,11 @@ def _typed(error: Any, *, has_fields: bool, is_nested: bool) -> bytes | None:
     return _ENCODE(([_tagged(each, error, is_nested) for each in error.args], encoded))
 
 
+def _slots_of(value: object) -> dict[str, Any]:
+    state: Any = object.__getstate__(value)
+    return state[1] if isinstance(state, tuple) else {}
+
+
 def _tagged(value: Any, owner: Exception, is_nested: bool) -> Any:
     """A plain value as it is, and any other as a pair of its type and its content."""
     kind: type = type(value)
@@ -105,8 +109,11 @@ def _tagged(value: Any, owner: Exception, is_nested: bool) -> Any:
         return value
     if isinstance(value, str) and not isinstance(value, Enum):
         # The messages of Django REST framework have the attribute `code`.
-        attributes = _tagged(getattr(value, "__dict__", {}), owner, is_nested)
-        return "text", (_name_of(kind), str.__str__(value), attributes)
+        attributes = getattr(value, "__dict__", {}) | _slots_of(value)
+        kept = {
+            key: each for key, each in attributes.items() if type(each) in _PLAIN or isinstance(each, Enum)
+        }
+        return "text", (_name_of(kind), str.__str__(value), _tagged(kept, owner, is_nested))
     if isinstance(value, type) and issubclass(value, Exception):  # The errors of `decimal` list their causes.
         return "class", _name_of(value)
     kind = next((base for base in (dict, list) if issubclass(kind, base)), kind)
@@ -241,7 +248,7 @@ def _text(kind: type | None, text: str, attributes: dict[str, Any], packages: fr
     if kind is not None and issubclass(kind, str) and _package_of(kind) in packages:
         text = str.__new__(kind, text)
         for name, value in attributes.items():
-            setattr(text, name, value)
+            object.__setattr__(text, name, value)
     return text
 
 
