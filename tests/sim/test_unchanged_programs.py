@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from tests.sim.bookings import Service, release
-from totora import RepairFailed, Replicated, command, query
+from totora import ConfigurationError, RepairFailed, Replicated, command, query
 from totora.core import versions
 from totora.machines.objects import Objects
 from totora.machines.snapshots.unsaved import CALLS
@@ -219,6 +219,54 @@ def test_which_attributes_prepare_computes(body, is_compared):
     with Service(1) as service:
         service.deploy(Timers).ask(1, "add", 1)
         assert service.stop(1).files(1, ".checkpoint")
+
+
+def timers_with_function(title, **changes):
+    def fill(timers):
+        timers.heap = sorted(timers.due)
+
+    class Timers(Replicated, **changes):
+        TITLE = title
+        due: set[int]
+        if not changes:
+            heap: list[int]
+
+        def prepare(self):
+            fill(self)
+
+        @command
+        def add(self, second: int) -> int:
+            self.due.add(second)
+            heappush(self.heap, second)
+            return self.heap[0]
+
+    return Timers
+
+
+def test_removing_the_annotation_of_an_index_allows_a_repair():
+    with Service() as service:
+        service.deploy(timers_with_function("same"))
+        for second in (3, 2, 1):
+            service.ask(3, "add", second)
+        service.advance(8).call(lambda node: node.snapshot(), at=3)
+        service.stop(3).deploy(timers_with_function("same"), 3).advance(8)
+        status = service.host(3).running.status()
+        assert status.quarantined
+        assert "remove its annotation" in status.diverged
+        for id in 3, 2, 1:
+            service.stop(id).deploy(timers_with_function("edited", removed={"heap": 2}), id).advance(3)
+        service.advance(8).call(lambda node: node.repair(), at=3)
+        assert service.ask(3, "add", 4) == 1
+        assert service.advance(8).host(3).running.status().diverged is None
+
+
+def test_refusal_says_how_to_declare_an_index():
+    with Service(1) as service:
+        service.deploy(timers_with_function("same"))
+        for second in (3, 2, 1):
+            service.ask(1, "add", second)
+        with pytest.raises(ConfigurationError, match=r"Timers\.heap.*remove its annotation"):
+            service.stop(1).deploy(timers_with_function("edited"))
 
 
 def test_start_with_a_read_only_view_of_a_custom_mapping():
