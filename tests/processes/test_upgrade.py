@@ -20,7 +20,6 @@ from totora import Client, Settings, VersionTooNew
 CALLERS = 8
 
 
-@pytest.mark.timeout(300)
 def test_rolling_upgrade_is_transparent(tmp_path: Path) -> None:
     """New commands are refused until the last node runs the new program. Changed commands take effect at one index of the log."""
     addresses = free_addresses(3)
@@ -85,7 +84,7 @@ def test_rolling_upgrade_is_transparent(tmp_path: Path) -> None:
             for id in addresses:
                 await stop(id)
 
-    run(scenario(), hang_s=120.0)
+    run(scenario())
     steps = [after - before for before, after in pairwise(sorted(results))]
     changed = steps.index(2)
     assert set(steps[:changed]) == {1}, "each put counts once, by the old rule"

@@ -136,7 +136,7 @@ def test_recv_async_times_out_despite_wakeups() -> None:
         async def both() -> None:
             await scenario(requests, asyncio.ensure_future(responses.recv_async(timeout=4 * SOON_S)))
 
-        run(both(), hang_s=HANG_S / 4)
+        run(both())
 
 
 def test_abandoned_waiters_are_cleaned_up() -> None:

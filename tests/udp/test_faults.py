@@ -88,7 +88,7 @@ def test_no_entry_is_lost_duplicated_or_reordered(loss: float, count: int, seed:
                     await eventually("it has all", partial(has, node, last))
             return last
 
-    run(scenario(), hang_s=4 * HANG_S)
+    run(scenario())
     for id in nodes:
         appends.check(read_log(tmp_path / f"node-{id}"))
 
@@ -124,7 +124,7 @@ def test_conditional_appends_succeed_once(loss: float) -> None:
             log: list[Entry[Any]] = [entry async for entry in started[1].entries(timeout_s=HANG_S)]
             assert [entry.value for entry in log] == list(range(1, 3 * each + 1))
 
-    run(scenario(), hang_s=4 * HANG_S)
+    run(scenario())
 
 
 def test_reads_see_earlier_appends() -> None:
@@ -140,7 +140,7 @@ def test_reads_see_earlier_appends() -> None:
                 assert await reader.read_index(timeout_s=HANG_S) >= entry.index
                 assert await reader.index_range(entry.index, entry.index, timeout_s=HANG_S) == [entry]
 
-    run(scenario(), hang_s=4 * HANG_S)
+    run(scenario())
 
 
 def test_duplicate_datagrams_are_harmless() -> None:
