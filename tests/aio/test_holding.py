@@ -50,7 +50,7 @@ def test_stop_releases_locks() -> None:
         entered = asyncio.Event()
 
         async def work() -> None:
-            async with locks.lock("x", ttl_s=1.0):
+            async with locks.lock("x", ttl_s=3):
                 entered.set()
                 await asyncio.Event().wait()
 

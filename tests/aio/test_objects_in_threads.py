@@ -95,7 +95,7 @@ def test_thread_learns_that_its_lock_is_lost() -> None:
     steps: list[str] = []
 
     def work(error: Exception | None) -> None:
-        with locks.lock("x", ttl_s=0.4) as held:
+        with locks.lock("x", ttl_s=3) as held:
             locks.machine.leases.end.wait(held.token)  # The cluster ends the lease of a silent process.
             held.ended.wait()
             with pytest.raises(LeaseLost, match="lock 'x' was lost: this process did not reach"):
@@ -115,7 +115,7 @@ def test_thread_learns_that_its_lock_is_lost() -> None:
 def test_block_exit_after_stop_reports_lock_loss() -> None:
     locks = Locks()
     with Node(1, free_addresses(1), objects=[locks], settings=QUICK):
-        safe, short = locks.lock("x").acquire.wait(), locks.lock("y", ttl_s=0.4).acquire.wait()
+        safe, short = locks.lock("x", ttl_s=1e6).acquire.wait(), locks.lock("y", ttl_s=3).acquire.wait()
         blocks = ExitStack(), ExitStack()
         for block, held in zip(blocks, (safe, short), strict=True):
             block.enter_context(held)
