@@ -61,8 +61,12 @@ def _checked(kind: Any, method: str) -> Callable[..., Any]:
 
     def check(replica: Any, name: str, *value: object) -> Any:
         own = object.__getattribute__(replica, "__dict__").get("__totora__")
-        report = own is not None and own.guards.get(name)
-        if report and type(replica) is kind and running_here() is None:
+        if (
+            own is not None
+            and (report := own.guards.get(name))
+            and type(replica) is kind
+            and running_here() is None
+        ):
             report(f"{own.name}.{name} is on the nodes, not in this process: {_ADVICE[method]}")
         return getattr(super(kind, replica), method)(name, *value)
 

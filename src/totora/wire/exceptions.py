@@ -107,19 +107,19 @@ def _tagged(value: Any, owner: Exception, is_nested: bool) -> Any:
     kind: type = type(value)
     if kind in _PLAIN:
         return value
-    if isinstance(value, str) and not isinstance(value, Enum):
+    if issubclass(kind, str) and not issubclass(kind, Enum):
         # The messages of Django REST framework have the attribute `code`.
         attributes = getattr(value, "__dict__", {}) | _slots_of(value)
         kept = {
             key: each for key, each in attributes.items() if type(each) in _PLAIN or isinstance(each, Enum)
         }
         return "text", (_name_of(kind), str.__str__(value), _tagged(kept, owner, is_nested))
-    if isinstance(value, type) and issubclass(value, Exception):  # The errors of `decimal` list their causes.
-        return "class", _name_of(value)
     kind = next((base for base in (dict, list) if issubclass(kind, base)), kind)
     if kind in _CONTAINERS.values():
         items = value.items() if kind is dict else value
         return kind.__name__, [_tagged(each, owner, is_nested) for each in items]
+    if isinstance(value, type) and issubclass(value, Exception):  # The errors of `decimal` list their causes.
+        return "class", _name_of(value)
     if value is owner:  # Django's ValidationError has `error_list = [self]`.
         return "self", None
     if isinstance(value, Exception) and not is_nested:
