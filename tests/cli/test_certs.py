@@ -160,3 +160,15 @@ def test_renewal_keeps_the_rest_of_a_bundle(name):
     assert old not in new
     assert (new[: len(key)], new[-len(other) :], new.count(b"-----BEGIN")) == (key, other, 3)
     assert path.stat().st_mode & 0o777 == 0o660
+
+
+@pytest.mark.parametrize("name", ["client", "ca"])
+def test_renewal_follows_a_symbolic_link(name):
+    certs("client")
+    link = Path(f"certs/{name}.pem")
+    target = link.rename("deployed.pem")
+    link.symlink_to("../deployed.pem")
+    old = target.read_bytes()
+    certs("--renew", name)
+    assert link.is_symlink()
+    assert link.read_bytes() == target.read_bytes() != old

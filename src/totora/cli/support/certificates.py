@@ -155,10 +155,11 @@ class Authority:
 
     def _save(self, name: str, builder: x509.CertificateBuilder, signer: _Key) -> x509.Certificate:
         certificate = builder.sign(signer, hashes.SHA256())
-        path, pem, mode = self.path(name), certificate.public_bytes(serialization.Encoding.PEM), 0o644
+        path = Path(os.path.realpath(self.path(name)))  # Replace the target of a symbolic link.
+        pem, mode = certificate.public_bytes(serialization.Encoding.PEM), 0o644
         if path.exists():  # It may also contain a key, or further certificates.
             pem, mode = _CERTIFICATE.sub(pem.strip(), path.read_bytes(), count=1), 0o600
-        with tempfile.TemporaryDirectory(dir=self._directory) as folder:
+        with tempfile.TemporaryDirectory(dir=path.parent) as folder:
             _write_new(Path(folder, name), pem, mode)
             if path.exists():
                 _copy_access(path.stat(), Path(folder, name))
