@@ -115,6 +115,7 @@ def compiled(code: str) -> CodeType:
 @pytest.mark.parametrize("code", list(examples()))
 def test_example_of_an_object_runs(code: str) -> None:
     """Each example uses its own node, whose queue contains one job."""
+    code = code.replace("timeout_s=1)", f"timeout_s={HANG_S})")
 
     async def run() -> None:
         own, other = free_addresses(2).values()

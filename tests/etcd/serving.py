@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.http.clients import Client1, Client2, connected
@@ -38,9 +39,15 @@ async def serving(
     data_dir: Path | None = None,
     tls: Any = None,
     timeout_s: float = HANG_S,
+    long_timeouts: bool = False,
     **options: Any,
 ) -> AsyncGenerator[list[Member]]:
-    """A cluster in this process. data_dir: None: the members keep their logs in memory. tls: for clients of etcd's API."""
+    """A cluster in this process.
+
+    data_dir: None: the members keep their logs in memory. tls: for clients of etcd's API.
+    long_timeouts: a pause of the process causes no election.
+    """
+    timeouts = (TIMEOUTS if long_timeouts else {}) | {"request_timeout_s": timeout_s}
     nodes = nodes or free_addresses(count)
     async with AsyncExitStack() as stack:
         members: list[Member] = []
@@ -50,7 +57,7 @@ async def serving(
                 nodes,
                 objects=[kv := Etcd(**options)],
                 data_dir=data_dir and data_dir / str(id),
-                settings=Settings(request_timeout_s=timeout_s),
+                settings=Settings(**timeouts),
             )
             await stack.enter_async_context(node)
             address = await stack.enter_async_context(kv.listen("127.0.0.1:0", tls=tls))

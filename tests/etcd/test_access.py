@@ -357,11 +357,15 @@ def test_permissions(phase, tmp_path):
             member = await getattr(cluster, phase)()
             rows = list(product(CASES, cluster.tokens, PROTOCOLS))
             last = [row for row in rows if (row[0].method, row[1]) == ("AuthDisable", "root")]
+            # These must succeed within a short timeout, so they must not wait behind hundreds of calls.
+            first = [row for row in rows if (phase, row[0].needs) == ("cut_off", "store")]
             async with connected(member.address) as streams:
                 client = Client2(*streams)
                 assert (await client.request("GET", "/version")).status == 200
                 assert (await client.request("GET", "/livez")).status == (503 if phase == "stopped" else 200)
-                await check(client, [row for row in rows if row not in last], cluster.tokens)
+                for row in first:
+                    await check(client, [row], cluster.tokens)
+                await check(client, [row for row in rows if row not in first + last], cluster.tokens)
                 await check(client, last, cluster.tokens)
 
     run(scenario())

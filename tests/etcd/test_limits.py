@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import tracemalloc
 from itertools import islice
@@ -155,6 +156,9 @@ def test_burst_of_renewals():
 
 
 def test_invalid_messages_end_calls_with_a_status(caplog):
+    gc.collect()  # asyncio may log errors about the tasks and futures of earlier tests.
+    caplog.clear()
+
     async def scenario(member, client):
         for method in "Watch/Watch", "Lease/LeaseKeepAlive", "KV/Range":
             for body, status in (b"\1\0\0\0\0", "12"), (b"\0\1\0\0\0", "8"), (b"\0\0\0\0\1\xff", "13"):

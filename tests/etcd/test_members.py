@@ -4,10 +4,11 @@ import asyncio
 
 import pytest
 
+from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.etcd.serving import ask, serving
-from totora import ConfigurationError, Node, OutcomeUnknown
+from totora import ConfigurationError, Node, OutcomeUnknown, Settings
 from totora.aio.api.execution import marked
 from totora.etcd import Etcd
 from totora.etcd.server import listener
@@ -33,9 +34,9 @@ def test_added_voter_is_promoted_after_a_restart(tmp_path):
             assert "isLearner" not in (await change(member, "add", nodes[3]))["member"]
             await member.node.snapshot()
         async with (
-            serving(nodes={1: nodes[1]}, data_dir=tmp_path) as [member],
-            Node(2, nodes, objects=[Etcd()], join=True),
-            Node(3, nodes, objects=[Etcd()], join=True),
+            serving(nodes={1: nodes[1]}, data_dir=tmp_path, long_timeouts=True) as [member],
+            Node(2, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS)),
+            Node(3, nodes, objects=[Etcd()], join=True, settings=Settings(**TIMEOUTS)),
         ):
             await eventually("the promotion", lambda: not member.kv.machine.members[-3].name)
             assert roles(member.node) == ["voter", "learner", "voter"]

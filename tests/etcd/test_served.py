@@ -299,7 +299,9 @@ def test_member_list_has_client_urls() -> None:
 
 def test_maintenance_calls_are_answered() -> None:
     async def scenario() -> None:
-        async with serving(3) as members:
+        async with serving(3, long_timeouts=True) as members:
+            for member in members:
+                await member.kv.get("a")  # A transfer is refused until its target is connected.
             leader = await eventually("a leader", lambda: members[0].node.status().leader)
             address = members[0].address
             other = leader % 3 + 1

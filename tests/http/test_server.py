@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import gc
 import socket
 import ssl
 import threading
@@ -28,6 +29,13 @@ LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", 
 VERSIONS: Final = pytest.mark.parametrize("client", [Client1, Client2])
 
 Client = type[Client1 | Client2]
+
+
+@pytest.fixture
+def caplog(caplog):
+    """asyncio logs the abandoned tasks and futures of earlier tests when they are collected."""
+    gc.collect()
+    return caplog
 
 
 def echo(exchange: Exchange) -> None:
@@ -316,15 +324,21 @@ def test_stalled_client_is_disconnected(uvloop: bool, data: bytes, monkeypatch: 
     run_on(uvloop, scenario())
 
 
+@asynccontextmanager
+async def established(address):
+    """A connection that has got a response. While the server opens one, it briefly counts it twice."""
+    async with connected(address) as streams:
+        assert (await Client1(*streams).request("GET", "/")).status == 200
+        yield streams
+
+
 def test_further_connections_are_refused(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
 
     async def scenario() -> None:
-        async with serving(echo) as address, connected(address) as first, connected(address) as second:
-            for streams in (first, second):
-                assert (await Client1(*streams).request("GET", "/")).status == 200
+        async with serving(echo) as address, established(address) as first, established(address):
             for _ in range(2):
                 async with connected(address) as (reader, _):
                     assert await reader.read() == b""
@@ -358,8 +372,7 @@ def test_new_connection_replaces_an_idle_one(monkeypatch):
     monkeypatch.setattr(server, "REPLACE_AFTER_S", 0.0)
 
     async def scenario():
-        async with serving(echo) as address, connected(address) as old, connected(address) as idle:
-            assert (await Client1(*idle).request("GET", "/")).status == 200
+        async with serving(echo) as address, established(address) as old, established(address) as idle:
             async with connected(address) as new:
                 for streams in (new, old):
                     assert (await Client1(*streams).request("GET", "/")).status == 200

@@ -12,11 +12,12 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as read_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as read_text
 
+from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
-from support.waiting import eventually, run
+from support.waiting import HANG_S, eventually, run
 from tests.http.clients import Client1, Response, connected
 from tests.monitoring.cluster import cluster
-from totora import Address, ConfigurationError, Node
+from totora import Address, ConfigurationError, Node, Settings
 from totora.monitoring import Monitor
 
 
@@ -34,9 +35,13 @@ def values(monitor: Monitor) -> dict[str, float]:
     }
 
 
-def test_metrics_count_operations(tmp_path: Path) -> None:
+def test_metrics_count_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("totora.aio.server.measures.PAUSE_NS", 0)  # All writes could fit between two samples.
+
     async def scenario() -> None:
-        async with cluster(3, tmp_path) as members:
+        async with cluster(3, tmp_path, Settings(**TIMEOUTS)) as members:
+            for _, counter in members:
+                await counter.get()  # It is connected to the leader.
             leader = await eventually("a leader", lambda: members[0][0].status().leader)
             node, counter = members[leader - 1]
             monitor = Monitor(node)
@@ -193,7 +198,8 @@ def test_asgi_application() -> None:
     run(scenario())
 
 
-def test_collector_and_routes_work_in_every_phase(caplog):
+def test_collector_and_routes_work_in_every_phase(caplog, monkeypatch):
+    monkeypatch.setattr("totora.monitoring.health.ASK_S", HANG_S)
     node, registry = Node(1, free_addresses(1), entry_type=str), CollectorRegistry(auto_describe=True)
     registry.register(monitor := Monitor(node))
 
@@ -220,6 +226,7 @@ def test_first_request_gets_history_problems_and_addresses():
             host, port = stopped.address
             await stopped.stop()
             await eventually("a record", lambda: any(each.entries_per_s for each in node.history()))
+            await eventually("a write", lambda: any(each.write_s for each in node.history()))
             state = json.loads((await Monitor(node).answer("GET", "/cluster", {})).body)
             assert any(each["write_s"] for each in state["history"])
             assert state["addresses"]["3"] == f"{host}:{port}"

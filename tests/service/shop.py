@@ -6,6 +6,9 @@ from support.waiting import HANG_S
 from totora import Replicated, Service, Settings, command, query
 from totora.objects import Counter, Dict, Locks, Queue
 
+TTL_S = HANG_S / 2
+"""Leases must outlast an election with long timeouts."""
+
 
 class Taken(Exception):
     def __init__(self, seat):
@@ -38,7 +41,7 @@ class Seats(Replicated):
 class Shop:
     def __init__(self, **options):
         self.seats, self.locks, self.numbers = Seats(), Locks(), Dict(int)
-        self.jobs, self.visits = Queue(str), Counter()
+        self.jobs, self.visits = Queue(str, ttl_s=TTL_S), Counter()
         self.service = Service(
             self.seats,
             self.locks,
@@ -52,7 +55,7 @@ class Shop:
     def work(self, name):
         """Use each kind of call once. The key "sum" counts the runs, if the lock works."""
         self.seats.take.wait(name)
-        with self.locks.lock("sum"):
+        with self.locks.lock("sum", ttl_s=TTL_S):
             self.numbers.put.wait("sum", (self.numbers.get.wait("sum") or 0) + 1)
         assert next(self.numbers.watch("sum", revision=0)).value == 1
         assert "sum" in dict(self.numbers.items())
@@ -62,7 +65,7 @@ class Shop:
 
     async def work_in_task(self, name):
         await self.seats.take(name)
-        async with self.locks.lock("sum"):
+        async with self.locks.lock("sum", ttl_s=TTL_S):
             await self.numbers.put("sum", (await self.numbers.get("sum") or 0) + 1)
         assert (await anext(self.numbers.watch("sum", revision=0))).value == 1
         assert "sum" in [key async for key, _ in self.numbers.items()]
