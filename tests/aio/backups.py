@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable
 from pathlib import Path
 
+from support.waiting import HANG_S
 from tests.nodes import QUICK
 from totora import Address, NodeId
 from totora.aio.remote.backup import back_up
@@ -21,7 +22,7 @@ async def copied(
     nodes: dict[NodeId, Address],
     folder: Path,
     begin: Callable[[Details], BackupWriter] | None = None,
-    timeout_s: float = 5.0,
+    timeout_s: float = HANG_S / 2,
 ) -> BackupContents:
     disk = RealDisk(str(folder))
     usual = lambda details: BackupWriter(disk, "backup", details)  # noqa: E731

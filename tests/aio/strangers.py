@@ -11,6 +11,7 @@ import struct
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import asynccontextmanager
 from typing import Any, Final
+from weakref import WeakSet
 
 import msgspec
 
@@ -166,9 +167,21 @@ class Host:
         return list(await asyncio.gather(*(self.stranger() for _ in range(count))))
 
 
-def streams_in_memory() -> int:
+_ignored_streams: Final[WeakSet[StreamEnd]] = WeakSet()
+
+
+def _streams() -> list[StreamEnd]:
     gc.collect()
-    return sum(isinstance(thing, StreamEnd) for thing in gc.get_objects())
+    return [thing for thing in gc.get_objects() if issubclass(type(thing), StreamEnd)]
+
+
+def ignore_existing_streams() -> None:
+    """Exclude from `streams_in_memory` what other test modules have left in this process."""
+    _ignored_streams.update(_streams())
+
+
+def streams_in_memory() -> int:
+    return sum(stream not in _ignored_streams for stream in _streams())
 
 
 @asynccontextmanager

@@ -487,8 +487,9 @@ def test_calls_time_out_on_lagging_node() -> None:
     async def scenario() -> None:
         async with Node(1, free_addresses(1), entry_type=Order, machine=Book(slow), settings=rare) as node:
             await node.append([Note("x")] * MANY)
-            command = node.apply(Note("y"), timeout_s=0.2)
-            query = node.query(0, timeout_s=0.2)
+            # Applying these takes more than 3 s.
+            command = node.apply(Note("y"), timeout_s=2.2)
+            query = node.query(0, timeout_s=2.2)
             long_timeouts = node.apply(Note("z"), timeout_s=60)
             await asyncio.gather(command, query, return_exceptions=True)
             with pytest.raises(OutcomeUnknown, match="committed at"):

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import eventually, run
+from support.waiting import HANG_S, eventually, run
 from tests.aio.backups import copied, restored
 from tests.nodes import QUICK, running
 from totora import Address, Client, ConfigurationError, Node, NodeId, Settings, StorageError, Unavailable
@@ -44,6 +44,12 @@ async def machines(
             await node.stop()
 
 
+async def wait_for_compaction(node: Node[str]) -> None:
+    """Wait until the node has stored all entries, and finished the snapshot that they have caused."""
+    last, snapshots = await node.read_index(), node._started()._snapshots
+    await eventually("it is idle", lambda: node.status().durable_index >= last and not snapshots._taking)
+
+
 @pytest.mark.parametrize("keep_bytes", [None, 20_000])
 def test_restore_log_backup_and_add_members(keep_bytes: int | None, tmp_path: Path) -> None:
     """Without a state machine, the backup contains all entries that the node has, with and without compaction.
@@ -57,6 +63,8 @@ def test_restore_log_backup_and_add_members(keep_bytes: int | None, tmp_path: Pa
         async with running(nodes, tmp_path, settings=settings) as members:
             for n in range(60):
                 await members[1].append([f"{n} {k} " + "x" * 900 for k in range(10)])
+                # A slow snapshot or a lagging follower would change where the logs begin.
+                await asyncio.gather(*map(wait_for_compaction, members.values()))
             for id, member in members.items():
                 report = await copied({id: nodes[id]}, tmp_path)
                 last = await member.read_index()
@@ -180,7 +188,7 @@ def test_backup_restarts_when_snapshot_is_replaced(tmp_path: Path, monkeypatch: 
 
             def happens() -> None:
                 if len(begun) == 1:
-                    asyncio.run_coroutine_threadsafe(move_on(), loops[0]).result(10)
+                    asyncio.run_coroutine_threadsafe(move_on(), loops[0]).result(HANG_S)
 
             def begin(details: Details) -> BackupWriter:
                 begun.append(details)
@@ -213,7 +221,7 @@ def test_backup_restarts_are_limited(tmp_path: Path, monkeypatch: pytest.MonkeyP
                     await node.snapshot()
 
             def happens() -> None:
-                asyncio.run_coroutine_threadsafe(move_on(), loop).result(10)
+                asyncio.run_coroutine_threadsafe(move_on(), loop).result(HANG_S)
 
             def begin(details: Details) -> BackupWriter:
                 return Watched(RealDisk(str(tmp_path)), details, happens)

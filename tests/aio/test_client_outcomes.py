@@ -190,8 +190,9 @@ def test_temporary_refusal_is_retried(code: str) -> None:
             asking = client.propose("entry", timeout_s=HANG_S)
             async with answering(nodes[1], refusing(code)):
                 await eventually("it is refused", lambda: link(client)._connection._failures)
-                with pytest.raises(Unavailable, match=f"refuses for {code}"):
-                    await client.read_index(timeout_s=0.1)
+                await times_out(
+                    lambda seconds: client.read_index(timeout_s=seconds), Unavailable, f"refuses for {code}"
+                )
             async with Node(1, nodes, entry_type=str, settings=QUICK):
                 await asking
 
@@ -261,7 +262,7 @@ def test_client_waits_for_bootstrap(tmp_path: Path) -> None:
         async with client_of(nodes) as client:
             async with running(nodes, tmp_path):
                 await client.propose("first")
-                status = (await client.statuses())[1]
+                status = (await client.statuses(timeout_s=HANG_S))[1]
                 assert isinstance(status, NodeStatus)
                 # The client would learn this with its next connection.
                 link(client)._connection._cluster_id = bytes.fromhex(status.cluster_id or "")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import resource
 from pathlib import Path
@@ -17,6 +18,14 @@ from totora.aio.system import descriptors
 from totora.aio.system.descriptors import FOR_FILES, KEPT, LIMITS, hold, opened, raise_limit, refill, release
 from totora.core import log
 from totora.errors import Unavailable
+
+
+@pytest.fixture(autouse=True)
+def empty_reserve(monkeypatch):
+    """Earlier tests may have left abandoned nodes, and garbage with open descriptors."""
+    gc.collect()
+    monkeypatch.setattr(descriptors, "_nodes", 0)
+    monkeypatch.setattr(descriptors, "_held", [])
 
 
 def count() -> int:

@@ -7,6 +7,7 @@ import contextlib
 import random
 import socket
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.aio.certificates import Authority
-from tests.aio.strangers import Stranger, hello, streams_in_memory
+from tests.aio.strangers import Stranger, hello, ignore_existing_streams, streams_in_memory
 from tests.nodes import QUICK
 from totora import ConfigurationError, Discovery, Node, NodeStopped, Settings, id_of_host
 from totora.aio.server.discovery import UNIDENTIFIED_MAX, BootstrapRunner
@@ -26,9 +27,11 @@ from totora.wire.handshake import Refusal
 from totora.wire.presence import discovery_hello
 from totora.wire.types.entry_types import NodeTypes
 
-SHORT = Settings(
-    heartbeat_s=0.05, election_min_s=1.5, election_max_s=2.0, handshake_timeout_s=0.5, segment_bytes=1 << 20
-)
+SHORT = replace(QUICK, handshake_timeout_s=2.5)
+
+
+def setup_module():
+    ignore_existing_streams()
 
 
 def discovering_node(

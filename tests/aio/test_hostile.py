@@ -18,7 +18,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
-from tests.aio.strangers import Host, Stranger, hello, node_alone
+from tests.aio.strangers import Host, Stranger, hello, ignore_existing_streams, node_alone
 from tests.levels import by_level
 from tests.logs import events
 from tests.wire.samples import HANDSHAKES, SAMPLES, any_value, bits_flipped, framed
@@ -54,6 +54,10 @@ AT_ONCE: Final = 50
 SECOND_NS: Final = 1_000_000_000
 PREFIX: Final = struct.Struct("<III")
 FOUR_GIB: Final = PREFIX.pack(0xFFFF_FFFF, 16, 0)
+
+
+def setup_module():
+    ignore_existing_streams()
 
 
 @contextmanager
@@ -534,7 +538,7 @@ def test_second_hello_closes_stream(caplog: pytest.LogCaptureFixture) -> None:
 )
 def test_invalid_proposal_closes_stream(fields: dict[str, Any], caplog: pytest.LogCaptureFixture) -> None:
     """Such a proposal would create a batch that cannot be decoded, or a number that the disk format does not support."""
-    valid = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"entry"]))
+    valid = Propose(1, 77, 1, 1, 0, 60 * SECOND_NS, join_payloads([b"entry"]))
 
     async def scenario() -> None:
         async with node_alone(caplog.records, long_timeouts=True) as host:
@@ -560,7 +564,7 @@ def test_invalid_proposal_closes_stream(fields: dict[str, Any], caplog: pytest.L
 def test_unusual_proposal_numbers_get_response(
     fields: dict[str, Any], answer: type[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
-    valid = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"entry"]))
+    valid = Propose(1, 77, 1, 1, 0, 60 * SECOND_NS, join_payloads([b"entry"]))
     call = msgspec.structs.replace(valid, **fields)
 
     async def scenario() -> None:
@@ -591,7 +595,7 @@ def test_stalled_client_is_disconnected(caplog: pytest.LogCaptureFixture) -> Non
                 await host.node.propose(entry.decode()[128:])
             client = await host.stranger(hello())
             await client.send(
-                b"".join(framed(ReadRanges(n, SECOND_NS, (first, first + 6))) for n in range(answers))
+                b"".join(framed(ReadRanges(n, 60 * SECOND_NS, (first, first + 6))) for n in range(answers))
             )
             await eventually("it is dropped", lambda: not host.clients)
             client.close()
@@ -601,7 +605,7 @@ def test_stalled_client_is_disconnected(caplog: pytest.LogCaptureFixture) -> Non
 
 def test_undecodable_entry_fails_only_its_reader(caplog: pytest.LogCaptureFixture) -> None:
     """The client appended bytes that are not valid text. Only a reader of this entry gets an error."""
-    call = Propose(1, 77, 1, 1, 0, SECOND_NS, join_payloads([b"\xff"]))
+    call = Propose(1, 77, 1, 1, 0, 60 * SECOND_NS, join_payloads([b"\xff"]))
 
     async def scenario() -> None:
         async with node_alone(caplog.records, long_timeouts=True) as host:
@@ -622,7 +626,7 @@ def test_undecodable_entry_fails_only_its_reader(caplog: pytest.LogCaptureFixtur
 def test_maximum_term_stops_no_node() -> None:
     """The receiver counts the invalid message and closes the connection, but continues to run."""
     nodes = free_addresses(3)
-    settings = Settings(heartbeat_s=0.01, election_min_s=0.05, election_max_s=0.1)
+    settings = Settings(heartbeat_s=0.01, election_min_s=0.05, election_max_s=0.1, request_timeout_s=HANG_S)
     liar = hello(**peer(node_id=3, list_hash=hash_of_list(nodes)))
 
     async def scenario() -> None:

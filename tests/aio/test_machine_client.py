@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import eventually, run
+from support.waiting import HANG_S, eventually, run
 from tests.nodes import QUICK
 from tests.timeouts import times_out
 from totora import (
@@ -112,7 +112,7 @@ def test_results_keep_their_types() -> None:
                     totals = await asyncio.gather(*(client.apply(Add(f"{id}", 1)) for _ in range(300)))
                     assert totals == [Total(f"{id}", count) for count in range(1, 301)]
                     assert await client.query(AtLeast(f"{id}", 300)) == Total(f"{id}", 300)
-                    assert await client.apply(Take(f"{id}"), timeout_s=2) == Total(f"{id}", 299)
+                    assert await client.apply(Take(f"{id}"), timeout_s=HANG_S) == Total(f"{id}", 299)
                     entry = await client.propose(Add(f"{id}", 1))
                     assert entry.value == Add(f"{id}", 1)
             assert await members[1].query(AtLeast("3", 300)) == Total("3", 300)

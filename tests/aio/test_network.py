@@ -132,6 +132,7 @@ def test_handler_error_closes_only_its_stream(uvloop: bool, caplog: pytest.LogCa
         for n, dialler in enumerate(diallers):
             network.connect(listener.address, dialler)
             await eventually("it is open", partial(are_open, accepted, n + 1))
+            await eventually("the other end is open", partial(is_open, dialler))
         for dialler in diallers:
             assert dialler.stream is not None
             dialler.stream.write([b"data"])

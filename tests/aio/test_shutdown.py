@@ -17,7 +17,7 @@ from support.ports import free_addresses
 from support.waiting import eventually
 from tests.aio.answering import answering, responds_with
 from tests.aio.certificates import run_on
-from tests.aio.strangers import Stranger, hello, streams_in_memory
+from tests.aio.strangers import Stranger, hello, ignore_existing_streams, streams_in_memory
 from tests.nodes import QUICK
 from tests.wire.samples import framed
 from totora import Client, Node, NodeStopped, Settings
@@ -29,6 +29,10 @@ from totora.wire.handshake import Welcome
 
 LOOPS: Final = pytest.mark.parametrize("uvloop", [False, True], ids=["asyncio", "uvloop"])
 SECOND_NS: Final = 1_000_000_000
+
+
+def setup_module():
+    ignore_existing_streams()
 
 
 async def nothing_is_left() -> None:
@@ -54,7 +58,7 @@ def test_stop_disconnects_stalled_client(uvloop: bool) -> None:
             stranger = await Stranger.connect(nodes[1])
             assert isinstance(await stranger.greet(hello()), Welcome)
             accepted = streams(node)
-            await stranger.send(framed(ReadRanges(1, SECOND_NS, (first.index, first.index + 6))))
+            await stranger.send(framed(ReadRanges(1, 60 * SECOND_NS, (first.index, first.index + 6))))
             await eventually("it waits", lambda: accepted[0].buffered_bytes > 1 << 20)
         assert not [stream for stream in accepted if stream.buffered_bytes]
         stranger.close()

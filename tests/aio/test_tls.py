@@ -70,7 +70,7 @@ def test_cluster_and_its_client_work_under_tls(uvloop: bool, authority: Authorit
             async with Client(nodes, entry_type=str, tls=authority.contexts("a-service")[1]) as client:
                 entries.append(await client.propose("from the client"))
                 assert await client.index_range(entries[0].index, entries[-1].index) == entries
-                statuses = await client.statuses()
+                statuses = await client.statuses(timeout_s=HANG_S)
                 assert all(not isinstance(status, RaftError) for status in statuses.values())
             for node in started.values():
                 assert await node.index_range(entries[0].index, entries[-1].index) == entries
@@ -347,7 +347,7 @@ def test_rejected_client_gets_reason(
             Client(nodes, entry_type=str, tls=tls) as client,
         ):
             await times_out(lambda seconds: client.propose("entry", timeout_s=seconds), Unavailable, why)
-            status = (await client.statuses())[1]
+            status = (await client.statuses(timeout_s=HANG_S))[1]
             assert isinstance(status, Unavailable)
             assert why in str(status)
             assert links(started[1]).counters.received == 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
+import os
 import shutil
 import ssl
 from pathlib import Path
@@ -51,6 +52,7 @@ def test_new_connections_use_the_renewed_certificate(
     files.renew()
     new_key = files.paths[1].read_bytes()
     files.paths[1].write_bytes(key)
+    os.utime(files.paths[1], (0, 0))  # The next write could get the same time.
     assert current_context(server) is current_context(server) is server
     assert events(caplog) == ["certificate_not_renewed"]
     files.paths[1].write_bytes(new_key)

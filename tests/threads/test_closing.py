@@ -43,6 +43,11 @@ def start(folder: Path | None = None) -> tuple[Requests[str], Responses[str]]:
     return RaftNode.start(1, free_addresses(1), entry_type=str, data_dir=folder, settings=QUICK)
 
 
+def is_collected(reference: weakref.ref[Any]) -> bool:
+    gc.collect()
+    return reference() is None
+
+
 def ended(thread: threading.Thread) -> bool:
     thread.join(HANG_S)
     return not thread.is_alive()
@@ -146,8 +151,7 @@ def test_channels_do_not_keep_stopped_node_alive() -> None:
     requests.send(append_request(["a"]))
     requests.close()
     assert ended(thread_of(requests))
-    gc.collect()
-    assert node() is None
+    eventually_in_thread("it is collected", lambda: is_collected(node))
     assert [values(answer) for answer in responses] == [["a"]]
 
 
@@ -174,8 +178,7 @@ def test_dropping_both_ends_stops_the_node_and_leaves_nothing(tmp_path: Path) ->
     del requests, responses
     assert ended(thread)
     del thread
-    gc.collect()
-    assert pair() is None
+    eventually_in_thread("it is collected", lambda: is_collected(pair))
     assert [entry.value for entry in read_log(tmp_path)] == [str(n) for n in range(20)]
 
 

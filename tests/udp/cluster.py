@@ -21,6 +21,7 @@ from totora.ports import Datagrams, Listener, Ports, StreamHandler
 from totora.types import Address, NodeId, PeerStatus
 
 __all__ = [
+    "STABLE",
     "UDP",
     "Faults",
     "Raw",
@@ -29,6 +30,7 @@ __all__ = [
     "peer",
     "raw_socket",
     "running",
+    "stores_known",
 ]
 
 UDP: Final = Settings(
@@ -40,6 +42,9 @@ UDP: Final = Settings(
     transport="udp",
 )
 """Small files; timeouts that a busy machine does not reach."""
+
+STABLE: Final = dataclasses.replace(UDP, election_min_s=5.0, election_max_s=6.0)
+"""For tests that count terms or entries: a pause of the process causes no election."""
 
 
 @dataclasses.dataclass
@@ -148,6 +153,13 @@ async def leader_of(nodes: Iterable[Node[Any]]) -> Node[Any]:
 
 def peer(node: Node[Any], id: NodeId) -> PeerStatus:
     return next(peer for peer in node.status().peers if peer.id == id)
+
+
+def stores_known(node: Node[str]) -> bool:
+    """The log records the store of every member, and all of it is committed."""
+    raft = node._started()._engine.raft
+    known = all(member.store_id for member in raft.configuration.members)
+    return known and raft.commit_index == raft.log.last_index
 
 
 def counters(node: Node[Any]) -> Counters:

@@ -17,9 +17,10 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.aio.certificates import connection_warnings
+from tests.aio.clients import client_of
 from tests.logs import read_log
-from tests.udp.cluster import UDP, Faults, counters, leader_of, peer, running
-from totora import Client, ConfigurationError, Entry, Node, NodeStatus, RaftNode, append_request
+from tests.udp.cluster import UDP, Faults, counters, leader_of, peer, running, stores_known
+from totora import ConfigurationError, Entry, Node, NodeStatus, RaftNode, append_request
 from totora.config import SECONDS_MAX
 
 
@@ -157,10 +158,10 @@ def test_clients_connect_over_tcp(tmp_path: Path) -> None:
         async with (
             running(nodes, tmp_path) as started,
             AsyncExitStack() as stack,
-            Client(nodes, entry_type=str) as client,
+            client_of(nodes) as client,
         ):
             entries = [await client.propose(f"entry {n}") for n in range(20)]
-            statuses = await client.statuses()
+            statuses = await client.statuses(timeout_s=HANG_S)
             assert all(isinstance(status, NodeStatus) for status in statuses.values())
             for id in (1, 2):
                 # Whichever of both the client talks to, it is gone now, or comes back.
@@ -287,13 +288,6 @@ def test_datagrams_are_human_readable() -> None:
 
 
 # -- who may not take part -------------------------------------------------------------------------
-
-
-def stores_known(node: Node[str]) -> bool:
-    """The log records the store of every member, and all of it is committed."""
-    raft = node._started()._engine.raft
-    known = all(member.store_id for member in raft.configuration.members)
-    return known and raft.commit_index == raft.log.last_index
 
 
 def test_wiped_node_is_refused_and_not_counted(tmp_path: Path) -> None:

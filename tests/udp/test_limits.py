@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import run
-from tests.udp.cluster import UDP, running
+from support.waiting import eventually, run
+from tests.udp.cluster import STABLE, UDP, running, stores_known
 from totora import Client, ConfigurationError, EntryTooLarge, Node
 from totora.config import UDP_BATCH_BYTES_MAX
 from totora.core.batch import HEADER_BYTES
@@ -24,7 +24,8 @@ def test_batch_size_limit_is_exact() -> None:
     nodes = free_addresses(3)
 
     async def scenario() -> None:
-        async with running(nodes) as started:
+        async with running(nodes, settings=STABLE) as started:
+            await eventually("the log names all stores", lambda: all(map(stores_known, started.values())))
             for node in started.values():
                 entry = await node.propose("x" * LARGEST)
                 for other in started.values():
@@ -59,7 +60,8 @@ def test_client_gets_size_limit_error(leading: bool) -> None:
     nodes = free_addresses(3)
 
     async def scenario() -> None:
-        async with running(nodes) as started:
+        async with running(nodes, settings=STABLE) as started:
+            await eventually("the log names all stores", lambda: all(map(stores_known, started.values())))
             await started[1].propose("first")
             leader = started[1].status().leader
             target = next(node for id, node in started.items() if (id == leader) == leading)

@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import eventually, run
+from support.waiting import HANG_S, eventually, run
 from tests.aio.certificates import connection_warnings
+from tests.aio.clients import client_of
 from tests.udp.cluster import UDP, peer
-from totora import Client, Node, NodeStatus, OutcomeUnknown, Unavailable
+from totora import Node, NodeStatus, OutcomeUnknown, Unavailable
 
 TCP = dataclasses.replace(UDP, transport="tcp")
 
@@ -27,7 +28,7 @@ def test_transport_mismatch_excludes_only_that_node(
             Node(1, nodes, entry_type=str, settings=UDP) as one,
             Node(2, nodes, entry_type=str, settings=UDP),
             Node(3, nodes, entry_type=str, settings=TCP) as other,
-            Client(nodes, entry_type=str) as client,
+            client_of(nodes) as client,
         ):
             await client.propose("one")
             at_the_other = await eventually("it is told", lambda: peer(other, 1).refused)
@@ -37,7 +38,7 @@ def test_transport_mismatch_excludes_only_that_node(
             here = await eventually("it says so", lambda: peer(one, 3).refused)
             assert "uses transport 'tcp', node 1 uses 'udp': give all nodes the same transport" in here
             assert other.status().last_index == 0
-            statuses = await client.statuses()
+            statuses = await client.statuses(timeout_s=HANG_S)
             assert all(isinstance(status, NodeStatus) for status in statuses.values())
 
     run(scenario())

@@ -17,7 +17,7 @@ from support.ports import free_addresses
 from support.waiting import eventually, run
 from tests.aio.certificates import connection_warnings
 from tests.levels import by_level
-from tests.udp.cluster import Faults, Raw, counters, peer, raw_socket, running
+from tests.udp.cluster import STABLE, Faults, Raw, counters, peer, raw_socket, running
 from tests.udp.datagrams import KINDS, example, with_checksum
 from totora import Node
 from totora.aio.system.rate_limit import CAUSES_MAX
@@ -82,7 +82,7 @@ async def host(*, as_member: bool = False) -> AsyncGenerator[Host]:
     """In the end the nodes are asked whether all is well."""
     nodes = free_addresses(3)
     async with (
-        running(nodes, ids=[1, 2]) as started,
+        running(nodes, ids=[1, 2], settings=STABLE) as started,
         raw_socket(nodes[3] if as_member else ("127.0.0.1", 0)) as raw,
     ):
         await started[1].propose("before")
