@@ -29,7 +29,7 @@ __all__ = [
     "require_known",
 ]
 
-RULES: Final = 4
+RULES: Final = 5
 """The latest rules that this release knows.
 
 0: the rules of release 0.1.0.
@@ -37,7 +37,7 @@ RULES: Final = 4
 2: queues have dead letters. The numbers that objects assign skip the indexes that a restored cluster skips. Replicas compare the
     types of errors without their arguments.
 3: there is a store for etcd's API. These are the rules of release 0.2.0.
-4: see docs/design/rules.md.
+4 and 5: see docs/design/rules.md.
 """
 
 KIND_RULES: Final = 2
