@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import hmac
 import json
+import sys
 from base64 import b64decode
 from pathlib import Path
 from types import SimpleNamespace
@@ -328,3 +329,46 @@ def test_python_leases_count_against_the_quota(monkeypatch):
             assert await member.kv.grant(600)
 
     run(scenario())
+
+
+def test_bcrypt_passwords_log_in_at_all_members():
+    async def scenario():
+        async with serving() as [plain], plain.kv.listen("127.0.0.1:0", bcrypt_cost=4) as address:
+            await enable(member := plain._replace(address=address))
+            assert plain.kv.machine.rights.users["ann"].password.startswith("$2a$04$")
+            token = await login(member, "ann", "1234")
+            assert token == await login(plain, "ann", "1234")
+            assert "header" in await asked(plain.address, "kv/put", {"key": "YQ=="}, token)
+            for name, password in (("ann", "123"), ("ann", ""), ("ann", "1" * 99), ("nobody", "1" * 99)):
+                refused = await asked(address, "auth/authenticate", {"name": name, "password": password})
+                assert refused[:2] == (400, 3)
+            root, long = await login(member, "root", "secret"), {"name": "bob", "password": "é" * 37}
+            refused = await asked(address, "auth/user/add", long, root)
+            assert refused == (400, 3, "a password has at most 72 bytes")
+
+    run(scenario())
+
+
+def test_key_of_a_bcrypt_password_is_not_in_its_hash():
+    async def scenario():
+        queue = passwords.Passwords(4)
+        stored = await queue.hash("x" * 72)
+        key = await queue.check("x" * 72, stored)
+        assert key[-31:] != stored.encode()[-31:]
+        assert await queue.check("x" * 80, stored) == key  # As in etcd.
+        for damaged in ("", "$2a$04$", stored[:-1], stored.replace("$04$", "$99$")):
+            assert await queue.check("x" * 72, damaged) is None
+
+    run(scenario())
+
+
+def test_bcrypt_needs_a_valid_cost_and_its_package(monkeypatch):
+    for cost in (3, 32):
+        with pytest.raises(ConfigurationError, match="from 4 to 31"):
+            passwords.Passwords(cost)
+    stored = run(passwords.Passwords(4).hash("x"))
+    monkeypatch.setitem(sys.modules, "bcrypt", None)
+    with pytest.raises(ConfigurationError, match="pip install"):
+        passwords.Passwords(4)
+    with pytest.raises(EtcdError, match="pip install"):
+        run(passwords.Passwords().check("x", stored))

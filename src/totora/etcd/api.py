@@ -104,6 +104,7 @@ class Etcd(ReadyMade[Store]):
         advertise: str | None = None,
         name: str | None = None,
         token_ttl_s: float | None = None,
+        bcrypt_cost: int | None = None,
     ) -> AbstractAsyncContextManager[Address]:
         """Serve etcd's API on this node: `async with kv.listen("127.0.0.1:2379"):`. Every member serves every request.
 
@@ -114,6 +115,8 @@ class Etcd(ReadyMade[Store]):
             the list of members if it listens on all interfaces.
         name: the name of this member in the list of members.
         token_ttl_s: the lifetime of the tokens that users get at a login, the same on all members; None: unlimited.
+        bcrypt_cost: store new passwords with bcrypt at this cost, so that they also work in etcd, whose default is 10. They have
+            at most 72 bytes. None: store them with scrypt. Logins work with both.
 
         Raises ConfigurationError if the extra `etcd` is not installed.
         """
@@ -124,7 +127,9 @@ class Etcd(ReadyMade[Store]):
         endpoint = checked_listener(address, tls, "etcd", insecure_plaintext=insecure_plaintext)
         from .server.listener import serve
 
-        return serve(self.machine, endpoint, tls, advertise, name, self._quota_bytes, token_ttl_s)
+        return serve(
+            self.machine, endpoint, tls, advertise, name, self._quota_bytes, token_ttl_s, bcrypt_cost
+        )
 
     def _call(self, options: Options, method: str, message: Message) -> Awaitable[Answer]:
         if self._calls is None or self._calls.caller is not self.machine.caller:

@@ -47,6 +47,7 @@ async def serve(
     name: str | None,
     quota_bytes: int,
     token_ttl_s: float | None,
+    bcrypt_cost: int | None,
 ) -> AsyncGenerator[Address]:
     """Serve etcd's API until the end of the block. See `Etcd.listen` for the arguments.
 
@@ -56,7 +57,7 @@ async def serve(
     if not isinstance(node, Node):
         raise ConfigurationError("a client cannot serve etcd's API: call listen() in a process with a node")
     urls = [_checked_url(url.strip()) for url in advertise.split(",")] if advertise else []
-    services = Services(node, store, node.clock, quota_bytes, token_ttl_s)
+    services = Services(node, store, node.clock, quota_bytes, token_ttl_s, bcrypt_cost)
     server = HttpServer(partial(_handle, services), services.buffers)
     tasks: list[asyncio.Task[None]] = []
     try:

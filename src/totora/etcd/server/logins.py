@@ -29,9 +29,9 @@ _QUERIES: Final = frozenset(("AuthStatus", "UserGet", "UserList", "RoleGet", "Ro
 class Logins:
     """Answers requests about users and roles. No password reaches the log."""
 
-    def __init__(self, store: Store, sender: Sender, tokens: Tokens) -> None:
+    def __init__(self, store: Store, sender: Sender, tokens: Tokens, passwords: Passwords) -> None:
         self._store, self._sender, self._tokens = store, sender, tokens
-        self._passwords = Passwords()
+        self._passwords = passwords
         self.methods: Final[dict[str, Method]] = {
             method.name: partial(
                 sender.query if method.name in _QUERIES else sender.command, _in_snake_case(method.name)
@@ -67,7 +67,7 @@ class Logins:
             if change.hashed_password:
                 raise EtcdError(
                     Code.INVALID_ARGUMENT,
-                    "totora cannot check hashes of bcrypt: send password instead of hashedPassword",
+                    "totora hashes passwords itself: send password instead of hashedPassword",
                 )
             change.hashed_password, change.password = await self._passwords.hash(change.password), ""
         outcome = self._sender.command(method, encode(change), user)
