@@ -4,7 +4,7 @@ import sys
 from collections import defaultdict
 from configparser import ConfigParser
 from dataclasses import dataclass
-from heapq import heappush
+from heapq import heapify, heappush
 from itertools import count
 from random import Random
 from types import MappingProxyType, ModuleType
@@ -144,129 +144,130 @@ def test_error_module_does_not_cause_divergence():
         assert not service.advance(8).events("diverged")
 
 
-def timers(title):
+def fill(timers):
+    timers.heap = sorted(timers.due)
+
+
+@dataclass
+class Index:
+    heap: list[int]
+
+
+def timers(body, title="same"):
+    """A class with two heaps and a sum, which `prepare()` rebuilds with this code."""
+    exec(f"def prepare(self):\n {body}", scope := {"fill": fill, "heapify": heapify})  # noqa: S102
+
     class Timers(Replicated):
         TITLE = title
         due: set[int]
         heap: list[int]
-
-        def prepare(self):
-            self._index()
-
-        def _index(self):
-            self.heap = sorted(self.due)
-
-        @command
-        def add(self, second: int) -> int:
-            self.due.add(second)
-            heappush(self.heap, second)
-            return self.heap[0]
-
-    return Timers
-
-
-def timers_in_place(title):
-    class Timers(timers(title)):
-        def _index(self):
-            self.heap.clear()
-            self.heap.extend(sorted(self.due))
-
-    return Timers
-
-
-@pytest.mark.parametrize("timers", [timers, timers_in_place])
-@pytest.mark.parametrize("title", ["same", "edited"])
-def test_rebuilt_index_compares_equal(timers, title):
-    with Service() as service:
-        service.deploy(timers("same"))
-        for second in (3, 2, 1):
-            service.ask(3, "add", second)
-        assert service.stop(3).files(3, ".checkpoint")
-        assert service.deploy(timers(title), 3).ask(3, "add", 4) == 1
-        assert not service.advance(8).events("diverged")
-    assert set(Objects([timers(title)()]).checksums()) == {"Timers.due"}
-
-
-@pytest.mark.parametrize(
-    ("body", "is_compared"),
-    [
-        ("self.heap[:] = sorted(self.due)", False),
-        ("del self.heap[:]; self.heap += sorted(self.due)", False),
-        ("self.heap.clear(); self.heap += self.sorted_due", False),
-        ("self.heap = self.sorted_heap", True),
-        ("self.heap[:] = sorted(self.heap)", True),
-        ("self.heap = self.heap[:]", True),
-        ("del self.heap[9:]", True),
-        ("del self.heap[:-9]", True),
-    ],
-)
-def test_which_attributes_prepare_computes(body, is_compared):
-    exec(f"def prepare(self): {body}", scope := {})  # noqa: S102
-
-    class Timers(Replicated):
-        due: set[int]
-        heap: list[int]
+        index: Index = Index([])
+        total: float
         prepare = scope["prepare"]
         sorted_due = property(lambda self: sorted(self.due))
         sorted_heap = property(lambda self: sorted(self.heap))
 
         @command
-        def add(self, second: int) -> None:
-            self.due.add(second)
-            heappush(self.heap, second)
-
-    assert ("Timers.heap" in Objects([Timers()]).checksums()) == is_compared
-    with Service(1) as service:
-        service.deploy(Timers).ask(1, "add", 1)
-        assert service.stop(1).files(1, ".checkpoint")
-
-
-def timers_with_function(title, **changes):
-    def fill(timers):
-        timers.heap = sorted(timers.due)
-
-    class Timers(Replicated, **changes):
-        TITLE = title
-        due: set[int]
-        if not changes:
-            heap: list[int]
-
-        def prepare(self):
-            fill(self)
-
-        @command
         def add(self, second: int) -> int:
             self.due.add(second)
             heappush(self.heap, second)
+            heappush(self.index.heap, second)
+            self.total += second / 10
             return self.heap[0]
 
     return Timers
 
 
-def test_removing_the_annotation_of_an_index_allows_a_repair():
+COMPUTED = [
+    "self.heap = sorted(self.due)",
+    "fill(self)",
+    "heap = self.heap; heap.clear(); heap.extend(self.sorted_due)",
+    "if self.due: fill(self)",
+    "vars(self).update(heap=sorted(self.due))",
+    "self.heap[:] = sorted(self.due)",
+    "heap = self.heap; del heap[:]; heap += sorted(self.due)",
+    "it = self; it.total = sum(each / 10 for each in sorted(self.due))",
+]
+REORDERED = [
+    "self.heap.sort()",
+    "self.heap = self.sorted_heap",
+    "if len(self.due) > 1: fill(self)",
+    "self.index.heap = sorted(self.due)",
+]
+
+
+def with_timers(service, body):
+    service.deploy(timers(body))
+    for second in (3, 2, 1):
+        service.ask(3, "add", second)
+    return service.advance(8)
+
+
+@pytest.mark.parametrize("body", COMPUTED[1:3] + COMPUTED[-1:] + REORDERED)
+def test_rebuilt_index_raises_no_alarm(body):
     with Service() as service:
-        service.deploy(timers_with_function("same"))
-        for second in (3, 2, 1):
-            service.ask(3, "add", second)
-        service.advance(8).call(lambda node: node.snapshot(), at=3)
-        service.stop(3).deploy(timers_with_function("same"), 3).advance(8)
-        status = service.host(3).running.status()
-        assert status.quarantined
-        assert "remove its annotation" in status.diverged
-        for id in 3, 2, 1:
-            service.stop(id).deploy(timers_with_function("edited", removed={"heap": 2}), id).advance(3)
-        service.advance(8).call(lambda node: node.repair(), at=3)
-        assert service.ask(3, "add", 4) == 1
-        assert service.advance(8).host(3).running.status().diverged is None
+        with_timers(service, body)
+        # The second restore finds the order that the first has made.
+        for title in "same", "same", "edited":
+            service.call(lambda node: node.snapshot(), at=3)
+            assert service.stop(3).deploy(timers(body, title), 3).ask(3, "add", 4 + len(title)) == 1
+            assert not service.advance(8).events("diverged")
+        assert not service.events("not_restorable")
 
 
-def test_refusal_says_how_to_declare_an_index():
-    with Service(1) as service:
-        service.deploy(timers_with_function("same"))
-        for second in (3, 2, 1):
-            service.ask(1, "add", second)
-        with pytest.raises(ConfigurationError, match=r"Timers\.heap.*remove its annotation"):
-            service.stop(1).deploy(timers_with_function("edited"))
+@pytest.mark.parametrize("body", COMPUTED[1:3])
+def test_edited_program_restores_a_computed_index(body):
+    with Service() as service:
+        assert with_timers(service, body).stop(3).deploy(timers(body, "edited"), 3).ask(3, "add", 4) == 1
+        assert not service.advance(8).events("diverged")
+
+
+def test_edit_that_reorders_a_list_is_refused():
+    with Service() as service, pytest.raises(ConfigurationError, match=r"Timers\.heap.*need not rebuild"):
+        with_timers(service, "pass").stop(3).deploy(timers("self.heap.sort()", "edited"), 3)
+
+
+KEPT = [
+    "self.heap = self.heap[:]",
+    "del self.heap[9:]",
+    "heapify(self.heap)",
+    "self.old, self.heap = self.heap, []",
+]
+
+
+@pytest.mark.parametrize("body", COMPUTED + REORDERED + KEPT)
+def test_which_attributes_prepare_computes(body):
+    (original := timers(body)()).add.direct(1)
+    capture = Objects([original]).capture().verify_all()
+    assert len(capture.all_checksums.keys() - capture.checksums.keys()) == (body in COMPUTED)
+    assert not capture.losses
+
+
+def test_only_the_reordered_field_is_no_longer_compared():
+    kind = timers("self.index.heap.sort()")
+    original, copy = kind(), kind()
+    for second in (3, 2, 1):
+        original.add.direct(second)
+    Objects([copy]).restore(Objects([original]).snapshot())
+    assert Objects([original]).checksums().keys() - Objects([copy]).checksums().keys() == {
+        "Timers.index.heap"
+    }
+
+
+def test_trials_of_prepare_leave_no_data():
+    seen = []
+
+    class Prices(Replicated):
+        prices: dict[str, int]
+
+        def prepare(self):
+            self.view = self.prices
+            try:
+                seen.extend(self.prices)
+            except Exception as error:
+                seen.append(error)
+
+    assert (Prices().view, seen) == ({}, [])
 
 
 def test_start_with_a_read_only_view_of_a_custom_mapping():

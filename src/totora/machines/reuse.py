@@ -38,7 +38,7 @@ def begin(replica: Replicated) -> None:
             f"{own.name} was used before and cannot be reset: create a new object; the reason is an attribute that no snapshot "
             f"contains: {what}"
         )
-    own.log_age_ns = 0
+    own.log_age_ns, own.reordered = 0, set()
     if own.beginning:
         restore({own.name: replica}, iter(own.beginning), own.version)
     else:

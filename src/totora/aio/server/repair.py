@@ -34,10 +34,7 @@ def restore_difference(applier: AnyApplier) -> str | None:
     if not applier.not_restored:
         return None
     name = applier.not_restored[0]
-    return (
-        f"{name} cannot be restored: check the settings that __post_init__ and prepare() use. "
-        "If it is an index that prepare() rebuilds, remove its annotation and declare it with removed="
-    )
+    return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
 
 
 class Repair:

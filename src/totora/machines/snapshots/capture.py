@@ -18,12 +18,12 @@ from ..containers.buckets import Buckets
 from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
+from ..prepare_trials import discarded_by
 from ..replicated import Replicated
 from .checksums import add_checksums
 from .corrections import Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
-from .unsaved import overwritten_by_prepare
 
 __all__ = ["Capture"]
 
@@ -32,11 +32,15 @@ class Capture:
     """A snapshot that is being taken. All methods raise SnapshotFailed if a value does not fit its annotation.
 
     sort_sets: the parts must not depend on the hash seed. This is much slower.
+    is_ordered: the order of lists counts in the checksums.
     """
 
-    def __init__(self, objects: Mapping[str, Replicated], *, sort_sets: bool = False) -> None:
+    def __init__(
+        self, objects: Mapping[str, Replicated], *, sort_sets: bool = False, is_ordered: bool = True
+    ) -> None:
         self.objects = objects
-        self._sort_sets = sort_sets
+        self._sort_sets, self._is_ordered = sort_sets, is_ordered
+        self._reordered = {name for each in objects.values() for name in each.__totora__.reordered}
         self._head: list[bytes] = []
         self._parts = deque[Iterable[bytes]]([self._head])
         self._scan = Scan()
@@ -74,13 +78,13 @@ class Capture:
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
         for start, piece in attribute.pieces(name, value):
             if not by_bytes:
-                add_checksums(sums, label, attribute.layout, piece, start)
+                add_checksums(sums, label, attribute.layout, piece, start if self._is_ordered else None)
         if by_bytes:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 
-    def verify_all(self) -> Self:
-        """Encode and verify the whole state in one step, for its checksums."""
-        for part in self.parts():
+    def verify_all(self, parts: Iterable[bytes] | None = None) -> Self:
+        """Verify these parts in one step, for their checksums. None: those of the whole state."""
+        for part in self.parts() if parts is None else parts:
             self.verify(part)
         return self
 
@@ -93,11 +97,16 @@ class Capture:
     def checksums(self) -> dict[str, int]:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
         comparable = (sums for path, sums in self._sums.items() if path not in self._scan.incomparable)
-        return {name: checksum for sums in comparable for name, checksum in sums.items()}
+        return {
+            name: checksum
+            for sums in comparable
+            for name, checksum in sums.items()
+            if name not in self._reordered
+        }
 
     @property
     def all_checksums(self) -> dict[str, int]:
-        """The same, including those that may differ between equal replicas (`Scan.incomparable`)."""
+        """The same, including those that may differ between equal replicas (`Scan.incomparable`, `reordering`)."""
         return {name: checksum for sums in self._sums.values() for name, checksum in sums.items()}
 
     def _each_part(self) -> Iterator[bytes]:
@@ -109,10 +118,9 @@ class Capture:
 
     def _capture(self) -> Iterator[None]:
         for name, replica in self.objects.items():
-            overwritten = () if is_ready_made(type(replica)) else overwritten_by_prepare(type(replica))
             for attribute in state_of(type(replica)).attributes.values():
                 path, value = (name, attribute.stored), getattr(replica, attribute.name)
-                if attribute.name in overwritten:
+                if attribute.name in discarded_by(type(replica)).names:
                     self._scan.incomparable.add(path)
                 yield from self._capture_attribute(attribute, path, value)
 

@@ -58,6 +58,7 @@ class _Column(NamedTuple):
 
     seeds: for each value, the hash of the way to it.
     above: the names of the fields on that way. A type that contains itself uses them again.
+    is_ordered: positions in lists are part of that way.
     """
 
     name: str
@@ -65,17 +66,22 @@ class _Column(NamedTuple):
     values: Iterator[Any]
     seeds: Iterator[int]
     above: Mapping[object, str]
+    is_ordered: bool
 
 
-def add_checksums(sums: dict[str, int], name: str, layout: Layout, value: Any, start: int = 0) -> None:
+def add_checksums(sums: dict[str, int], name: str, layout: Layout, value: Any, start: int | None = 0) -> None:
     """Add a decoded value, or a piece of a collection, to the checksums.
 
-    start: the number of items before this piece.
+    start: the number of items before this piece. None: the order of lists does not count, at any depth.
     """
     sums.setdefault(name, 0)
-    root = _Column(name, layout, iter([value]), iter([0]), {})
+    root = _Column(name, layout, iter([value]), iter([0]), {}, start is not None)
     variant = layout.get(type(value))
-    stack = list(_inside(root, variant, [value], [0], start)) if variant and variant.is_collection else [root]
+    stack = (
+        list(_inside(root, variant, [value], [0], start or 0))
+        if variant and variant.is_collection
+        else [root]
+    )
     while stack:
         column = stack[-1]
         if values := list(islice(column.values, CHUNK_VALUES_MAX)):
@@ -112,14 +118,15 @@ def _inside(
         name, above = column.name, column.above
         if branch.stored is None:
             owners = chain.from_iterable(map(repeat, hashes, map(len, values)))
-            seeds = map(crc32, _steps(variant, branch, values, start), owners)
+            has_steps = column.is_ordered or branch.access is not Access.ITEMS
+            seeds = map(crc32, _steps(variant, branch, values, start), owners) if has_steps else owners
         else:
             tag = "" if variant.tag is None else f".{variant.tag}"
             field = variant.record or branch, branch.stored
             name = above.get(field, f"{name}{tag}.{branch.stored}")
             above = {**above, field: name}
             seeds = map(crc32, repeat(_ENCODE(branch.stored)), hashes)
-        yield _Column(name, branch.layout, branch.take(values), seeds, above)
+        yield _Column(name, branch.layout, branch.take(values), seeds, above, column.is_ordered)
 
 
 def _steps(variant: Variant, branch: Branch, collections: Sequence[Any], start: int) -> Iterator[bytes]:

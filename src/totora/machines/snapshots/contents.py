@@ -14,10 +14,11 @@ import msgspec
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
 from ..encoding.state import PART, state_of
-from ..replicated import Replicated, prepare
+from ..replicated import Replicated
 from .capture import Capture
 from .corrections import PREFIX, Correction, Path, correct, decode_corrections
 from .cycles import MARKER
+from .reordering import REORDERED, decode_reordered, encode_reordered, prepare_restored
 from .unsaved import require_saved
 
 __all__ = ["attribute_gone", "capture", "is_used", "removals", "restore"]
@@ -70,6 +71,9 @@ def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sor
     for replica in known.values():
         require_saved(replica)
     taken = Capture(known, sort_sets=sort_sets)
+    for name, replica in known.items():
+        if replica.__totora__.reordered:
+            taken.prepend(encode_reordered(name, replica))
     if program_of(newest) > program:
         taken.prepend(_ENCODE((next(iter(known)), _WRITER, program_of(newest))))
     return taken
@@ -83,6 +87,7 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
     """
     for replica in objects.values():
         replica.forget()
+        replica.__totora__.reordered = set()
     writer = 0
     corrections: list[Correction] = []
     first_parts: dict[Path, Any] = {}
@@ -102,11 +107,13 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
             first_parts.setdefault(path, decoded)
         elif stored.startswith(PREFIX):
             corrections += decode_corrections(stored)
+        elif stored.startswith(REORDERED):
+            objects[name].__totora__.reordered = decode_reordered(stored)
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
     correct(objects, corrections, first_parts)
-    for replica in objects.values():
-        prepare(replica)
+    for name, replica in objects.items():
+        prepare_restored(name, replica)
 
 
 def attribute_gone(kind: str, stored: str, version: int) -> ConfigurationError:

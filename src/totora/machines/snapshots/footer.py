@@ -67,8 +67,8 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
     if names := differing(saved, capture.all_checksums):
         raise ConfigurationError(
             f"this program changes the stored values of {names[0]} when it restores them: change them in a "
-            "@migration, not in __post_init__ or prepare(). If it is an index that prepare() rebuilds, "
-            "remove its annotation and declare it with removed="
+            "@migration, not in __post_init__ or prepare(). If it is an index, prepare() need not "
+            "rebuild it, because the snapshot contains it"
         )
     return []
 

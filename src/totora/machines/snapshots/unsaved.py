@@ -15,10 +15,10 @@ import dis
 import enum
 import sys
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from functools import cached_property, partial
 from inspect import getattr_static, unwrap
-from itertools import chain, count, islice, pairwise
+from itertools import chain, count, islice
 from random import Random
 from types import CodeType, FunctionType
 from typing import Any, Final, TypeVar, cast
@@ -28,10 +28,11 @@ import msgspec
 
 from ...errors import SnapshotFailed
 from ..encoding.state import state_of
+from ..prepare_trials import discarded_by
 from ..replicated import Call, Method, Replicated, methods_of
 from ..running import running_here
 
-__all__ = ["Watched", "observe", "overwritten_by_prepare", "require_saved"]
+__all__ = ["Watched", "observe", "require_saved"]
 
 CALLS: Final = 16
 """The number of calls of each command that are checked."""
@@ -58,56 +59,8 @@ def _known(kind: type[Replicated]) -> frozenset[str]:
     return frozenset({"__totora__", *state_of(kind).attributes, *made})
 
 
-def _used_by_prepare(kind: type[Replicated]) -> dict[str, bool]:
-    """The annotated attributes that `prepare()` uses, and whether each is assigned before it is read."""
-    if kind.prepare is Replicated.prepare:
-        return {}
-    used: dict[str, bool] = {}
-
-    def visit(name: str, is_assigned: bool) -> None:
-        if name not in used:
-            used[name] = is_assigned
-            members = (vars(base).get(name) for base in kind.__mro__)
-            methods = (each.fget if isinstance(each, property) else each for each in members)
-            for code in filter(None, map(_code_of, methods)):
-                for access in _accesses_to_self(code):
-                    visit(*access)
-
-    visit("prepare", False)
-    return {name: used[name] for name in used.keys() & state_of(kind).attributes}
-
-
-def _accesses_to_self(code: CodeType) -> Iterator[tuple[str, bool]]:
-    """The name in each access, and whether it is an assignment or discards all items."""
-    steps = [step for step in dis.get_instructions(code) if step.opname not in ("COPY", "EXTENDED_ARG")]
-    for after, (before, step) in enumerate(pairwise(steps), 2):
-        if isinstance(step.argval, CodeType):
-            yield from _accesses_to_self(step.argval)
-        # Since Python 3.13, one instruction may load two variables.
-        elif _is_access(step) and before.argrepr.rpartition(" ")[2] == "self":
-            yield step.argval, step.opname == "STORE_ATTR" or _discards_items(steps[after : after + 4])
-
-
-def _discards_items(steps: Sequence[dis.Instruction]) -> bool:
-    """Whether the instructions after loading `x` are those of `x.clear()`, `x[:] = ...` or `del x[:]`."""
-    match [step.argval if step.opname == "LOAD_CONST" else step.opname for step in steps]:
-        case (
-            [None, None, "BUILD_SLICE", "STORE_SUBSCR" | "DELETE_SUBSCR"]
-            | [None, None, "STORE_SLICE", *_]  # Since Python 3.12.
-            | [slice(start=None, stop=None, step=None), "STORE_SUBSCR" | "DELETE_SUBSCR", *_]  # Since 3.14.
-        ):
-            return True
-        case _:
-            return _is_access(steps[0]) and steps[0].argval == "clear"
-
-
 def _is_access(step: dis.Instruction) -> bool:
     return "ATTR" in step.opname or "METHOD" in step.opname
-
-
-def overwritten_by_prepare(kind: type[Replicated]) -> set[str]:
-    """The annotated attributes whose stored values a restart discards, such as an index that it builds again."""
-    return {name for name, is_assigned in _used_by_prepare(kind).items() if is_assigned}
 
 
 def _used_by_commands(kind: type[Replicated]) -> dict[str, bool]:
@@ -174,8 +127,8 @@ class Watched:
         self._known = _known(self._kind)
         self._package = self._kind.__module__.partition(".")[0]
         self._used = _used_by_commands(self._kind)
-        reads_state = not all(_used_by_prepare(self._kind).values())
-        self._reset = set[str]() if reads_state else overwritten_by_prepare(self._kind)
+        discarded = discarded_by(self._kind)
+        self._reset = frozenset[str]() if discarded.are_computed else discarded.names
         """The annotated attributes that `prepare()` assigns, although they do not follow from others."""
         self._first: dict[str, int | None] | None = None
         """The checksums before the first command."""

@@ -1,0 +1,103 @@
+"""Finds the annotated attributes whose stored values `prepare()` discards, such as an index that it builds again.
+
+The first object of a class calls `prepare()` once for each attribute, with a marker in place of its value. So it
+does not matter how the code reaches the attribute: through `self`, an alias or another function. The first use of
+the marker ends the call, so no invented data gets anywhere.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Set
+from typing import Any, Final, NamedTuple, NoReturn
+
+from .containers.buckets import Buckets
+from .encoding.state import Attribute, state_of
+
+__all__ = ["Discarded", "discarded_by", "try_prepare"]
+
+
+class Discarded(NamedTuple):
+    """names: the attributes. are_computed: `prepare()` reads other attributes; otherwise it only resets these."""
+
+    names: frozenset[str] = frozenset()
+    are_computed: bool = False
+
+
+_FOUND: Final[dict[type, Discarded]] = {}
+
+
+class _Read(BaseException):
+    """`prepare()` has used a marker. Its `except Exception` must not catch this."""
+
+
+class _Cleared(BaseException):
+    """`prepare()` has removed all items of a marker."""
+
+
+class _Marker:
+    def _read(self, *_: object) -> NoReturn:
+        raise _Read
+
+    __getattr__ = __getitem__ = __iter__ = __len__ = __bool__ = __eq__ = __hash__ = __repr__ = _read
+
+    def clear(self) -> NoReturn:
+        raise _Cleared
+
+    def __setitem__(self, key: object, *_: object) -> NoReturn:
+        raise _Cleared if key == slice(None) else _Read
+
+    __delitem__ = __setitem__
+
+
+def discarded_by(kind: type) -> Discarded:
+    """The outcome of `try_prepare` for this class."""
+    return _FOUND.get(kind, Discarded())
+
+
+def try_prepare(replica: Any) -> None:
+    """Examine the class of a new object, unless that was done. The object needs its initial state afterwards."""
+    kind: type = type(replica)
+    if kind not in _FOUND:
+        attributes = state_of(kind).attributes.keys()
+        names = frozenset(name for name in attributes if _is_discarded(replica, name))
+        _FOUND[kind] = Discarded(names, bool(names) and _trial(replica, attributes - names).is_read)
+
+
+def _is_discarded(replica: Any, name: str) -> bool:
+    return any(_trial(replica, {name}, looks_filled=each).is_discarded for each in (False, True))
+
+
+class _Outcome(NamedTuple):
+    is_read: bool
+    is_discarded: bool
+
+
+def _trial(replica: Any, marked: Set[str], *, looks_filled: bool = False) -> _Outcome:
+    """Call `prepare()` with a marker in these attributes, and initial values in the others.
+
+    looks_filled: empty collections count as true, so that the code after `if self.items:` runs.
+    """
+    before, marker = dict(vars(replica)), _Marker()
+    reference = weakref.ref(marker)
+    try:
+        for name, attribute in state_of(type(replica)).attributes.items():
+            setattr(replica, name, marker if name in marked else _initial(attribute, looks_filled))
+        del marker
+        replica.prepare()
+        return _Outcome(is_read=False, is_discarded=reference() is None)
+    except _Cleared:
+        return _Outcome(is_read=False, is_discarded=True)
+    except (_Read, Exception):  # Operations that a marker lacks raise TypeError.
+        return _Outcome(is_read=True, is_discarded=False)
+    finally:
+        vars(replica).clear()
+        vars(replica).update(before)
+
+
+def _initial(attribute: Attribute, looks_filled: bool) -> object:
+    value = attribute.begin()
+    kind: type = type(value)
+    if looks_filled and kind in (list, set, dict, Buckets) and not value:
+        return type(kind.__name__, (kind,), {"__bool__": lambda _: True})()
+    return value

@@ -1,0 +1,59 @@
+"""Notices that `prepare()` has changed only the order of lists after a restore, as it does if it sorts a heap.
+
+That order then differs from the one on replicas that have not restarted. So the object no longer compares the
+checksums that depend on it, and its snapshots pass their names on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from ...errors import SnapshotFailed
+from ..own import is_ready_made
+from ..replicated import Replicated, prepare
+from .capture import Capture
+from .checksums import differing
+
+__all__ = ["REORDERED", "decode_reordered", "encode_reordered", "prepare_restored"]
+
+REORDERED: Final = "~"
+"""The prefix of the names. They are stored like `corrections`, so that earlier releases ignore them."""
+
+
+def encode_reordered(name: str, replica: Replicated) -> bytes:
+    """The part of a snapshot for the object with this name."""
+    text = msgspec.json.encode(sorted(replica.__totora__.reordered)).decode()
+    return msgspec.msgpack.encode((name, REORDERED + text, None))
+
+
+def decode_reordered(stored: str) -> set[str]:
+    """The names in the part with this attribute name."""
+    return msgspec.json.decode(stored.removeprefix(REORDERED), type=set[str])
+
+
+def prepare_restored(name: str, replica: Replicated) -> None:
+    """Call `prepare()` of an object that has just got its stored state."""
+    objects = {name: replica}
+    has_own = type(replica).prepare is not Replicated.prepare and not is_ready_made(type(replica))
+    before = _parts(objects) if has_own else []
+    prepare(replica)
+    if before and (after := _parts(objects)) != before:
+        with suppress(SnapshotFailed):
+            changed = _differing(objects, before, after, is_ordered=True)
+            replica.__totora__.reordered |= changed - _differing(objects, before, after, is_ordered=False)
+
+
+def _parts(objects: Mapping[str, Replicated]) -> list[bytes]:
+    try:
+        return list(Capture(objects).parts())
+    except SnapshotFailed:  # The next checkpoint reports a state that cannot be saved.
+        return []
+
+
+def _differing(objects: Mapping[str, Replicated], *snapshots: list[bytes], is_ordered: bool) -> set[str]:
+    captures = (Capture(objects, is_ordered=is_ordered).verify_all(parts) for parts in snapshots)
+    return set(differing(*(each.all_checksums for each in captures)))
