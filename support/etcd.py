@@ -16,10 +16,14 @@ from support.processes import Processes
 from support.waiting import eventually_in_thread
 from totora import Address, NodeId
 
-__all__ = ["GO_CLIENTS", "Cluster", "Etcd"]
+__all__ = ["ETCD", "ETCDUTL", "GO_CLIENTS", "Cluster", "Etcd"]
 
 GO_CLIENTS: Final = Path(__file__).parents[1] / "build/etcd-clients"
 """The program in `etcd_clients`, which `tools/setup.sh etcd` builds. It includes the load generator."""
+
+ETCD: Final = Path(__file__).parents[1] / "build/etcd/etcd"
+ETCDUTL: Final = ETCD.with_name("etcdutl")
+"""etcd 3.6 and its tool for files. `tools/setup.sh etcd` builds them too."""
 
 REQUEST_S: Final = 2.0
 

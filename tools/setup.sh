@@ -3,7 +3,7 @@
 #   tools/setup.sh python     the environment and the pins; `python demo`: only those for `make demo`
 #   tools/setup.sh project    the project itself; needs no network
 #   tools/setup.sh bench      what `make bench` needs besides; with Go or Rust, also the programs for its comparisons
-#   tools/setup.sh etcd       .venv-etcd, build/etcd-clients and build/kubernetes: clients of etcd's API, for tests/etcd/clients
+#   tools/setup.sh etcd       .venv-etcd, and in build/: etcd, Kubernetes and other clients of its API, for tests/etcd
 # PYTHON=... names the interpreter; without it the first of python3, python3.14 ... python3.11 that will do is taken.
 set -eu
 
@@ -35,6 +35,11 @@ find_python() {
     return 1
 }
 
+# build_go PROGRAM PACKAGE. The versions are pinned in go.mod; Debian 12 and conda-forge have only etcd 3.4.
+build_go() {
+    go build -C support/etcd_clients -ldflags=-s -o "$PWD/build/$1" "$2"
+}
+
 case ${1-} in
 python)
     pins=requirements/${2-dev}.txt
@@ -54,7 +59,7 @@ bench)
     $pip install --quiet --no-deps --require-hashes --only-binary :all: --no-binary pysyncobj \
         --requirement requirements/bench.txt
     printf '%-9s %s\n' setup 'build/peers, programs for the comparisons'
-    go build -C support/etcd_clients -o "$PWD/build/etcd-clients" . &&
+    build_go etcd-clients . &&
         go build -C bench/systems/go -o "$PWD/build/peers/go-raft-node" . ||
         echo 'note: etcd and the libraries for Go are not compared: they need Go 1.26 or newer' >&2
     cargo build --quiet --release --manifest-path bench/systems/rust/Cargo.toml --target-dir build/peers ||
@@ -67,8 +72,10 @@ etcd)
     .venv-etcd/bin/python -m pip --disable-pip-version-check install --quiet --no-deps --require-hashes \
         --only-binary :all: --no-binary python-etcd,ydiff --requirement requirements/etcd.txt
     if command -v go >/dev/null; then
-        printf '%-9s %s\n' setup 'build/etcd-clients, Go programs'
-        go build -C support/etcd_clients -o "$PWD/build/etcd-clients" . || {
+        printf '%-9s %s\n' setup 'build/etcd-clients and build/etcd, Go programs'
+        build_go etcd-clients . &&
+            build_go etcd/etcd go.etcd.io/etcd/server/v3 &&
+            build_go etcd/etcdutl go.etcd.io/etcd/etcdutl/v3 || {
             echo "error: cannot build the Go programs in support/etcd_clients. They need Go 1.26 or newer, and the module registry." >&2
             exit 1
         }
