@@ -213,7 +213,7 @@ def test_collector_and_routes_work_in_every_phase(caplog, monkeypatch):
         node.wait(node.propose, "hello")
         assert observed() == (1, {200})
         assert registry.get_sample_value("totora_event_loop_lag_seconds_count") is not None
-        node.metric_sources["broken"] = list[Any]().pop
+        node.metric_sources["broken"] = lambda _: list[Any]().pop()
         assert registry.get_sample_value("totora_up") == 0
         assert "IndexError" in caplog.text
     assert observed() == (0, {503})
@@ -238,7 +238,7 @@ def test_first_request_gets_history_problems_and_addresses():
 def test_collector_repeats_a_read_that_a_change_interrupted():
     errors = [RuntimeError("dictionary changed size during iteration")]
 
-    def source():
+    def source(_):
         if errors:
             raise errors.pop()
         return ()

@@ -74,8 +74,18 @@ class Exchange(ABC):
         """Whether the handler has begun the response."""
         self.is_closed = False
         """Whether the response is complete, or the client has gone."""
+        self.outcome: int | None = None
+        """The handler can set this for `when_over`, before it ends the response."""
+        self._on_over: Callable[[int | None], None] = _ignore
         self._charged_bytes, self._unwritten_bytes = EXCHANGE_BYTES + request.size_bytes, 0
         account.add_requests(self._charged_bytes)
+
+    def when_over(self, report: Callable[[int | None], None]) -> None:
+        """Call `report` once with `outcome`, when the response is complete or the client has gone."""
+        if self.is_closed:
+            report(self.outcome)
+        else:
+            self._on_over = report
 
     def release(self) -> None:
         """Forget the functions of the handler. They often refer to the exchange, and would keep it in memory after its end."""
@@ -156,6 +166,7 @@ class Exchange(ABC):
             account.cancel(self.report_drained)
         if self.body_bytes > SMALL_BYTES:
             account.buffers.end_upload(self)
+        self._on_over(self.outcome)
 
     @abstractmethod
     def resume(self) -> None:

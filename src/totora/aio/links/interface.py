@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from ...core.messages import Message
@@ -21,11 +22,12 @@ Client = Accepted
 
 @dataclass(slots=True)
 class Counters:
-    """Events on the links since the start."""
+    """Events on the links since the start. sent_bytes, unsent: by peer."""
 
     sent: int = 0
     received: int = 0
-    unsent: int = 0
+    sent_bytes: Counter[NodeId] = field(default_factory=Counter[NodeId])
+    unsent: Counter[NodeId] = field(default_factory=Counter[NodeId])
     garbage: int = 0
     refused: int = 0
     dialled: int = 0

@@ -163,8 +163,9 @@ class Links:
                     self._encoded = message, codec.encode(message)
                 end.write(self._encoded[1])
                 self.counters.sent += 1
+                self.counters.sent_bytes[peer] += sum(map(len, self._encoded[1]))
                 return True
-        self.counters.unsent += 1
+        self.counters.unsent[peer] += 1
         return False
 
     def send_client(self, client: Client, message: Message | ClientMessage) -> None:

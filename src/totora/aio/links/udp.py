@@ -112,7 +112,7 @@ class UdpLinks(Links):
         if member is not None and member.up and self._send(member, message):
             self.counters.sent += 1
             return True
-        self.counters.unsent += 1
+        self.counters.unsent[peer] += 1
         return False
 
     def recheck(self) -> None:

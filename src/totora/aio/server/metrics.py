@@ -11,12 +11,13 @@ from ...core.roles import Leader
 from ...session.engine import Engine
 from ...session.proposals import PENDING_PROPOSALS_MAX
 from ...session.reads import PENDING_READS_MAX
-from ...types import NodeId, NodeStatus
+from ...types import NodeStatus
+from ..links.interface import PeerLinks
 from .applier import PENDING_CALLS_MAX, Applier
 from .delays import PARTS, Delays
 from .measures import BOUNDS_S, Histogram, Measures
 
-__all__ = ["Metric", "Sample", "collect", "histogram"]
+__all__ = ["Metric", "Sample", "buckets", "collect", "counter", "gauge", "histogram"]
 
 Kind: TypeAlias = Literal["counter", "gauge", "histogram", "info"]
 
@@ -51,7 +52,7 @@ def collect(
     applier: Applier[Any, Any, Any, Any] | None,
     measures: Measures,
     delays: Delays,
-    received_bytes: Mapping[NodeId, int],
+    links: PeerLinks,
 ) -> Iterator[Metric]:
     """The metrics of a node at this moment."""
     yield from _node(status, measures)
@@ -69,25 +70,25 @@ def collect(
     yield histogram("totora_event_loop_lag_seconds", "Delay of a timer of the event loop.", measures.lag)
     yield from _delays(delays)
     yield from _queues(engine, applier)
-    yield from _peers(status, received_bytes)
-    yield _counter(
+    yield from _peers(status, links)
+    yield counter(
         "totora_snapshots", "Snapshots taken since the start.", measures.event_counts["snapshotted"]
     )
-    yield _counter(
+    yield counter(
         "totora_snapshots_installed",
         "Snapshots received from another node since the start.",
         measures.event_counts["snapshot_installed"],
     )
     snapshot = engine.raft.snapshot
-    yield _gauge(
+    yield gauge(
         "totora_snapshot_size_bytes",
         "Size of the newest snapshot; 0: there is none.",
         0 if snapshot is None else snapshot.size_bytes,
     )
-    yield _gauge(
+    yield gauge(
         "totora_sessions", "Sessions of nodes and clients in the log.", len(engine.raft.log.summary.sessions)
     )
-    yield _gauge(
+    yield gauge(
         "totora_leader_lease_seconds", "Duration of the leader lease; 0: leases are off.", status.lease_s or 0
     )
 
@@ -101,37 +102,37 @@ def _node(status: NodeStatus, measures: Measures) -> Iterator[Metric]:
         "The role of the node: 1 for the current one.",
         tuple(Sample(role == status.role, {"role": role}) for role in _ROLES),
     )
-    yield _gauge("totora_has_leader", "Whether the node knows a leader.", status.leader is not None)
-    yield _gauge("totora_term", "The current term.", status.term)
-    yield _counter("totora_leader_changes", "Changes of the leader since the start.", measures.leader_changes)
-    yield _gauge(
+    yield gauge("totora_has_leader", "Whether the node knows a leader.", status.leader is not None)
+    yield gauge("totora_term", "The current term.", status.term)
+    yield counter("totora_leader_changes", "Changes of the leader since the start.", measures.leader_changes)
+    yield gauge(
         "totora_diverged",
         "Whether the node knows of a difference between replicas.",
         status.diverged is not None,
     )
-    yield _gauge(
+    yield gauge(
         "totora_quarantined",
         "Whether the node differs from a majority, and answers no calls.",
         status.quarantined,
     )
-    yield _gauge("totora_directory_lost", "Whether the data directory was deleted.", status.directory_lost)
+    yield gauge("totora_directory_lost", "Whether the data directory was deleted.", status.directory_lost)
 
 
 def _log(status: NodeStatus) -> Iterator[Metric]:
-    yield _gauge("totora_log_first_index", "The first entry that the log still has.", status.first_index)
-    yield _gauge("totora_log_last_index", "The last entry in the log.", status.last_index)
-    yield _counter("totora_committed_entries", "The index of the last committed entry.", status.commit_index)
-    yield _counter(
+    yield gauge("totora_log_first_index", "The first entry that the log still has.", status.first_index)
+    yield gauge("totora_log_last_index", "The last entry in the log.", status.last_index)
+    yield counter("totora_committed_entries", "The index of the last committed entry.", status.commit_index)
+    yield counter(
         "totora_applied_entries",
         "The index of the last entry that the state machine has executed.",
         status.applied_index,
     )
-    yield _gauge(
+    yield gauge(
         "totora_uncommitted_entries",
         "Entries in the log that are not committed.",
         status.last_index - status.commit_index,
     )
-    yield _gauge(
+    yield gauge(
         "totora_unapplied_entries",
         "Committed entries that the state machine has not executed.",
         max(0, status.commit_index - status.applied_index),
@@ -190,7 +191,7 @@ def _queues(engine: Engine, applier: Applier[Any, Any, Any, Any] | None) -> Iter
     )
 
 
-def _peers(status: NodeStatus, received_bytes: Mapping[NodeId, int]) -> Iterator[Metric]:
+def _peers(status: NodeStatus, links: PeerLinks) -> Iterator[Metric]:
     peers = [({"peer": str(peer.id)}, peer) for peer in status.peers]
     yield Metric(
         "totora_peer_connected",
@@ -214,26 +215,36 @@ def _peers(status: NodeStatus, received_bytes: Mapping[NodeId, int]) -> Iterator
         "Time since the last message of a member. Only the leader knows it.",
         tuple(Sample(peer.silent_s, labels) for labels, peer in peers if peer.silent_s is not None),
     )
-    yield Metric(
-        "totora_peer_received_bytes",
-        "counter",
-        "Bytes received from a member over TCP.",
-        tuple(Sample(size, {"peer": str(id)}, "_total") for id, size in sorted(received_bytes.items())),
-    )
+    for name, sentence, counts in (
+        ("totora_peer_received_bytes", "Bytes received from a member over TCP.", links.received_bytes()),
+        ("totora_peer_sent_bytes", "Bytes sent to a member over TCP.", links.counters.sent_bytes),
+        (
+            "totora_peer_dropped_messages",
+            "Messages to a member that was not connected.",
+            links.counters.unsent,
+        ),
+    ):
+        samples = tuple(Sample(count, {"peer": str(id)}, "_total") for id, count in sorted(counts.items()))
+        yield Metric(name, "counter", sentence, samples)
 
 
-def _gauge(name: str, sentence: str, value: float) -> Metric:
+def gauge(name: str, sentence: str, value: float) -> Metric:
     return Metric(name, "gauge", sentence, (Sample(value),))
 
 
-def _counter(name: str, sentence: str, value: float) -> Metric:
+def counter(name: str, sentence: str, value: float) -> Metric:
     return Metric(name, "counter", sentence, (Sample(value, suffix="_total"),))
 
 
 def histogram(name: str, sentence: str, measured: Histogram) -> Metric:
-    """A histogram with its cumulative buckets."""
+    return Metric(name, "histogram", sentence, tuple(buckets(measured, {})))
+
+
+def buckets(measured: Histogram, labels: Mapping[str, str]) -> Iterator[Sample]:
+    """The samples of a histogram: its cumulative buckets, its count and its sum."""
     counts = list(accumulate(measured.counts))
     bounds = [*(f"{bound:g}" for bound in BOUNDS_S), "+Inf"]
-    buckets = [Sample(count, {"le": bound}, "_bucket") for bound, count in zip(bounds, counts, strict=True)]
-    samples = (*buckets, Sample(counts[-1], suffix="_count"), Sample(measured.sum_s, suffix="_sum"))
-    return Metric(name, "histogram", sentence, samples)
+    for bound, count in zip(bounds, counts, strict=True):
+        yield Sample(count, {**labels, "le": bound}, "_bucket")
+    yield Sample(counts[-1], labels, "_count")
+    yield Sample(measured.sum_s, labels, "_sum")

@@ -103,6 +103,7 @@ def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -
         _refuse(exchange, EtcdError(Code.INVALID_ARGUMENT, str(error)))
         return
 
+    services.calls.begin(method, exchange)
     line = partial(_line, method.response)
     if method.name == "Watch":
         _watch(services, exchange, cast("list[WatchRequest]", requests))
@@ -124,6 +125,7 @@ def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -
 
 
 def _respond(kind: type[Message], exchange: Exchange, header: bytes, rest: bytes) -> None:
+    exchange.outcome = Code.OK
     parts = json_parts(kind, rest, header)
     if len(rest) <= WHOLE_BYTES_MAX:
         exchange.reply(200, _HEADERS, b"".join(parts))
@@ -142,11 +144,13 @@ async def _renewals(services: Services, requests: list[Message], exchange: Excha
 def _refuse(exchange: Exchange, error: EtcdError) -> None:
     # Clients for etcd 3.4 read the text in `error`, later ones in `message`.
     content = {"error": error.text, "message": error.text, "code": int(error.code)}
+    exchange.outcome = error.code
     exchange.reply(HTTP_STATUS.get(error.code, 500), _HEADERS, _ENCODE(content))
 
 
 def _end(exchange: Exchange, error: EtcdError | None) -> None:
     """End a stream of responses. An error is its last line."""
+    exchange.outcome = Code.OK if error is None else error.code
     if error is not None:
         exchange.write(_error_line(error))
     exchange.end()
@@ -159,6 +163,7 @@ def _watch(services: Services, exchange: Exchange, requests: list[WatchRequest])
         body.write(_line_parts(WatchResponse, response), len(response))
 
     def end(error: EtcdError) -> None:
+        exchange.outcome = error.code
         body.write([_error_line(error)], 0)
         body.end()
 
@@ -171,6 +176,7 @@ def _watch(services: Services, exchange: Exchange, requests: list[WatchRequest])
     stream = services.open_watches(send, exchange, end)
     body.on_drained, exchange.on_closed = stream.drained, close
     for request in requests:
+        services.calls.received_bytes += len(encode(request))
         stream.receive(request)
 
 
@@ -196,7 +202,7 @@ async def _send_report(probe: Probe, exchange: Exchange) -> None:
 
 def _send_metrics(services: Services, exchange: Exchange) -> None:
     try:
-        text = to_text([*services.node.metrics(), *process_metrics()])
+        text = to_text([*services.node.metrics(), *services.calls.metrics(), *process_metrics()])
     except NodeStopped as error:
         _refuse(exchange, refusal_of(error))
     else:

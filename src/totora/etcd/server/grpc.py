@@ -43,7 +43,9 @@ def handle_grpc(services: Services, exchange: Exchange) -> None:
     method = BY_GRPC_PATH.get(exchange.request.path)
     if method is None:
         _refuse(exchange, EtcdError(Code.UNIMPLEMENTED, f"unknown method {exchange.request.path}"))
-    elif method.service == "Watch":
+        return
+    services.calls.begin(method, exchange)
+    if method.service == "Watch":
         _Watching(services, exchange)
     elif method.name == "LeaseKeepAlive":
         _Renewing(services, exchange)
@@ -91,6 +93,7 @@ def _write(exchange: Exchange, first: bytes, rest: bytes) -> None:
 
 def _respond(exchange: Exchange, first: bytes, rest: bytes) -> None:
     if len(rest) <= COPIED_BYTES_MAX:
+        exchange.outcome = Code.OK
         exchange.reply(200, _HEADERS, _framed(first, rest), _OK)
     else:
         exchange.begin(200, _HEADERS)
@@ -99,11 +102,13 @@ def _respond(exchange: Exchange, first: bytes, rest: bytes) -> None:
 
 
 def _refuse(exchange: Exchange, error: EtcdError) -> None:
+    exchange.outcome = error.code
     exchange.reply(200, (*_HEADERS, *_status(error)), b"")
 
 
 def _end(exchange: Exchange, error: EtcdError | None) -> None:
     """End a call whose response has begun."""
+    exchange.outcome = Code.OK if error is None else error.code
     exchange.end(_OK if error is None else _status(error))
 
 
@@ -225,7 +230,7 @@ class _Watching:
     """Watch.Watch: requests create and cancel watches. Changes are sent also after the client's last request."""
 
     def __init__(self, services: Services, exchange: Exchange) -> None:
-        self._exchange = exchange
+        self._calls, self._exchange = services.calls, exchange
         self._messages = _Messages()
         exchange.begin(200, _HEADERS)
         self._stream = services.open_watches(partial(_write, exchange, b""), exchange, self._end)
@@ -239,6 +244,7 @@ class _Watching:
         self._messages.data += data
         try:
             while (message := self._messages.next()) is not None:
+                self._calls.received_bytes += len(message)
                 self._stream.receive(decode(WatchRequest, message))
         except (EtcdError, InvalidMessage) as error:
             self._end(refusal_of(error))

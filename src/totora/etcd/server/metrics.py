@@ -1,35 +1,87 @@
-"""The metrics of the store, under the names that etcd's dashboards and alerts use."""
+"""The metrics of a member and of its process, under the names that etcd's dashboards and alerts use."""
 
 from __future__ import annotations
 
 import mmap
+import os
+import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from ...aio.node import Node
-from ...aio.server.metrics import Metric, Sample
+from ...aio.server.metrics import Metric, Sample, counter, gauge
+from ...types import NodeStatus
 from ..store import Store
+from .cluster import VERSION
 from .readiness import leader_of
 from .watches import Watches
 
-__all__ = ["process_metrics", "store_metrics"]
+__all__ = ["member_metrics", "process_metrics"]
+
+_RENAMED: Final = {
+    "totora_leader_changes": "etcd_server_leader_changes_seen",
+    "totora_write_duration_seconds": "etcd_disk_wal_fsync_duration_seconds",
+}
+
+_BY_PEER: Final = {
+    "totora_peer_received_bytes": ("etcd_network_peer_received_bytes", "From"),
+    "totora_peer_sent_bytes": ("etcd_network_peer_sent_bytes", "To"),
+    "totora_peer_dropped_messages": ("etcd_network_peer_sent_failures", "To"),
+}
+"""The name of the metric in etcd, and that of its label."""
 
 
-def store_metrics(
-    node: Node[Any, Any, Any, Any], store: Store, watches: Watches, quota_bytes: int
+def member_metrics(
+    node: Node[Any, Any, Any, Any], store: Store, watches: Watches, quota_bytes: int, of_node: list[Metric]
 ) -> Iterator[Metric]:
-    """The metrics of this member now. Raises NodeStopped."""
-    status = node.status()
+    """The metrics of this member now. of_node: those under totora's names. Raises NodeStopped."""
+    status, by_name = node.status(), {metric.name: metric for metric in of_node}
+    yield from _server(status, by_name)
+    yield from _peers(status, by_name)
+    yield from _store(store, watches, quota_bytes)
+
+
+def _server(status: NodeStatus, of_node: Mapping[str, Metric]) -> Iterator[Metric]:
+    def total(name: str, label: str, value: str) -> float:
+        return sum(sample.value for sample in of_node[name].samples if sample.labels[label] == value)
+
+    for name, meaning, labels in (
+        ("etcd_server_id", "The ID of the member.", {"server_id": f"{status.id:x}"}),
+        ("etcd_server_version", "The release of etcd that it behaves like.", {"server_version": VERSION}),
+    ):
+        yield Metric(name, "gauge", meaning, (Sample(1, labels),))
+    yield gauge("etcd_server_has_leader", "Whether the member knows a leader.", leader_of(status) is not None)
+    yield gauge("etcd_server_is_leader", "Whether the member is the leader.", status.role == "leader")
+    yield gauge("etcd_server_is_learner", "Whether the member is a learner.", status.member == "learner")
     # Some gauges end in `_total`, as in etcd.
+    yield gauge("etcd_server_proposals_committed_total", "The last committed entry.", status.commit_index)
+    yield gauge("etcd_server_proposals_applied_total", "The last applied entry.", status.applied_index)
+    pending = total("totora_queue_length", "queue", "writes")
+    yield gauge("etcd_server_proposals_pending", "Writes that wait for their commit.", pending)
+    writes, reads = (total("totora_failed_requests", "request", kind) for kind in ("write", "read"))
+    yield counter("etcd_server_proposals_failed", "Writes whose commit was not confirmed.", writes)
+    yield counter("etcd_server_read_indexes_failed", "Reads that no leader confirmed.", reads)
+    for name, in_etcd in _RENAMED.items():
+        yield of_node[name]._replace(name=in_etcd)
+
+
+def _peers(status: NodeStatus, of_node: Mapping[str, Metric]) -> Iterator[Metric]:
+    """etcd writes the IDs of members in hexadecimal."""
+    active = (
+        Sample(peer.linked, {"Local": f"{status.id:x}", "Remote": f"{peer.id:x}"}) for peer in status.peers
+    )
+    yield Metric("etcd_network_active_peers", "gauge", "Whether a member is connected.", tuple(active))
+    for name, (in_etcd, label) in _BY_PEER.items():
+        metric = of_node[name]
+        samples = (each._replace(labels={label: f"{int(each.labels['peer']):x}"}) for each in metric.samples)
+        yield metric._replace(name=in_etcd, samples=tuple(samples))
+
+
+def _store(store: Store, watches: Watches, quota_bytes: int) -> Iterator[Metric]:
     for name, meaning, value in (
-        ("etcd_server_has_leader", "Whether the member knows a leader.", leader_of(status) is not None),
-        ("etcd_server_is_leader", "Whether the member is the leader.", status.role == "leader"),
-        ("etcd_server_is_learner", "Whether the member is a learner.", status.member == "learner"),
-        ("etcd_server_proposals_committed_total", "The last committed entry.", status.commit_index),
-        ("etcd_server_proposals_applied_total", "The last applied entry.", status.applied_index),
         ("etcd_server_quota_backend_bytes", "The maximum size of the store.", quota_bytes),
         ("etcd_mvcc_db_total_size_in_bytes", "The size of the store, with its history.", store.size_bytes),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "The size in use, which is all of it.", store.size_bytes),
@@ -39,17 +91,26 @@ def store_metrics(
         ("etcd_debugging_mvcc_watcher_total", "Watches on this member.", watches.count),
         ("totora_etcd_leases", "Existing leases.", len(store.granted)),
     ):
-        yield Metric(name, "gauge", meaning, (Sample(value),))
-    expired = Sample(store.expired, suffix="_total")
-    yield Metric(
-        "etcd_debugging_server_lease_expired", "counter", "Leases that were not renewed.", (expired,)
-    )
+        yield gauge(name, meaning, value)
+    yield counter("etcd_debugging_server_lease_expired", "Leases that were not renewed.", store.expired)
 
 
 def process_metrics() -> Iterator[Metric]:
-    """Processor time, and on Linux the memory, which `etcdctl check datascale` reads."""
-    used = Sample(time.process_time(), suffix="_total")
-    yield Metric("process_cpu_seconds", "counter", "Processor time of the process.", (used,))
-    with suppress(OSError):
-        resident = Sample(int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE)
-        yield Metric("process_resident_memory_bytes", "gauge", "Resident memory of the process.", (resident,))
+    """Processor time, and on Linux also memory, file descriptors and the time of the start."""
+    yield counter("process_cpu_seconds", "Processor time of the process.", time.process_time())
+    if sys.platform != "linux":
+        return
+    with suppress(OSError):  # The files can be hidden, and reading them needs a free descriptor.
+        virtual, resident = (int(n) * mmap.PAGESIZE for n in Path("/proc/self/statm").read_text().split()[:2])
+        yield gauge("process_virtual_memory_bytes", "Virtual memory of the process.", virtual)
+        yield gauge("process_resident_memory_bytes", "Resident memory of the process.", resident)
+        yield gauge("process_max_fds", "The limit for file descriptors.", os.sysconf("SC_OPEN_MAX"))
+        yield gauge("process_open_fds", "Open file descriptors.", len(os.listdir("/proc/self/fd")))
+        yield gauge("process_start_time_seconds", "The start of the process, since 1970.", _start_time_s())
+
+
+def _start_time_s() -> float:
+    """See proc(5): the time of the boot, plus field 22 of the process. Its name, field 2, can contain anything."""
+    boot_s = int(Path("/proc/stat").read_bytes().partition(b"\nbtime ")[2].split()[0])
+    ticks = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[22 - 3])
+    return boot_s + ticks / os.sysconf("SC_CLK_TCK")
