@@ -293,3 +293,11 @@ def test_dev_reloads_and_resets_only_data_that_does_not_fit():
         assert process.wait(HANG_S) == 7
     assert printed("SIGINT") == "SIGINT 1 None"
     assert not list(Path().glob("totora-dev-*"))
+
+
+def test_only_dev_warns_about_a_clock_in_a_command(node):
+    Path("state.py").write_text("from time import time\n" + STATE.replace("+= n", "+= n if time() else 0"))
+    ended = totora("run", "state:service", "--dev", *adding(1))
+    assert ended.out == "1\n"
+    assert "state.py:12: Total.add calls time.time(), " in ended.err
+    assert "time.time" not in totora(*node, *adding(1)).err

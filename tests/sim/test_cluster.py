@@ -587,7 +587,7 @@ def test_faults_run_concurrently_with_script() -> None:
 
 def test_nothing_is_left_pending() -> None:
     """This applies to all running tasks and however the script ends."""
-    from totora.sim.determinism import guard
+    from totora.aio.system import interception
 
     cluster = Cluster(3, seed=1)
 
@@ -598,14 +598,14 @@ def test_nothing_is_left_pending() -> None:
             _ = cluster.spawn(lambda node: node.propose("x"), at=min(cluster.others(leader)))
             _ = cluster.spawn(lambda node: node.propose("x"), at=leader)
             cluster.storm(10).advance(0.01)
-            assert guard._depth == 1
+            assert len(interception._listeners) == 1
             raise ZeroDivisionError
 
     with pytest.raises(ZeroDivisionError):
         script()
     assert cluster.world.loop.is_closed()
     assert not cluster.world.loop._tasks
-    assert guard._depth == 0
+    assert len(interception._listeners) == 0
     cluster.close()
 
 

@@ -94,6 +94,9 @@ class Service:
                 bookings.hold.wait("A1")
 
         Meanwhile no service of this process or of a new child process uses its configured cluster.
+        A command gives a RuntimeWarning if it reads a real clock, draws random numbers, or changes the state and
+        then raises an exception.
+
         Raises ConfigurationError within another such block of this service.
         """
         return _Block(self._start_test)
@@ -156,6 +159,7 @@ class Service:
 
     def _start_test(self, stack: ExitStack) -> None:
         """The node executes the objects themselves: commands may use other objects by their global names."""
+        from .mistakes import warning_of_mistakes
         from .node import Node  # Clients do not load the server.
 
         if self._test is not None:
@@ -163,6 +167,7 @@ class Service:
         self._close_all()
         stack.callback(self._attach)
         objects = Objects(self.objects)
+        stack.enter_context(warning_of_mistakes(objects))
         # Nothing connects to the listed port of the only member.
         node: Node[Any] = Node(
             1,

@@ -90,7 +90,7 @@ class CallType:
             function = _copying_result(function, self.returns, tag, changes=method.changes)
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns)
-        self.run = MethodType(function, replica)
+        self.run: Callable[..., Any] = MethodType(function, replica)
 
 
 def _first_step(steps: Callable[..., Steps[Any]]) -> Callable[..., Any]:

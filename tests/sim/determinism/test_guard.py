@@ -27,6 +27,7 @@ from typing import Any, Final
 import pytest
 
 from totora.aio.server.runtime import Runtime
+from totora.aio.system import interception
 from totora.errors import RaftError
 from totora.sim import Cluster, NondeterminismError, Plan, Simulation, World
 from totora.sim.determinism import guard
@@ -179,7 +180,7 @@ def test_guard_restores_originals() -> None:
     def held() -> list[object]:
         return [
             time.time, monotonic_ns, draw, random.Random.seed, os.urandom, uuid.uuid4, with_default.__defaults__,
-            with_default.__kwdefaults__, vars(datetime)["now"], vars(dt.date)["today"], Lease.__init__.__defaults__,
+            with_default.__kwdefaults__["rng"], vars(datetime)["now"], vars(dt.date)["today"], Lease.__init__.__defaults__,
         ]  # fmt: skip
 
     before = held()
@@ -290,15 +291,15 @@ def test_unused_guard_has_no_overhead(monkeypatch: pytest.MonkeyPatch) -> None:
     """A complete simulation of nodes never calls the guard, and a second start of the guard does not search the modules again."""
     asked: list[str] = []
 
-    def judge(what: str, instead: str) -> None:
+    def judge(source, frame) -> None:
         # A test tool may read the time during a garbage collection.
-        if str(sys._getframe(2).f_globals["__name__"]).partition(".")[0] not in guard.TOOLS:
-            asked.append(what)
+        if interception.package_of(frame.f_back) not in interception.TOOLS:
+            asked.append(source.name)
 
     monkeypatch.setattr(guard, "_check_caller", judge)
     Simulation(Plan(seed=3, seconds=20)).run()
     assert asked == []
-    before = {name: references for name, (_, _, references) in guard._known.items()}
+    before = {name: references for name, (_, _, references) in interception._known.items()}
     with guarded():
         pass
-    assert all(guard._known[name][2] is references for name, references in before.items())
+    assert all(interception._known[name][2] is references for name, references in before.items())

@@ -16,7 +16,7 @@ from ...aio.system.descriptors import raise_limit
 from ...config import Settings
 from ...core.version_numbers import library_version
 from ...errors import ConfigurationError, RaftError, ReplayMismatch
-from ...machines.objects import Handle, Since
+from ...machines.objects import Handle, Objects, Since
 from ...machines.replicated import Replicated
 from ...objects import Batteries
 from ..support.children import first_of
@@ -87,11 +87,14 @@ def run_node(
     objects: Sequence[Replicated | Handle] | None,
     defaults: Settings,
     companion: Callable[[Node[Any]], Coroutine[Any, Any, int]] | None = None,
+    *,
+    combine: Callable[[Sequence[Replicated | Handle]], Objects] = Objects,
 ) -> NoReturn:
     """Run a node until SIGTERM or Ctrl-C, and raise SystemExit. Otherwise raises the error that stopped it.
 
     objects: None: a log of text.
     companion: runs while the node does. If it returns an exit code, the node stops.
+    combine: makes the state machine of the objects.
     """
     id, members = options.members()
     settings, security, bind = options.settings(defaults), options.security, options.bind
@@ -109,7 +112,7 @@ def run_node(
             id,
             members,
             entry_type=str if objects is None else None,
-            objects=objects,
+            objects=None if objects is None else combine(objects),
             data_dir=options.data,
             join=options.join,
             bind=bind,

@@ -76,6 +76,7 @@ def _import_service(name: str) -> Service:
     is_flag=True,
     is_eager=True,
     help="Ignore any configured cluster, run one node on loopback, and restart it when its code changes. "
+    "It warns about commands that use clocks or random numbers, or fail after a change. "
     "Its data is temporary, or in the subdirectory dev of --data.",
 )
 @click.option(
@@ -152,6 +153,7 @@ def _free_address() -> Address:
 
 def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirectory) -> None:
     """The second process of --dev."""
+    from ...aio.mistakes import checked_objects  # Other nodes do not need it.
 
     async def report_start(node: Node[Any]) -> int:
         directory.set_status("started")
@@ -161,4 +163,5 @@ def _run_dev_node(service: Service, options: NodeOptions, directory: DevDirector
     data = directory.data if options.data is None else options.data / "dev"
     options = replace(options, node_id=1, nodes=checked_nodes(os.environ[DEV_NODES]), data=data)
     with directory.reporting_refusal():
-        run_node(options, service.objects, for_new_cluster(service.settings), report_start)
+        settings = for_new_cluster(service.settings)
+        run_node(options, service.objects, settings, report_start, combine=partial(checked_objects, 1))
