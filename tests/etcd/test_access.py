@@ -84,7 +84,7 @@ CASES = [
     Case("Defragment", "root", "nothing"),
     Case("Hash", "root", "nothing"),
     Case("HashKV", "root", "nothing"),
-    Case("Snapshot", "root", "current", {}, 12),
+    Case("Snapshot", "root", "current"),
     Case("Authenticate", "anybody", "majority", {"name": "ann", "password": "1234"}),
     *(
         Case(name, "root", "majority")

@@ -29,7 +29,6 @@ from totora.etcd.wire.cluster import (
     MemberListResponse,
     MoveLeaderRequest,
     MoveLeaderResponse,
-    SnapshotResponse,
     StatusRequest,
     StatusResponse,
 )
@@ -326,9 +325,6 @@ def test_maintenance_calls_are_answered() -> None:
             assert isinstance(hashes[0], HashKVResponse)
             assert hashes[0].hash
             assert {each.hash for each in hashes if isinstance(each, HashKVResponse)} == {hashes[0].hash}
-            refused = await call(address, "Maintenance/Snapshot", StatusRequest(), SnapshotResponse)
-            assert isinstance(refused, tuple)
-            assert "totora backup" in refused[1]
 
     run(scenario())
 

@@ -30,6 +30,7 @@ from .backup_format import (
     encode_header,
     read_details,
 )
+from .etcd_files import is_etcd_snapshot
 from .segment import opened
 from .snapshot_format import (
     DIGEST_BYTES,
@@ -99,6 +100,10 @@ class Backup:
         self.path = path
         self._file = file
         with self._reading():
+            if is_etcd_snapshot(file):
+                raise ConfigurationError(
+                    f"{path} is a snapshot of etcd: `totora restore` checks and imports it"
+                )
             self.details, self._start = read_details(file)
             snapshot, checkpoint = self.details.snapshot, self.details.checkpoint
             self._checkpoint = self._start + (0 if snapshot is None else snapshot.size_bytes)

@@ -19,6 +19,7 @@ from ..errors import ConfigurationError, StorageError
 from ..ports import Disk, Lock
 from ..types import LogIndex, Random
 from .checkpoints import CheckpointFiles, state_of
+from .etcd_files import refuse_etcd_directory
 from .identity import IDENTITY, LOCK, Identity, foreign_files, read_identity
 from .segment import named
 from .snapshots import SnapshotFiles
@@ -99,6 +100,7 @@ def frozen(disk: Disk, random: Random) -> Generator[Frozen]:
     with _locked(disk):
         with named(disk, IDENTITY):
             names = disk.list()
+            refuse_etcd_directory(disk.path, names)
             if LOCK in names and not foreign_files(names):
                 raise ConfigurationError(
                     f"{disk.path} holds nothing yet: its node has never finished a start"

@@ -11,7 +11,8 @@ cluster never reached (`core.skipping`).
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -23,14 +24,15 @@ from ..core.summary import LogSummary
 from ..errors import ConfigurationError
 from ..ports import Disk
 from ..types import Address, LogIndex, NodeId, Random, Term
+from ..wire.types.entry_types import EntryTypes
 from .backup import Backup, BackupContents
 from .checkpoints import CheckpointFiles
-from .identity import FORMAT_VERSION, IDENTITY, LOCK, Identity, _Member, _write
+from .identity import FORMAT_VERSION, IDENTITY, LOCK, Identity, _Member, _write, _written
 from .segment import named
 from .snapshots import SnapshotFiles
 from .wal import WriteAheadLog
 
-__all__ = ["RestorePlan", "initial_batches", "plan", "restore"]
+__all__ = ["RestorePlan", "initial_batches", "plan", "restore", "start_from_snapshot"]
 
 GROUP_BYTES: Final = 4 << 20
 """Batches are written and synced in groups of about this size."""
@@ -72,6 +74,59 @@ def restore(
 
     now_ns: the time since 1970. Raises ConfigurationError, StorageError, OSError.
     """
+    with _new_directory(disk):
+        _fill(backup, wanted, disk, random, segment_bytes, now_ns)
+
+
+def start_from_snapshot(
+    disk: Disk,
+    random: Random,
+    segment_bytes: int,
+    node_id: NodeId,
+    base: Base,
+    parts: Iterable[bytes],
+    types: EntryTypes,
+) -> None:
+    """Like `restore`, for a member of a new cluster whose log is empty after a snapshot. No indexes are skipped.
+
+    base: the position and the summary of the snapshot, which are the same on all members.
+    parts: its content.
+    """
+    store_id, configuration = random.getrandbits(128).to_bytes(16, "big"), base.summary.configuration
+    identity = Identity(
+        format=FORMAT_VERSION,
+        node_id=node_id,
+        store_id=store_id.hex(),
+        incarnation=1,
+        fingerprint=types.fingerprint.hex(),
+        schemas=types.catalog.encode(),
+        nodes=_written(configuration.members),
+    )
+    with _new_directory(disk):
+        SnapshotFiles(disk).begin(base.index, base.term, base.summary.encode()).write_all(parts)
+        with _new_log(disk, random, store_id, identity.configuration, segment_bytes) as log:
+            log.write([Persist(1, None, HardState(base.term, None), (), base.index, base)])
+        with named(disk, IDENTITY):
+            _write(disk, identity)
+
+
+@contextmanager
+def _new_log(
+    disk: Disk, random: Random, store_id: bytes, founders: Configuration, segment_bytes: int
+) -> Generator[WriteAheadLog]:
+    log = WriteAheadLog(
+        disk, random, store_id=store_id, configuration=founders, segment_bytes=segment_bytes, may_create=True
+    )
+    try:
+        log.recover()
+        yield log
+    finally:
+        log.close()
+
+
+@contextmanager
+def _new_directory(disk: Disk) -> Generator[None]:
+    """Lock a directory that is empty or missing. After an error in the block, it is empty again."""
     disk.prepare()
     try:
         lock = disk.lock(LOCK, directory=True)
@@ -81,7 +136,7 @@ def restore(
         if disk.list() != [LOCK]:
             raise ConfigurationError(f"{disk.path} is not empty: give another directory")
         try:
-            _fill(backup, wanted, disk, random, segment_bytes, now_ns)
+            yield
         except BaseException:
             for name in disk.list():
                 if name == LOCK:
@@ -103,16 +158,8 @@ def _fill(
     base = _keep_snapshot(backup, disk, single_member)
     if details.checkpoint is not None:
         CheckpointFiles(disk).copy(details.checkpoint, backup.checkpoint())
-    log = WriteAheadLog(
-        disk,
-        random,
-        store_id=store_id,
-        configuration=Configuration((Member(wanted.node_id, host, port),), frozenset((wanted.node_id,))),
-        segment_bytes=segment_bytes,
-        may_create=True,
-    )
-    try:
-        log.recover()
+    founders = Configuration((Member(wanted.node_id, host, port),), frozenset((wanted.node_id,)))
+    with _new_log(disk, random, store_id, founders, segment_bytes) as log:
         _write_log(log, backup, base, single_member)
         first_batches = initial_batches(
             single_member, details.term + 1, details.index, wanted.account.summary, now_ns
@@ -120,8 +167,6 @@ def _fill(
         # The entries are durable on the only voter, so they are committed.
         hard_state = HardState(details.term + 1, wanted.node_id)
         log.write([Persist(1, None, hard_state, first_batches, first_batches[-1].last_index)])
-    finally:
-        log.close()
     identity = Identity(
         format=FORMAT_VERSION,
         node_id=wanted.node_id,

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from ...ports import LARGE_BYTES
+from ...storage.etcd_files import refuse_etcd_directory
 from .descriptors import opened
 from .forking import keep_from_children
 
@@ -171,6 +172,8 @@ class RealDisk:
         return found.f_bavail * found.f_frsize
 
     def prepare(self) -> None:
+        if os.path.isdir(self._path):
+            refuse_etcd_directory(self._path, self.list())
         missing = []
         path = self._path
         while not os.path.isdir(path):

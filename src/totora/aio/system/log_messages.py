@@ -68,6 +68,9 @@ EVENTS: Final[Mapping[str, str]] = {
     "command_skipped": "did not execute entry {index:,} because of skip_entries",
     "shared_authority": "has etcd users, but also accepts their CA on its own port, where a certificate that names no user has "
     "full access: use another CA for etcd's clients (--etcd-cert, --etcd-key, --etcd-ca)",
+    "objects_not_exported": "sends a snapshot for etcd without the objects {objects}: only `totora backup` contains them",
+    "passwords_not_exported": "sends a snapshot in which etcd cannot check the passwords of {count:,} of the users ({users}): "
+    "set them again on a member that stores them with bcrypt",
     "quota_near": "has used {used_bytes:,} of {quota_bytes:,} bytes for etcd's clients: delete keys, or raise quota_bytes",
     "failed": "stopped because of an error: {cause}",
     "not_closed": "could not close everything: {cause}",
@@ -94,7 +97,7 @@ def _format_value(value: Any) -> Any:
     """Lists with commas. Control characters in text of peers and users are escaped."""
     if isinstance(value, str):
         return "".join(char if char.isprintable() else repr(char)[1:-1] for char in value)
-    return ", ".join(map(str, value)) if isinstance(value, Sequence) else value
+    return ", ".join(str(_format_value(each)) for each in value) if isinstance(value, Sequence) else value
 
 
 def log_event(

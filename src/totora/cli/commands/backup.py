@@ -7,26 +7,32 @@ import sys
 import time
 from collections.abc import Generator
 from contextlib import contextmanager
+from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from ...aio.remote.backup import back_up
 from ...aio.system.disk import RealDisk
 from ...aio.system.real import real_ports
-from ...config import Settings
+from ...config import Settings, checked_member
 from ...errors import Unavailable
 from ...storage.backup import Backup, BackupContents, BackupWriter, Details, open_backup
+from ...storage.etcd_files import is_etcd_snapshot, refuse_etcd_directory
 from ...storage.identity import LOCK
 from ...storage.restoring import plan
 from ...storage.restoring import restore as restore_data
+from ...storage.segment import opened
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.options import INDEX, json_option, parse_address
+from ..support.options import INDEX, json_option, parse_address, parse_nodes
 from ..support.running import new_client, run, why_failed
 from ..support.text import NEW_NUMBERS, count, to_json
+
+if TYPE_CHECKING:
+    from ..support.etcd_import import Imported
 
 __all__ = ["backup", "restore"]
 
@@ -113,10 +119,40 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
     callback=lambda context, option, text: None if text is None else parse_address(text),
     help="Address of that node. Default: the address of the member that had this ID.",
 )
+@click.option(
+    "--nodes",
+    metavar="ID=HOST:PORT,...",
+    callback=lambda context, option, text: None if text is None else parse_nodes(text),
+    help="For a snapshot of etcd, instead of --address: all members of the new cluster.",
+)
+@click.option(
+    "--bump-revision",
+    type=click.IntRange(0, 1 << 60),
+    default=0,
+    metavar="N",
+    help="For a snapshot of etcd that lacks later writes: raise the revision by N, and compact the history.",
+)
+@click.option(
+    "--mark-compacted", is_flag=True, help="Accepted as in etcdutl. --bump-revision always does this."
+)
+@click.option(
+    "--skip-hash-check",
+    is_flag=True,
+    help="Accept a database of etcd without a valid checksum, such as a copy of member/snap/db.",
+)
 @click.option("--write", is_flag=True, help="Write the directory. Without this option, nothing is changed.")
 @json_option
 def restore(
-    file: Path, data: Path, node_id: NodeId, address: Address | None, write: bool, as_json: bool
+    file: Path,
+    data: Path,
+    node_id: NodeId,
+    address: Address | None,
+    nodes: dict[NodeId, Address] | None,
+    bump_revision: int,
+    mark_compacted: bool,
+    skip_hash_check: bool,
+    write: bool,
+    as_json: bool,
 ) -> None:
     """Make a new cluster from the backup FILE. It has one node, with everything that FILE contains. FILE is checked first.
     Without --write, only prints what would be done.
@@ -124,11 +160,30 @@ def restore(
     Then start this node, start the others with --join and empty directories, and add them. The new cluster has an ID of its own,
     and never mixes with the old one, even if that is still running.
 
-    --json: an object with written, data, id, address, and the fields that totora backup prints.
+    FILE may also come from etcdctl snapshot save, with etcd 3.4 to 3.6. Keys, revisions, history, leases, users and roles are
+    kept. With --nodes, restore the same FILE on every member, and start them all without --join.
+
+    --json: an object with written, data, id, address, and the fields that totora backup prints. For a snapshot of etcd, these
+    are file, revision, compacted, keys, leases, users, roles, auth_enabled and size_bytes instead.
     """
+    if mark_compacted and not bump_revision:
+        raise click.UsageError("--mark-compacted needs --bump-revision")
+    if _is_from_etcd(file):
+        members = _members(node_id, address, nodes)
+        _require_new(data)
+        from ..support.etcd_import import Imported  # It takes long to load.
+
+        imported = Imported(file, bump=bump_revision, verify=not skip_hash_check)
+        if write:
+            imported.write(data, node_id, members)
+        _print_import(file, imported, data, node_id, members, write, as_json)
+        return
     with _opened(file) as found:
-        if data.exists() and (not data.is_dir() or any(path.name != LOCK for path in data.iterdir())):
-            raise Failed(f"{data} is not empty: give another directory")
+        if nodes or bump_revision or skip_hash_check:
+            raise click.UsageError(
+                f"{file} is a backup of totora: --nodes, --bump-revision and --skip-hash-check are for snapshots of etcd"
+            )
+        _require_new(data)
         planned = plan(found, node_id, address)
         if write:
             disk = RealDisk(str(data))
@@ -150,6 +205,64 @@ def restore(
         print("nothing was changed: give --write to do it", file=sys.stderr)
 
 
+def _is_from_etcd(file: Path) -> bool:
+    _require_file(file)
+    with opened(RealDisk(str(file.parent), read_only=True), file.name) as source:
+        return is_etcd_snapshot(source)
+
+
+def _members(
+    id: NodeId, address: Address | None, nodes: dict[NodeId, Address] | None
+) -> dict[NodeId, Address]:
+    """The members of a cluster that begins with a snapshot of etcd."""
+    if address is not None and nodes is None:
+        return checked_member(id, {id: address})
+    if nodes is not None and address is None:
+        return checked_member(id, nodes)
+    raise click.UsageError("a snapshot of etcd needs either --address, or --nodes for several members")
+
+
+def _require_new(data: Path) -> None:
+    names = RealDisk(str(data)).list() if data.is_dir() else []
+    refuse_etcd_directory(str(data), names)
+    if set(names) - {LOCK} or (data.exists() and not data.is_dir()):
+        raise Failed(f"{data} is not empty: give another directory")
+
+
+def _require_file(file: Path) -> None:
+    if file.is_dir():
+        refuse_etcd_directory(str(file), RealDisk(str(file)).list())
+    if not file.is_file():
+        raise Failed(f"{file} is not a file")
+
+
+def _print_import(
+    file: Path,
+    imported: Imported,
+    data: Path,
+    id: NodeId,
+    members: dict[NodeId, Address],
+    write: bool,
+    as_json: bool,
+) -> None:
+    where = format_address(members[id])
+    if as_json:
+        begun = {"written": write, "data": str(data), "id": id, "address": where, "file": str(file)}
+        print(to_json(begun | asdict(imported.contents)))
+        return
+    for line in imported.lines():
+        print(line)
+    print(
+        f"node {id} at {where} becomes a member of a new cluster of {count(len(members), 'node')}, in {data}"
+    )
+    if not write:
+        print("nothing was changed: give --write to do it", file=sys.stderr)
+    elif len(members) > 1:
+        print("done: restore the same file on the other members, and start them all")
+    else:
+        print(f"done: start node {id}")
+
+
 async def _without_directory(options: ClusterOptions, ids: list[NodeId]) -> list[NodeId]:
     """Those of the nodes whose directory was deleted. The one with the most committed entries comes first."""
     async with new_client(options) as client:
@@ -166,8 +279,7 @@ def _folder(file: Path) -> RealDisk:
 
 @contextmanager
 def _opened(file: Path) -> Generator[Backup]:
-    if not file.is_file():
-        raise Failed(f"{file} is not a file")
+    _require_file(file)
     with open_backup(RealDisk(str(file.parent), read_only=True), file.name) as backup:
         yield backup
 

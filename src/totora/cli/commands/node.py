@@ -14,11 +14,9 @@ from ...aio.api.discovery_names import Discovery
 from ...aio.node import Node
 from ...aio.system.descriptors import raise_limit
 from ...config import Settings
-from ...core.version_numbers import library_version
 from ...errors import ConfigurationError, RaftError, ReplayMismatch
 from ...machines.objects import Handle, Objects, Since
 from ...machines.replicated import Replicated
-from ...objects import Batteries
 from ..support.children import first_of
 from ..support.exits import Failed, Interrupted
 from ..support.listeners import ListenerOptions
@@ -26,11 +24,9 @@ from ..support.log_printer import LogPrinter
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.options import Security, require_encryption
 from ..support.running import run
+from ..support.served_objects import served_objects
 
 __all__ = ["DISCOVERY_AND_JSON_HELP", "exiting_on_signal", "node", "run_node", "serve"]
-
-STORE_RULES: Final = 3
-"""The first rules of `core.versions.RULES` that include the store for etcd's API."""
 
 _Server: TypeAlias = AbstractAsyncContextManager[object]
 """Opens an additional port of a node."""
@@ -78,8 +74,7 @@ def serve(etcd_quota_bytes: int | None, **values: Any) -> None:
     options = NodeOptions(**values)
     store = Etcd(quota_bytes=etcd_quota_bytes or QUOTA_BYTES)
     with _own_directory(options):
-        # Members with an earlier release do not know the store. Its requests fail until all members are upgraded.
-        run_node(options, [Batteries(), Since(library_version(STORE_RULES), store)], Settings())
+        run_node(options, served_objects(store), Settings())
 
 
 def run_node(

@@ -50,7 +50,6 @@ class Maintenance:
             "Defragment": lambda _, user: self._answer(DefragmentResponse()),
             "Hash": self._hash_all,
             "HashKV": self._hash,
-            "Snapshot": self._snapshot,
         }
 
     def _answer(self, response: Message) -> Answer:
@@ -109,8 +108,3 @@ class Maintenance:
         """etcd hashes its database file. There is none, so this is the checksum of the current keys."""
         answer = await self._hash(b"", user)
         return Answer(answer.revision, encode(HashResponse(hash=decode(HashKVResponse, answer.body).hash)))
-
-    def _snapshot(self, _: bytes, user: User) -> Any:
-        raise EtcdError(
-            Code.UNIMPLEMENTED, "a backup of this cluster is no etcd database: use `totora backup` instead"
-        )

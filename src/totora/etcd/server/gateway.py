@@ -120,6 +120,8 @@ def _call(services: Services, exchange: Exchange, method: Method, body: bytes) -
             _refuse,
             _end,
         )
+    elif method.name == "Snapshot":
+        send_all(exchange, len(body), _HEADERS, services.snapshot(exchange), line, _refuse, _end)
     else:
         services.call(method.name, encode(requests[0]), exchange, partial(_respond, method.response), _refuse)
 

@@ -152,6 +152,8 @@ class _Unary:
             send_all(
                 exchange, len(request), _HEADERS, services.observe(request, exchange), _framed, _refuse, _end
             )
+        elif method.name == "Snapshot":
+            send_all(exchange, len(request), _HEADERS, services.snapshot(exchange), _framed, _refuse, _end)
         else:
             services.call(method.name, request, exchange, _respond, _refuse)
 

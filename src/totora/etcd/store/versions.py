@@ -9,7 +9,7 @@ import msgspec
 
 from ..wire.protobuf import varint
 
-__all__ = ["Version", "deletions", "key_of", "value_of", "version_of", "without_value"]
+__all__ = ["Version", "deletions", "key_of", "pair_of", "value_of", "version_of", "without_value"]
 
 
 class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -74,6 +74,11 @@ def _head(key_bytes: int, tail_bytes: int) -> bytes:
     """What precedes the key in the data of a deletion."""
     size = varint(key_bytes)
     return varint(1 + len(size) + key_bytes + tail_bytes) + b"\n" + size
+
+
+def pair_of(data: bytes) -> memoryview:
+    """The encoded `KeyValue` in the data of a version."""
+    return memoryview(data)[_after(data, 0) :]
 
 
 def key_of(data: bytes) -> bytes:

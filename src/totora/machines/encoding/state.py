@@ -140,6 +140,8 @@ class Attribute:
 
     def is_at_beginning(self, value: Any) -> bool:
         """Whether the value equals the initial value of the class."""
+        if isinstance(value, Buckets) and value and not self._default:
+            return False  # A comparison would copy all items.
         return type(value) is type(self._default) and bool(value == self._default)
 
     # -- writing snapshots

@@ -1,0 +1,67 @@
+"""Creates the data directory of a new cluster whose objects begin with a given state, for example one imported from etcd."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator, Mapping
+from hashlib import blake2b
+from pathlib import Path
+
+import msgspec
+
+from ..config import Settings
+from ..core.configuration import Configuration, Member
+from ..core.effects import Base
+from ..core.summary import LogSummary
+from ..core.versions import RULES, known_here
+from ..machines.objects import Objects
+from ..storage.restoring import start_from_snapshot
+from ..types import Address, LogIndex, NodeId
+from .api.machine_api import codec_of
+from .server.applier import AnyApplier, Applier
+from .system.disk import RealDisk
+
+__all__ = ["write_first_state"]
+
+
+def write_first_state(
+    data_dir: Path,
+    id: NodeId,
+    nodes: Mapping[NodeId, Address],
+    objects: Objects,
+    index: LogIndex,
+    origin: bytes,
+    report: Callable[[int], None],
+) -> None:
+    """Write the state of the objects as the snapshot with which a member starts. The directory must be empty or missing.
+
+    index: the log continues after this entry.
+    origin: identifies the state. Members form one cluster only if they have the same origin, nodes and rules.
+    report: gets the size of the state that is written so far.
+
+    Raises ConfigurationError, StorageError, OSError. After an error the directory is empty.
+    """
+    rng, members = random.SystemRandom(), sorted(nodes.items())
+    # Other members must find the same ID. A single one gets a new ID each time, as after any restore.
+    unique = rng.randbytes(16) if len(members) == 1 else b""
+    cluster_id = blake2b(
+        msgspec.msgpack.encode((origin, members, index, RULES, unique)), digest_size=16
+    ).digest()
+    configuration = Configuration(
+        tuple(Member(id, *address) for id, address in members), frozenset(nodes), cluster_id=cluster_id
+    )
+    summary = LogSummary(configuration)
+    summary.configurations = [(index, configuration)]
+    summary.machine_version, summary.rules = known_here(objects.signature.version), RULES
+    codec = codec_of(None, objects.signature)
+    applier: AnyApplier = Applier(objects, codec, objects.signature)
+    applier.time.use_version(summary.machine_version)
+    state = applier.capture()
+
+    def pieces() -> Iterator[bytes]:
+        for piece in state.pieces():
+            report(state.size_bytes)
+            yield piece.data
+
+    disk, base = RealDisk(str(data_dir)), Base(index, 1, summary)
+    start_from_snapshot(disk, rng, Settings().segment_bytes, id, base, pieces(), codec.types)

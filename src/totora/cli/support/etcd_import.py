@@ -1,0 +1,80 @@
+"""The part of `totora restore` that makes a member of a new cluster from a snapshot of etcd."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from ...aio.first_state import write_first_state
+from ...aio.system.disk import RealDisk
+from ...etcd.api import Etcd
+from ...etcd.snapshots.importing import load
+from ...machines.objects import Objects
+from ...storage.segment import opened
+from ...types import Address, NodeId
+from .progress import Progress
+from .served_objects import served_objects
+from .text import count
+
+__all__ = ["Imported"]
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """What a snapshot contains. compacted: the first revision that can be read; None: there was no compaction."""
+
+    revision: int
+    compacted: int | None
+    keys: int
+    leases: int
+    users: int
+    roles: int
+    auth_enabled: bool
+    size_bytes: int
+
+
+class Imported:
+    """A snapshot of etcd that was checked and read. The arguments and errors are those of `load`."""
+
+    def __init__(self, file: Path, *, bump: int, verify: bool) -> None:
+        self._file, self._progress = file, Progress()
+        etcd = Etcd()
+        self._objects, store = Objects(served_objects(etcd)), etcd.machine
+        with opened(RealDisk(str(file.parent), read_only=True), file.name) as source:
+            self._digest = load(store, str(file), source, bump=bump, verify=verify, report=self._progress)
+        rights = store.rights
+        self.contents = Contents(
+            revision=store.latest,
+            compacted=None if store.oldest < 0 else store.oldest,
+            keys=len(store.live),
+            leases=len(store.granted),
+            users=len(rights.users),
+            roles=len(rights.roles),
+            auth_enabled=rights.is_enabled,
+            size_bytes=sum(len(each.data) for part in (store.live, store.past) for each in part.values()),
+        )
+
+    def write(self, data: Path, id: NodeId, nodes: Mapping[NodeId, Address], token: str = "") -> None:
+        """Create the data directory of a member. Members form one cluster if they have the same file, nodes and token."""
+        contents = self.contents
+        # The log begins at the revision, because `Store.skip_numbers` relies on no revision being above its index.
+        write_first_state(
+            data,
+            id,
+            nodes,
+            self._objects,
+            contents.revision,
+            self._digest + token.encode(errors="surrogateescape"),
+            lambda size_bytes: self._progress("writing", size_bytes / (contents.size_bytes or 1)),
+        )
+
+    def lines(self) -> list[str]:
+        """Describe the content."""
+        found = self.contents
+        history = "its whole history" if found.compacted is None else f"history from {found.compacted:,} on"
+        counts = count(found.leases, "lease"), count(found.users, "user"), count(found.roles, "role")
+        return [
+            f"{self._file} is a snapshot of etcd: {count(found.keys, 'key')}, {', '.join(counts)}",
+            f"the store continues at revision {found.revision:,}, with {history}, and has {count(found.size_bytes, 'byte')}",
+        ]

@@ -1,0 +1,104 @@
+"""Maintenance.Snapshot: sends the store as a snapshot of etcd, while the node continues to work."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import suppress
+from typing import Any, Final, TypeVar
+
+from ...aio.node import Node
+from ...aio.settled_state import between_commands
+from ...aio.system.log_messages import log_event
+from ...machines.objects import Objects
+from ...machines.snapshots.contents import is_used
+from ...machines.steps import Steps, Unfinished, advance
+from ..snapshots.exporting import Export
+from ..snapshots.writer import count_pages, file_parts, size_of
+from ..store import Store
+from ..wire.cluster import SnapshotResponse
+from ..wire.protobuf import encode
+from ..wire.status import Code, EtcdError
+from .cluster import STORAGE_VERSION
+from .passwords import is_bcrypt
+
+__all__ = ["Snapshots"]
+
+T = TypeVar("T")
+
+EXPORTS_MAX: Final = 4
+"""Maximum number of snapshots that are sent at the same time. Each keeps the versions that are replaced meanwhile."""
+
+BLOB_BYTES: Final = 64 << 10
+"""The largest part of the file in one response."""
+
+TURN_NS: Final = 2_000_000
+"""The time for an export in one iteration of the event loop."""
+
+NAMES_MAX: Final = 100
+"""A warning lists at most this many users."""
+
+
+class Snapshots:
+    """The snapshots that one member sends."""
+
+    def __init__(self, node: Node[Any, Any, Any, Any], store: Store) -> None:
+        self._node, self._store = node, store
+        self._count = 0
+
+    async def responses(self) -> AsyncGenerator[bytes]:
+        """The encoded responses. As in etcd, the last one has the digest, and none has a header. Raises EtcdError."""
+        if self._count >= EXPORTS_MAX:
+            raise EtcdError(Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
+        self._count += 1
+        try:
+            export = await between_commands(self._node, self._begin)
+            turns = _Turns(self._node)
+            buckets = await turns.finish(export.buckets())
+            root, page_count = await turns.finish(count_pages(buckets))
+            remaining_bytes = size_of(page_count)
+            for blob in _blobs(file_parts(buckets, root, page_count)):
+                remaining_bytes = max(0, remaining_bytes - len(blob))
+                yield encode(SnapshotResponse(None, remaining_bytes, blob, STORAGE_VERSION))
+                await turns.pause_if_due()
+        finally:
+            self._count -= 1
+
+    def _begin(self, objects: Objects) -> Export:
+        export, id = Export(self._store), self._node.status().id
+        others = [name for name, each in objects.objects.items() if each is not self._store and is_used(each)]
+        if others:
+            log_event(logging.WARNING, "objects_not_exported", {"node": id, "objects": others})
+        users = sorted(
+            name
+            for name, user in export.rights.users.items()
+            if user.password and not is_bcrypt(user.password)
+        )
+        if users:
+            fields = {"node": id, "count": len(users), "users": users[:NAMES_MAX]}
+            log_event(logging.WARNING, "passwords_not_exported", fields)
+        return export
+
+
+def _blobs(parts: Iterator[bytes]) -> Iterator[bytes]:
+    return (part[at : at + BLOB_BYTES] for part in parts for at in range(0, len(part), BLOB_BYTES))
+
+
+class _Turns:
+    """Lets the event loop do other work after each `TURN_NS`."""
+
+    def __init__(self, node: Node[Any, Any, Any, Any]) -> None:
+        self._now_ns = node.clock.now_ns
+        self._until_ns = 0
+
+    async def pause_if_due(self) -> None:
+        if self._now_ns() >= self._until_ns:
+            await asyncio.sleep(0)
+            self._until_ns = self._now_ns() + TURN_NS
+
+    async def finish(self, steps: Steps[T]) -> T:
+        while True:
+            await self.pause_if_due()
+            with suppress(Unfinished):
+                return advance(steps)

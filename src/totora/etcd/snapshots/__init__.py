@@ -1,0 +1,1 @@
+"""etcd's snapshot files, which `etcdctl snapshot save` writes (docs/design/etcd-snapshots.md)."""

@@ -1,0 +1,174 @@
+"""`load`: fills a new store with the content of a snapshot of etcd."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from ...errors import ConfigurationError, StorageError
+from ...ports import File
+from ...storage.snapshot_format import Damage, NewerFormat
+from ..store import Store
+from ..store.leases import TTL_MAX_S, TTL_MIN_S, S
+from ..store.rights import Permitted, Rights, User
+from ..store.state import Lease
+from ..store.versions import deletions, version_of
+from ..wire.auth import PermissionType
+from ..wire.kv import KeyValue
+from ..wire.message import InvalidMessage, M
+from ..wire.protobuf import decode
+from . import records
+from .reader import Database, Item
+from .records import REVISION, StoredLease, StoredRole, StoredUser
+
+__all__ = ["REVISION_MAX", "load"]
+
+REVISION_MAX: Final = 1 << 61
+"""Leaves room for all later revisions and log indexes, which have 63 bits."""
+
+_KNOWN_STORAGE: Final = (b"3.4.", b"3.5.", b"3.6.")
+
+_REPORT_CHANGES: Final = 1_024
+
+
+def load(
+    store: Store,
+    path: str,
+    file: File,
+    *,
+    bump: int = 0,
+    verify: bool = True,
+    report: Callable[[str, float], None] = lambda step, done: None,
+) -> bytes:
+    """Fill a store that no node uses. Returns the digest of the file.
+
+    The indexes of the store are not built, because it is usually only saved. To use it, call `prepare`.
+
+    bump: raise the current revision by this number, and compact the history up to it.
+    verify: the file must end with its digest.
+    report: gets the current step, and the fraction of it that is done.
+
+    Raises StorageError for damage, and ConfigurationError.
+    """
+    try:
+        database = Database(file)
+        digest = database.digest(lambda done: report("checking", done), verify=verify)
+        compacted = _compacted(database)
+        changes = _changes(database, lambda: report("reading", database.read_bytes / database.size_bytes))
+        _load_keys(store, changes, REVISION_MAX + 1 if bump else compacted)
+        _load_leases(store, database)
+        store.rights = _rights(database)
+    except Damage as error:
+        raise StorageError(path, error.offset, f"{error}: use another snapshot") from error
+    except NewerFormat as error:
+        raise ConfigurationError(f"{path} {error}") from error
+    except OSError as error:
+        raise StorageError(path, None, error.strerror or str(error)) from error
+    store.latest = max(store.latest, compacted) + bump
+    store.oldest = store.latest if bump else compacted
+    if store.latest > REVISION_MAX:
+        raise ConfigurationError(
+            f"{path} would have revision {store.latest:,}: the limit is {REVISION_MAX:,}"
+        )
+    return digest
+
+
+def _compacted(database: Database) -> int:
+    """The first revision that can be read; -1: there was no compaction. One that has only begun counts, as in etcd."""
+    compacted = -1
+    for item in database.items(records.META, is_required=True):
+        if item.key in records.COMPACTIONS:
+            compacted = max(compacted, _revision(item.value, item))
+        elif item.key == records.STORAGE_VERSION and not item.value.startswith(_KNOWN_STORAGE):
+            version = item.value[:20].decode("latin-1")
+            raise NewerFormat(f"is a snapshot of etcd {version!r}, and this totora reads those of 3.4 to 3.6")
+    return compacted
+
+
+def _revision(data: bytes, item: Item) -> int:
+    revision: int = REVISION.unpack(data)[0] if len(data) == REVISION.size else -1
+    if not 0 <= revision <= REVISION_MAX:
+        raise Damage(item.offset, "a revision is damaged")
+    return revision
+
+
+def _changes(database: Database, report: Callable[[], None]) -> Iterator[KeyValue]:
+    """All changes in order. A deletion has the version 0."""
+    for count, item in enumerate(database.items(records.KEYS, is_required=True)):
+        if not count % _REPORT_CHANGES:
+            report()
+        is_deletion = item.key[REVISION.size :] == records.DELETED
+        revision = _revision(item.key[: REVISION.size] if is_deletion else item.key, item)
+        pair = _decoded(KeyValue, item)
+        if is_deletion or not pair.key:  # `etcdutl --bump-revision` writes a change without a key.
+            yield KeyValue(key=pair.key, mod_revision=revision)
+        elif 0 < pair.create_revision <= pair.mod_revision == revision and 0 < pair.version <= REVISION_MAX:
+            yield pair
+        else:
+            raise Damage(item.offset, f"a change of revision {revision:,} is damaged")
+
+
+def _load_keys(store: Store, changes: Iterator[KeyValue], oldest: int) -> None:
+    """Apply the changes. Those before revision `oldest` leave no history."""
+    number = 0
+    for pair in changes:
+        name, revision = pair.key.decode("latin-1"), pair.mod_revision
+        store.latest = max(store.latest, revision)
+        former = store.live.pop(name, None)
+        # etcd keeps the deletions of the compacted revision for watches, but not the versions before them.
+        if not pair.version and former is None and (revision != oldest or not name):
+            continue
+        if former is not None and revision >= oldest:
+            store.past[str(former.number)] = former
+        if pair.version:
+            store.live[name] = version_of(
+                pair.key, pair.value, pair.create_revision, revision, pair.version, pair.lease, number
+            )
+        elif revision >= oldest:
+            store.past[str(number)] = deletions([name], revision, number)[0]
+        number += 1
+        if revision < oldest:
+            store.first = number
+
+
+def _load_leases(store: Store, database: Database) -> None:
+    """Each lease begins again with its whole duration."""
+    for item in database.items(records.LEASES):
+        lease = _decoded(StoredLease, item)
+        if not lease.id:
+            raise Damage(item.offset, "a lease has no ID")
+        ttl_s = min(max(lease.ttl, TTL_MIN_S), TTL_MAX_S)
+        store.granted[str(lease.id)] = Lease(ttl_s, store.log_age_ns + ttl_s * S)
+
+
+def _rights(database: Database) -> Rights:
+    settings = {item.key: item.value for item in database.items(records.AUTH)}
+    revision = min(max(1, int.from_bytes(settings.get(records.AUTH_REVISION, b""), "big")), REVISION_MAX)
+    users: dict[str, User] = {}
+    for item in database.items(records.USERS):
+        user = _decoded(StoredUser, item)
+        _require_name(user.name, item)
+        has_password = user.options is None or not user.options.no_password
+        users[user.name] = User(user.password if has_password else None, tuple(user.roles), revision)
+    roles: dict[str, tuple[Permitted, ...]] = {}
+    for item in database.items(records.ROLES):
+        role = _decoded(StoredRole, item)
+        _require_name(role.name, item)
+        if not frozenset(PermissionType).issuperset(each.type for each in role.permissions):
+            raise Damage(item.offset, "a role has an unknown kind of permission")
+        roles[role.name] = tuple(
+            Permitted(each.key, each.range_end, int(each.type)) for each in role.permissions
+        )
+    return Rights(settings.get(records.AUTH_ENABLED) == b"\1", revision, users, roles)
+
+
+def _require_name(name: str, item: Item) -> None:
+    if name.encode() != item.key:
+        raise Damage(item.offset, "a user or a role is stored under another name")
+
+
+def _decoded(kind: type[M], item: Item) -> M:
+    try:
+        return decode(kind, item.value)
+    except InvalidMessage as error:
+        raise Damage(item.offset, f"a record cannot be decoded: {error}") from error
