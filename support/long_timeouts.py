@@ -40,7 +40,7 @@ def _extend_for_command(name: str) -> None:
         "kv": dict.fromkeys(("put", "get", "cas", "delete", "list"), timeout),
         "members": {"list": timeout},
     }
-    if name in ("node", "serve"):
+    if name in ("etcd", "node", "serve"):
         extend_for_nodes()
     if name in ("append", "log"):
         _replace("totora.cli.support.running", "ASK_S", REQUEST_S)

@@ -125,10 +125,16 @@ class Etcd(ReadyMade[Store]):
                 f"the lifetime of tokens must be above 0 and at most {SECONDS_MAX:,.0f} s, not {token_ttl_s}"
             )
         endpoint = checked_listener(address, tls, "etcd", insecure_plaintext=insecure_plaintext)
-        from .server.listener import serve
+        from .server.listener import Port, serve
 
         return serve(
-            self.machine, endpoint, tls, advertise, name, self._quota_bytes, token_ttl_s, bcrypt_cost
+            self.machine,
+            [Port(endpoint, tls)],
+            advertise=advertise,
+            name=name,
+            quota_bytes=self._quota_bytes,
+            token_ttl_s=token_ttl_s,
+            bcrypt_cost=bcrypt_cost,
         )
 
     def _call(self, options: Options, method: str, message: Message) -> Awaitable[Answer]:

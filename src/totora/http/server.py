@@ -56,9 +56,13 @@ class HttpServer:
     """Passes the requests of all clients of one port to a handler.
 
     handler, buffers, is_closing: see `connection.Owner`.
+    checks_buffers: False: another server has the same buffers, and looks for clients that keep others waiting.
     """
 
-    def __init__(self, handler: Handler, buffers: Buffers | None = None) -> None:
+    def __init__(
+        self, handler: Handler, buffers: Buffers | None = None, *, checks_buffers: bool = True
+    ) -> None:
+        self._checks_buffers = checks_buffers
         self.buffers = buffers or Buffers()
         self.handler = handler
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
@@ -212,7 +216,8 @@ class HttpServer:
 
     def _check(self) -> None:
         self._timer = self._loop.call_later(STALL_CHECK_S, self._check)
-        self.buffers.check()
+        if self._checks_buffers:
+            self.buffers.check()
         now_s = self._loop.time()
         if now_s - self._checked_s >= CHECK_EVERY_S:
             self._checked_s = now_s

@@ -71,6 +71,9 @@ EVENTS: Final[Mapping[str, str]] = {
     "objects_not_exported": "sends a snapshot for etcd without the objects {objects}: only `totora backup` contains them",
     "passwords_not_exported": "sends a snapshot in which etcd cannot check the passwords of {count:,} of the users ({users}): "
     "set them again on a member that stores them with bcrypt",
+    "flags_ignored": "ignores {names}: {why}",
+    "not_notified": "could not tell systemd that it is ready: {cause}",
+    "compacted": "compacted the history of etcd's keys before revision {revision:,}",
     "quota_near": "has used {used_bytes:,} of {quota_bytes:,} bytes for etcd's clients: delete keys, or raise quota_bytes",
     "failed": "stopped because of an error: {cause}",
     "not_closed": "could not close everything: {cause}",

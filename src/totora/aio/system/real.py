@@ -6,7 +6,7 @@ import asyncio
 import logging
 import random
 import ssl
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from os import PathLike, fspath
 from typing import Any, Final, cast
 
@@ -75,11 +75,13 @@ def release_abandoned() -> None:
 
 
 def node_ports(
-    data_dir: str | PathLike[str] | None, tls: tuple[ssl.SSLContext, ssl.SSLContext] | None
+    data_dir: str | PathLike[str] | None,
+    tls: tuple[ssl.SSLContext, ssl.SSLContext] | None,
+    other_addresses: Sequence[Address] = (),
 ) -> Ports:
     """The ports of a node, see `real_ports`. They are released if the event loop is closed."""
     release_abandoned()
-    ports = real_ports(data_dir, tls)
+    ports = real_ports(data_dir, tls, other_addresses=other_addresses)
     _held.append(_Held(asyncio.get_running_loop(), ports))
     return ports
 
@@ -88,8 +90,9 @@ def real_ports(
     data_dir: str | PathLike[str] | None,
     tls: tuple[ssl.SSLContext, ssl.SSLContext] | None,
     nodes: Mapping[NodeId, Address] | None = None,
+    other_addresses: Sequence[Address] = (),
 ) -> Ports:
-    """The ports on the running event loop. Logs go to the logger `totora`. nodes: see `AsyncioNetwork`."""
+    """The ports on the running event loop. Logs go to the logger `totora`. nodes, other_addresses: see `AsyncioNetwork`."""
     loop = asyncio.get_running_loop()
     disk = None
     if data_dir is not None:
@@ -97,7 +100,7 @@ def real_ports(
 
         disk = NodeDisk(fspath(data_dir))
     return Ports(
-        network=AsyncioNetwork(tls, nodes),
+        network=AsyncioNetwork(tls, nodes, other_addresses),
         clock=LoopClock(loop),
         # Not SystemRandom: a follower draws an election timeout for each message of its leader.
         random=random.Random(),

@@ -12,13 +12,15 @@ import ipaddress
 import os
 import socket
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, TypeVar
 
 from ...types import Address
 
-__all__ = ["LOOKUPS_MAX", "AddrInfo", "is_name", "look_up"]
+__all__ = ["LOOKUPS_MAX", "AddrInfo", "is_name", "look_up", "name_of"]
+
+T = TypeVar("T")
 
 LOOKUPS_MAX: Final = 64
 """Names that are looked up at the same time, each on its own thread."""
@@ -26,9 +28,7 @@ LOOKUPS_MAX: Final = 64
 AddrInfo: TypeAlias = tuple[int, int, int, str, Any]
 """One result of `socket.getaddrinfo`: family, type, protocol, canonical name, socket address."""
 
-_Question: TypeAlias = tuple[str | None, int, int, int, int]
-
-_pending: dict[_Question, Future[Sequence[AddrInfo]]] = {}
+_pending: dict[Hashable, Future[Any]] = {}
 _lock = threading.Lock()
 
 
@@ -57,9 +57,22 @@ async def look_up(
         raise OSError("a port is a number from 0 to 65535")
     if host and not is_name(host):
         return socket.getaddrinfo(host, port, family, kind, 0, flags | socket.AI_NUMERICHOST)
-    question = (host or None, port, family, kind, flags)
+    try:
+        return await _in_thread(socket.getaddrinfo, host or None, port, family, kind, 0, flags)
+    except UnicodeError:
+        raise OSError(f"{host!r} is not a host name") from None
+
+
+async def name_of(address: str) -> str:
+    """The name of an IP address in the reverse DNS. Raises OSError."""
+    name, _ = await _in_thread(socket.getnameinfo, (address, 0), socket.NI_NAMEREQD)
+    return name
+
+
+async def _in_thread(function: Callable[..., T], *arguments: Hashable) -> T:
+    question = function, arguments
     with _lock:
-        answer = _pending.get(question)
+        answer: Future[T] | None = _pending.get(question)
         if answer is None:
             if len(_pending) >= LOOKUPS_MAX:
                 raise OSError(f"{LOOKUPS_MAX} other names are being looked up")
@@ -69,14 +82,12 @@ async def look_up(
     return await asyncio.wrap_future(answer)
 
 
-def _ask(question: _Question, answer: Future[Sequence[AddrInfo]]) -> None:
-    host, port, family, kind, flags = question
-    found: Sequence[AddrInfo] = ()
+def _ask(question: tuple[Callable[..., Any], tuple[Hashable, ...]], answer: Future[Any]) -> None:
+    function, arguments = question
+    found: Any = None
     failure: Exception | None = None
     try:
-        found = socket.getaddrinfo(host, port, family, kind, 0, flags)
-    except UnicodeError:
-        failure = OSError(f"{host!r} is not a host name")
+        found = function(*arguments)
     except Exception as error:
         failure = error
     with _lock:

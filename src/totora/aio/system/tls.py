@@ -15,6 +15,7 @@ from .log_messages import log_event
 
 __all__ = [
     "TlsFailed",
+    "adjusted_context",
     "common_name",
     "current_context",
     "share_authority",
@@ -52,7 +53,8 @@ _REMEDIES: Final = {
     9: "set the clock of this host, or wait",  # X509_V_ERR_CERT_NOT_YET_VALID
     10: _RENEW,  # X509_V_ERR_CERT_HAS_EXPIRED
     26: "issue it for servers and clients: a node is both",  # X509_V_ERR_INVALID_PURPOSE
-    62: "issue it for the DNS name node-<id>",  # X509_V_ERR_HOSTNAME_MISMATCH
+    62: "issue it for that name",  # X509_V_ERR_HOSTNAME_MISMATCH
+    64: "issue it for that address",  # X509_V_ERR_IP_ADDRESS_MISMATCH
 }
 """What to do, by OpenSSL's verification codes."""
 
@@ -65,7 +67,7 @@ _ALERT_REMEDIES: Final = {
 
 def tls_failure(peer: str, error: Exception | None) -> TlsFailed:
     """Translate an error of a handshake into a TlsFailed with a remedy."""
-    return TlsFailed(peer, _why(error))
+    return error if isinstance(error, TlsFailed) else TlsFailed(peer, _why(error))
 
 
 def _why(error: Exception | None) -> str:
@@ -171,8 +173,25 @@ def tls_server_context(
 
     New connections use the current content of the files. Raises ConfigurationError.
     """
-    paths = [path for path in (certificate, key, authority) if path is not None]
-    return _Files(paths, lambda: [_load(certificate, key, authority, is_server=True)]).contexts[0]
+    return adjusted_context(certificate, key, authority, lambda _: None, is_server=True)
+
+
+def adjusted_context(
+    certificate: _Path,
+    key: _Path,
+    authority: _Path | None,
+    adjust: Callable[[ssl.SSLContext], None],
+    *,
+    is_server: bool,
+) -> ssl.SSLContext:
+    """A context that follows its files. `adjust` is called whenever they are loaded. Raises ConfigurationError."""
+
+    def load() -> Sequence[ssl.SSLContext]:
+        context = _load(certificate, key, authority, is_server=is_server)
+        adjust(context)
+        return [context]
+
+    return _Files([path for path in (certificate, key, authority) if path is not None], load).contexts[0]
 
 
 def _load_pair(certificate: _Path, key: _Path, authority: _Path) -> Sequence[ssl.SSLContext]:

@@ -23,6 +23,7 @@ COMMANDS: Final = {
     "check-upgrade": "Check a new release of your program on its data.",
     "demo": "Run a failover demo with three nodes.",
     "elect": "Run a command on the host that wins an election.",
+    "etcd": "Run a node with etcd's flags and configuration.",
     "health": "Check whether a node is ready.",
     "kv": "Get, put, delete, swap, list and watch keys.",
     "lock": "Run a command while holding a lock.",
@@ -47,6 +48,7 @@ COMMANDS: Final = {
 _MODULES: Final = {
     "demo": "..demo.command",
     "elect": ".lock",
+    "etcd": "..etcd.command",
     "restore": ".backup",
     "serve": ".node",
     "simulate": "..simulate.command",

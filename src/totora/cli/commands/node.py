@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import logging
-import signal
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from typing import Any, Final, NoReturn, TypeAlias
@@ -14,19 +12,20 @@ from ...aio.api.discovery_names import Discovery
 from ...aio.node import Node
 from ...aio.system.descriptors import raise_limit
 from ...config import Settings
-from ...errors import ConfigurationError, RaftError, ReplayMismatch
+from ...errors import ConfigurationError
 from ...machines.objects import Handle, Objects, Since
 from ...machines.replicated import Replicated
 from ..support.children import first_of
-from ..support.exits import Failed, Interrupted
+from ..support.exits import Failed
 from ..support.listeners import ListenerOptions
 from ..support.log_printer import LogPrinter
 from ..support.node_options import NodeOptions, etcd_options, node_options
+from ..support.node_running import exiting_on_signal, reporting, until_stopped
 from ..support.options import Security, require_encryption
 from ..support.running import run
 from ..support.served_objects import served_objects
 
-__all__ = ["DISCOVERY_AND_JSON_HELP", "exiting_on_signal", "node", "run_node", "serve"]
+__all__ = ["DISCOVERY_AND_JSON_HELP", "node", "run_node", "serve"]
 
 _Server: TypeAlias = AbstractAsyncContextManager[object]
 """Opens an additional port of a node."""
@@ -117,20 +116,12 @@ def run_node(
         )
         # Liveness probes need an answer while the node looks for the others or opens its log.
         async with monitor(node), node, etcd_server:
-            return await (_stopped(node) if companion is None else first_of(_stopped(node), companion(node)))
+            return await (
+                until_stopped(node) if companion is None else first_of(until_stopped(node), companion(node))
+            )
 
-    with _reporting(LogPrinter(id, options.as_json)), exiting_on_signal():
+    with reporting(LogPrinter(id, options.as_json)), exiting_on_signal():
         raise SystemExit(run(running, "in order"))
-
-
-async def _stopped(node: Node[Any]) -> int:
-    """Wait until the node stops by itself. Raises the cause, or returns the exit code 0."""
-    cause = await node.stopped()
-    if isinstance(cause, RaftError | OSError):
-        raise cause
-    if cause is not None:
-        raise RuntimeError("the node has stopped because of the error above") from cause
-    return 0
 
 
 def _etcd_server(options: NodeOptions, objects: Sequence[Replicated | Handle]) -> _Server:
@@ -163,26 +154,6 @@ def _monitor(security: Security, http: ListenerOptions | None) -> Callable[[Node
 
     tls, allowed = http.context(security), security.insecure_plaintext
     return lambda node: Monitor(node).listen(http.address, tls=tls, insecure_plaintext=allowed)
-
-
-@contextmanager
-def _reporting(printer: LogPrinter) -> Generator[None]:
-    """Print the events of the node that runs in this block."""
-    logging.getLogger("totora").setLevel(logging.INFO)
-    try:
-        with printer:
-            yield
-    except ReplayMismatch as error:
-        raise Failed(f"{error} or --accept-replay {error.index}") from error
-
-
-@contextmanager
-def exiting_on_signal() -> Generator[None]:
-    """Exit without a message after a signal. SIGTERM is how service managers stop a node, so it is a success."""
-    try:
-        yield
-    except Interrupted as interrupted:
-        raise SystemExit(0 if interrupted.number == signal.SIGTERM else 128 + interrupted.number) from None
 
 
 @contextmanager

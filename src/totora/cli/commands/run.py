@@ -22,10 +22,11 @@ from ..support import running
 from ..support.children import run_server
 from ..support.exits import Failed
 from ..support.node_options import NodeOptions, etcd_options, node_options
+from ..support.node_running import exiting_on_signal
 from ..support.options import Seconds
 from ..support.reloader import DevDirectory, run_with_reloads
 from ..support.user_code import import_named
-from .node import DISCOVERY_AND_JSON_HELP, exiting_on_signal, run_node
+from .node import DISCOVERY_AND_JSON_HELP, run_node
 
 __all__ = ["run"]
 

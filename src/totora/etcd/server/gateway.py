@@ -29,7 +29,7 @@ from .refusals import refusal_of
 from .services import Services
 from .streaming import cancel_on_close, send_all
 
-__all__ = ["handle_json"]
+__all__ = ["handle_json", "not_found"]
 
 BODY_BYTES_MAX: Final = 4 << 20
 """Maximum size of a request: the limit for requests, in Base64, and some more for the rest."""
@@ -55,7 +55,7 @@ def handle_json(services: Services, exchange: Exchange) -> None:
         else:
             _refuse(exchange, EtcdError(Code.UNIMPLEMENTED, "Method Not Allowed"))
     elif request.method not in ("GET", "HEAD"):
-        _not_found(exchange)
+        not_found(exchange)
     elif request.path == "/version":
         exchange.reply(200, _HEADERS, _VERSION)
     elif request.path == "/metrics":
@@ -63,10 +63,11 @@ def handle_json(services: Services, exchange: Exchange) -> None:
     elif (probe := services.probes.by_path.get(request.path)) is not None:
         cancel_on_close(exchange, asyncio.create_task(_send_report(probe, exchange)))
     else:
-        _not_found(exchange)
+        not_found(exchange)
 
 
-def _not_found(exchange: Exchange) -> None:
+def not_found(exchange: Exchange) -> None:
+    """Answer a request for a path that is not served."""
     _refuse(exchange, EtcdError(Code.NOT_FOUND, "Not Found"))
 
 

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
+from dataclasses import KW_ONLY, dataclass, replace
 from functools import partial
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from ...aio.node import Node
+from ...aio.system.host_certificates import host_check_of
 from ...aio.system.log_messages import log_event
 from ...aio.system.tls import share_authority
 from ...errors import ConfigurationError, RaftError
@@ -20,11 +22,13 @@ from ...http.server import HttpServer
 from ...types import Address, format_address
 from ..store import Store
 from ..wire.status import EtcdError
-from .gateway import handle_json
+from .compaction import Retention, compact_forever
+from .gateway import handle_json, not_found
 from .grpc import CONTENT_TYPE, handle_grpc
+from .methods import BY_JSON_PATH
 from .services import Services
 
-__all__ = ["serve"]
+__all__ = ["Port", "serve"]
 
 RETRY_S: Final = 1.0
 """The pause before the address is announced again if the cluster does not answer."""
@@ -38,48 +42,87 @@ CLOSE_S: Final = 1.0
 _EVERYWHERE: Final = frozenset(("0.0.0.0", "::"))
 
 
+@dataclass(frozen=True, slots=True)
+class Port:
+    """An address, and what is served there.
+
+    grpc, json: the API in these forms. probes: metrics, health checks and the version.
+    names_users: whether the common name in the certificate of a client names its user.
+    """
+
+    address: Address
+    tls: ssl.SSLContext | None
+    _: KW_ONLY
+    grpc: bool = True
+    json: bool = True
+    probes: bool = True
+    names_users: bool = True
+
+
 @asynccontextmanager
 async def serve(
     store: Store,
-    address: Address,
-    tls: ssl.SSLContext | None,
+    ports: Sequence[Port],
+    *,
     advertise: str | None,
     name: str | None,
     quota_bytes: int,
     token_ttl_s: float | None,
     bcrypt_cost: int | None,
+    retention: Retention | None = None,
+    on_ready: Callable[[], None] = lambda: None,
 ) -> AsyncGenerator[Address]:
-    """Serve etcd's API until the end of the block. See `Etcd.listen` for the arguments.
+    """Serve etcd's API until the end of the block. See `Etcd.listen` for the other arguments.
 
-    Raises ConfigurationError if the store belongs to a client, and OSError if the port cannot be opened.
+    ports: the first one is advertised by default, and its address is returned.
+    retention: compact the history regularly.
+    on_ready: called once, when this member has caught up and has announced its address.
+
+    Raises ConfigurationError if the store belongs to a client, and OSError if a port cannot be opened.
     """
     node = store.caller
     if not isinstance(node, Node):
         raise ConfigurationError("a client cannot serve etcd's API: call listen() in a process with a node")
     urls = [_checked_url(url.strip()) for url in advertise.split(",")] if advertise else []
     services = Services(node, store, node.clock, quota_bytes, token_ttl_s, bcrypt_cost)
-    server = HttpServer(partial(_handle, services), services.buffers)
+    servers: list[HttpServer] = []
     tasks: list[asyncio.Task[None]] = []
     try:
-        bound_host, port = await server.listen(*address, tls=tls)
+        for port in ports:
+            handler = partial(_handle, services, port)
+            if port.grpc or port.json:
+                servers.append(HttpServer(handler, services.buffers, checks_buffers=not servers))
+            else:  # Its clients need no login, so they do not share the memory of the others.
+                servers.append(HttpServer(handler))
+            await servers[-1].listen(*port.address, tls=port.tls)
+        (bound_host, number), tls = servers[0].address, ports[0].tls
         # Certificates are for the given name, not for its IP address. Clients cannot connect to all interfaces.
-        host = None if bound_host in _EVERYWHERE else address[0]
+        host = None if bound_host in _EVERYWHERE else ports[0].address[0]
 
         def own_urls() -> list[str]:
             return urls or [
-                f"{'http' if tls is None else 'https'}://{format_address((host or _host_of(node), port))}"
+                f"{'http' if tls is None else 'https'}://{format_address((host or _host_of(node), number))}"
             ]
 
-        tasks.append(asyncio.create_task(_announce(services, store, name, own_urls)))
-        if tls is not None and node.tls is not None and share_authority(tls, node.tls[0]):
+        tasks.append(asyncio.create_task(_announce(services, store, name, own_urls, on_ready)))
+        if _admits_clients_as_nodes(node, tls):
             tasks.append(asyncio.create_task(_warn_about_users(store, node.status().id)))
-        yield server.address
+        if retention is not None:
+            tasks.append(asyncio.create_task(compact_forever(node, store, services.readiness, retention)))
+        yield servers[0].address
     finally:
         for task in tasks:
             task.cancel()
         services.close()
-        await server.close(CLOSE_S)
+        await asyncio.gather(*(server.close(CLOSE_S) for server in servers))
         await services.elections.close(CLOSE_S)
+
+
+def _admits_clients_as_nodes(node: Node[Any, Any, Any, Any], tls: ssl.SSLContext | None) -> bool:
+    """Whether the node's own port accepts every certificate that this context accepts."""
+    if tls is None or node.tls is None or host_check_of(node.tls[0]) is not None:
+        return False
+    return share_authority(tls, node.tls[0])
 
 
 def _checked_url(url: str) -> str:
@@ -98,7 +141,11 @@ def _host_of(node: Node[Any, Any, Any, Any]) -> str:
 
 
 async def _announce(
-    services: Services, store: Store, name: str | None, urls: Callable[[], list[str]]
+    services: Services,
+    store: Store,
+    name: str | None,
+    urls: Callable[[], list[str]],
+    done: Callable[[], None],
 ) -> None:
     """Tell the cluster where clients reach this member. They ask any member for the addresses of all."""
     while True:
@@ -109,6 +156,7 @@ async def _announce(
         except (RaftError, EtcdError):
             await asyncio.sleep(RETRY_S)
         else:
+            done()
             return
 
 
@@ -123,8 +171,13 @@ async def _warn_about_users(store: Store, id: int) -> None:
         await asyncio.sleep(CHECK_USERS_S)
 
 
-def _handle(services: Services, exchange: Exchange) -> None:
-    if exchange.request.headers.get("content-type", "").startswith(CONTENT_TYPE):
+def _handle(services: Services, port: Port, exchange: Exchange) -> None:
+    request = exchange.request
+    if request.peer and not port.names_users:
+        exchange.request = replace(request, peer="")
+    if port.grpc and request.headers.get("content-type", "").startswith(CONTENT_TYPE):
         handle_grpc(services, exchange)
-    else:
+    elif port.json if request.path in BY_JSON_PATH else port.probes:
         handle_json(services, exchange)
+    else:
+        not_found(exchange)

@@ -40,6 +40,7 @@ Earlier releases keep and ignore such records, so members can be replaced during
 
 _not_found = error(Code.NOT_FOUND, "member not found")
 _urls_invalid = error(Code.INVALID_ARGUMENT, "given member URLs are invalid")
+_not_encrypted = error(Code.INVALID_ARGUMENT, "the members do not use TLS between them: give an http URL")
 _urls_exist = error(Code.FAILED_PRECONDITION, "Peer URLs already exists")
 _id_exists = error(Code.FAILED_PRECONDITION, "member ID already exist")
 _last_voter = error(Code.FAILED_PRECONDITION, "re-configuration failed due to not enough started members")
@@ -75,7 +76,7 @@ class Members:
         """Add a member with an unused ID. Its node is started with this ID and `join=True`, before or after this call."""
         known = await self._current()
         id = 1 + max([*(member.id for member in known.members), *map(abs, self._store.announced)])
-        address = _free_address(request.peer_urls, known, id)
+        address = _free_address(request.peer_urls, known, id, self._node.is_encrypted)
         record = Announced("" if request.is_learner else _SHOULD_VOTE, (format_address(address),))
         await self._store.announce(-id, record.name, list(record.client_urls))
         if self._store.announced[-id] != record:
@@ -100,7 +101,7 @@ class Members:
     async def _update(self, request: cluster.MemberUpdateRequest) -> Message:
         known = await self._current()
         member = _find(known, request.id)
-        address = _free_address(request.peer_urls, known, member.id)
+        address = _free_address(request.peer_urls, known, member.id, self._node.is_encrypted)
         if address != (member.host, member.port):
             wanted = Wanted(member.id, *address, voter=member.role != "learner")
             known = await _changed(self._node.members.change([wanted], version=known.version))
@@ -189,7 +190,7 @@ async def _changed(change: Awaitable[Membership]) -> Membership:
         raise EtcdError(Code.FAILED_PRECONDITION, f"etcdserver: {refusal}") from refusal
 
 
-def _free_address(urls: list[str], known: Membership, id: NodeId) -> Address:
+def _free_address(urls: list[str], known: Membership, id: NodeId, is_encrypted: bool) -> Address:
     """The host and port in the first URL. Raises EtcdError if it is invalid, or belongs to another member than `id`."""
     try:
         parts = urlsplit(urls[0])
@@ -198,6 +199,8 @@ def _free_address(urls: list[str], known: Membership, id: NodeId) -> Address:
         raise _urls_invalid() from None
     if not host or not port:
         raise _urls_invalid()
+    if parts.scheme == "https" and not is_encrypted:
+        raise _not_encrypted()
     if any((each.host, each.port) == (host, port) and each.id != id for each in known.members):
         raise _urls_exist()
     return host, port

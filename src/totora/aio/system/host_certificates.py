@@ -1,0 +1,95 @@
+"""`HostCheck`: accepts nodes whose certificates name hosts instead of node IDs, as those of etcd's members do.
+
+The node that dials checks the certificate against the host that it has dialled. The node that accepts checks it against the
+address from which the connection comes. A certificate that names no host is that of a client, and is refused.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import ssl
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+from .resolving import is_name, look_up, name_of
+from .tls import common_name
+
+__all__ = ["HostCheck", "host_check_of"]
+
+NAMES_MAX: Final = 32
+"""The number of DNS names in a certificate that are resolved."""
+
+_KEY: Final = "_totora_host_check"
+
+
+@dataclass(frozen=True, slots=True)
+class HostCheck:
+    """What a certificate needs besides the signature of the CA.
+
+    common_names, hosts: it must have one of these common names, and be valid for one of these hosts; empty: any.
+    checks_source: False: a node may connect from any address, for example through NAT.
+    """
+
+    common_names: tuple[str, ...] = ()
+    hosts: tuple[str, ...] = ()
+    checks_source: bool = True
+
+    def apply_to(self, context: ssl.SSLContext) -> None:
+        """Use this check, instead of that for `node-<id>`, for the connections of a node's context."""
+        context.check_hostname = context.protocol == ssl.PROTOCOL_TLS_CLIENT
+        context.hostname_checks_common_name = False
+        vars(context)[_KEY] = self
+
+    async def refusal(self, certificate: Mapping[str, Any], source: str | None) -> str | None:
+        """Why a certificate is refused; None: it is not.
+
+        source: the IP address of the other side if it has opened the connection.
+        """
+        name = common_name(certificate)
+        pairs = certificate.get("subjectAltName", ())
+        hosts: list[str] = [value for kind, value in pairs if kind in ("DNS", "IP Address")]
+        shown = f"shows the certificate of {name!r}"
+        if self.common_names and name not in self.common_names:
+            return f"{shown}, which is not an allowed common name of peers"
+        if self.hosts and not any(_is_for(hosts, host) for host in self.hosts):
+            return f"{shown}, which is not for an allowed host name of peers"
+        if not hosts:
+            if self.common_names:
+                return None
+            return f"{shown}, which names no host: use the certificate of a peer, or allow this common name"
+        if source is None or not self.checks_source or await _is_for_address(hosts, source):
+            return None
+        return f"{shown}, which is not for its address {source}: add that address, or a name for it"
+
+
+def host_check_of(context: ssl.SSLContext | None) -> HostCheck | None:
+    """The check that was applied to a context; None: its certificates contain node IDs."""
+    return getattr(context, _KEY, None)
+
+
+def _is_for(hosts: list[str], host: str) -> bool:
+    """Whether one of the hosts in a certificate is this one. A wildcard stands for one label (RFC 9525, 6.3)."""
+    if not is_name(host):
+        wanted = ipaddress.ip_address(host.partition("%")[0])
+        return any(not is_name(each) and ipaddress.ip_address(each) == wanted for each in hosts)
+    name = host.lower().removesuffix(".")
+    return any(each.lower() in (name, f"*.{name.partition('.')[2]}") for each in hosts)
+
+
+async def _is_for_address(hosts: list[str], source: str) -> bool:
+    """Whether the hosts contain this IP address, a name that resolves to it, or its name in the reverse DNS."""
+    if _is_for(hosts, source):
+        return True
+    names = list(filter(is_name, hosts))[:NAMES_MAX]
+    with suppress(OSError):
+        if names and _is_for(names, await name_of(source)):
+            return True
+    for name in names:
+        with suppress(OSError):
+            found = () if name.startswith("*") else await look_up((name, 0), socket.SOCK_STREAM)
+            if _is_for([info[4][0] for info in found], source):
+                return True
+    return False

@@ -1,0 +1,1 @@
+"""`totora etcd`: translates the configuration of etcd into a node that serves its API."""

@@ -1,0 +1,108 @@
+"""Reads etcd's configuration file."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final, cast
+
+import yaml
+
+from ..support.exits import Unusable
+from .flags import Flags
+from .table import KNOWN, SWITCHES
+
+__all__ = ["read_file"]
+
+FILE_BYTES_MAX: Final = 256 << 10
+
+_CLIENT_KEYS: Final = (
+    "auto-tls cert-file client-cert-auth client-cert-file client-key-file key-file trusted-ca-file"
+)
+_SECTIONS: Final = {
+    "client-transport-security": {
+        **{key: key for key in _CLIENT_KEYS.split()},
+        "allowed-cn": "client-cert-allowed-cn",
+        "allowed-hostname": "client-cert-allowed-hostname",
+    },
+    "peer-transport-security": {
+        **{key: f"peer-{key}" for key in _CLIENT_KEYS.split()},
+        "allowed-cn": "peer-cert-allowed-cn",
+        "allowed-hostname": "peer-cert-allowed-hostname",
+        "skip-client-san-verification": "peer-skip-client-san-verification",
+    },
+    "discovery-config": {"endpoints": "discovery-endpoints"},
+}
+"""The flag for each key of a section."""
+
+_TOP: Final = (
+    KNOWN - {flag for keys in _SECTIONS.values() for flag in keys.values()} - {"config-file", "version"}
+)
+_WORDS: Final = {"y": "true", "yes": "true", "on": "true", "n": "false", "no": "false", "off": "false"}
+
+
+class _Loader(yaml.SafeLoader):
+    """Keeps values as they are written, because the flag decides whether `off` or `010` is text."""
+
+
+for _kind in ("bool", "float", "int", "timestamp", "value"):
+    _Loader.add_constructor(f"tag:yaml.org,2002:{_kind}", _Loader.construct_yaml_str)
+
+
+def read_file(file: Path) -> Flags:
+    """The flags in a file. As in etcd, unknown keys are no error. Raises Unusable."""
+    values: dict[str, str] = {}
+    spellings: dict[str, str] = {}
+    unknown: list[str] = []
+    for key, name, value in _entries(file, _load(file)):
+        if name is None:
+            unknown.append(key)
+            continue
+        spellings[name] = f"{key} in {file}"
+        parts = cast("list[object]", value) if isinstance(value, list) else [value]
+        if not all(isinstance(part, str | None) for part in parts):
+            raise Unusable(f"{spellings[name]} needs a value or a list of values")
+        text = ",".join(str(part).strip() for part in parts if part is not None)
+        if "\N{REPLACEMENT CHARACTER}" in text or "\0" in text:
+            raise Unusable(f"{spellings[name]} has an invalid character: save the file as UTF-8")
+        values[name] = _WORDS.get(text.lower(), text) if name in SWITCHES else text
+    ignored = {f"etcd has no such key at this place of {file}": unknown} if unknown else {}
+    return Flags({name: text for name, text in values.items() if text}, spellings, ignored)
+
+
+def _entries(file: Path, document: object) -> Iterator[tuple[str, str | None, object]]:
+    """Each key, its flag if it has one, and its value."""
+    for key, value in _items(document, str(file)):
+        if key in _SECTIONS:
+            for inner, inner_value in _items(value, f"{key} in {file}"):
+                yield f"{key}.{inner}", _SECTIONS[key].get(inner), inner_value
+        else:
+            yield key, key if key in _TOP else None, value
+
+
+def _items(mapping: object, where: str) -> list[tuple[str, object]]:
+    """The keys in lower case, because etcd ignores their case, and their values."""
+    if not isinstance(mapping, dict | None):
+        raise Unusable(f"{where} needs lines such as `key: value`")
+    return [(str(key).lower(), value) for key, value in cast("dict[Any, object]", mapping or {}).items()]
+
+
+def _load(file: Path) -> object:
+    """The first document."""
+    try:
+        with file.open("rb") as opened:
+            data = opened.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise Unusable(f"cannot read {file}: {error.strerror}") from error
+    if len(data) > FILE_BYTES_MAX:
+        raise Unusable(f"{file} has more than {FILE_BYTES_MAX:,} bytes: give the configuration file of etcd")
+    encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
+    try:
+        # Comments may have another encoding. Go accepts tabs around values, and PyYAML does not.
+        return next(yaml.load_all(data.decode(encoding, "replace").expandtabs(), _Loader), None)
+    except yaml.MarkedYAMLError as error:
+        line = "" if error.problem_mark is None else f", line {error.problem_mark.line + 1}"
+        raise Unusable(f"{file}{line} is not valid YAML: {error.problem}") from error
+    except (yaml.YAMLError, RecursionError) as error:
+        raise Unusable(f"{file} is not valid YAML: {str(error).splitlines()[0]}") from error

@@ -1,0 +1,134 @@
+"""`Configuration`: what etcd's flags mean for a node and for the server of etcd's API."""
+
+from __future__ import annotations
+
+import logging
+import ssl
+from dataclasses import dataclass, replace
+from typing import Final
+
+from ...config import SECONDS_MAX, Settings
+from ...etcd.api import QUOTA_BYTES
+from ...etcd.server.compaction import Retention
+from ...etcd.server.listener import Port
+from ...types import Address
+from ..support.exits import Unusable
+from .flags import Flags, Url
+from .members import peer_urls
+from .security import CLIENT_FLAGS, PEER_FLAGS, client_context, peer_contexts, require_supported
+from .table import IGNORED, SWITCHES
+
+__all__ = ["Configuration", "translate"]
+
+ELECTION_MS_MAX: Final = 50_000
+NUMBER_MAX: Final = 1 << 62
+
+_LEVELS: Final = {
+    "info": logging.INFO,
+    "debug": logging.DEBUG,
+    "warn": logging.WARNING,
+    "error": logging.ERROR,
+    "panic": logging.CRITICAL,
+    "fatal": logging.CRITICAL,
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Configuration:
+    """Everything except the members and the data directory. `Etcd.listen` describes the fields for the server."""
+
+    name: str
+    binds: list[Address]
+    tls: tuple[ssl.SSLContext, ssl.SSLContext] | None
+    settings: Settings
+    ports: list[Port]
+    advertise: str | None
+    quota_bytes: int
+    token_ttl_s: int
+    bcrypt_cost: int
+    retention: Retention | None
+    log_level: int
+
+
+def translate(flags: Flags) -> Configuration:
+    """Check the flags, and note those without an effect in `flags.ignored`. Raises Unusable, ConfigurationError."""
+    require_supported(flags)
+    flags.ignore(IGNORED, "these settings have no meaning in totora")
+    peers = peer_urls(flags)
+    if not peers[0].is_encrypted:
+        _ignore_tls(flags, PEER_FLAGS, "the URLs for peers begin with http, so they are not encrypted")
+    quota_bytes = flags.number("quota-backend-bytes", 0, -NUMBER_MAX, NUMBER_MAX)
+    return Configuration(
+        name=flags.text("name", "default"),
+        binds=[url.bind for url in peers],
+        tls=peer_contexts(flags) if peers[0].is_encrypted else None,
+        settings=_settings(flags),
+        ports=_ports(flags),
+        advertise=",".join(map(str, flags.urls("advertise-client-urls"))) or None,
+        quota_bytes=NUMBER_MAX if quota_bytes < 0 else quota_bytes or QUOTA_BYTES,
+        token_ttl_s=flags.number("auth-token-ttl", 0, 0, int(SECONDS_MAX)) or 300,
+        bcrypt_cost=flags.number("bcrypt-cost", 10, 4, 31),
+        retention=_retention(flags),
+        log_level=_LEVELS[flags.choice("log-level", *_LEVELS)],
+    )
+
+
+def _ignore_tls(flags: Flags, names: tuple[str, ...], why: str) -> None:
+    flags.ignore([name for name in names if name not in SWITCHES or flags.is_true(name)], why)
+
+
+def _settings(flags: Flags) -> Settings:
+    heartbeat_ms = flags.number("heartbeat-interval", 100, 1, ELECTION_MS_MAX)
+    election_ms = flags.number("election-timeout", 1_000, 1, ELECTION_MS_MAX)
+    if election_ms < 5 * heartbeat_ms:
+        raise Unusable(
+            f"{flags.spelling('election-timeout')} is {election_ms}: give at least five times "
+            f"{flags.spelling('heartbeat-interval')}, which is {heartbeat_ms}"
+        )
+    if "heartbeat-interval" not in flags and "election-timeout" not in flags:
+        return Settings()
+    election_s, defaults = election_ms / 1e3, Settings()
+    return replace(
+        defaults,
+        heartbeat_s=heartbeat_ms / 1e3,
+        election_min_s=election_s,
+        election_max_s=2 * election_s,
+        # As in etcd, a request has time for an election.
+        request_timeout_s=defaults.request_timeout_s + 2 * election_s,
+    )
+
+
+def _ports(flags: Flags) -> list[Port]:
+    clients = flags.urls("listen-client-urls", "http://localhost:2379")
+    http, metrics = flags.urls("listen-client-http-urls"), flags.urls("listen-metrics-urls")
+    tls = None
+    if any(url.is_encrypted for url in clients + http + metrics):
+        tls = client_context(flags)
+    else:
+        _ignore_tls(flags, CLIENT_FLAGS, "the URLs for clients begin with http, so they are not encrypted")
+    has_gateway, names_users = (
+        flags.is_true("enable-grpc-gateway", default=True),
+        flags.is_true("client-cert-auth"),
+    )
+
+    def port(url: Url, *, grpc: bool = False, json: bool = False, probes: bool = True) -> Port:
+        context = tls if url.is_encrypted else None
+        return Port(
+            url.bind, context, grpc=grpc, json=json and has_gateway, probes=probes, names_users=names_users
+        )
+
+    return [
+        *(port(url, grpc=True, json=not http, probes=not http) for url in clients),
+        *(port(url, json=True) for url in http),
+        *map(port, metrics),
+    ]
+
+
+def _retention(flags: Flags) -> Retention | None:
+    name = "auto-compaction-retention"
+    if flags.choice("auto-compaction-mode", "periodic", "revision") == "revision":
+        revisions = flags.number(name, 0, 0, NUMBER_MAX)
+        return Retention(revisions=revisions) if revisions else None
+    text = flags.text(name, "0")
+    time_s = 3_600 * float(text) if text.isascii() and text.isdecimal() else flags.duration_s(name)
+    return Retention(time_s=time_s) if time_s else None

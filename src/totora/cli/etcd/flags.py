@@ -1,0 +1,135 @@
+"""`Flags`: the values of etcd's flags, read as Go reads them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from ...config import check_member, parse_host_port
+from ...errors import ConfigurationError
+from ...types import Address, format_address
+from ..support.exits import Unusable
+
+__all__ = ["Flags", "Url", "parse_url"]
+
+SHOWN_CHARS_MAX: Final = 200
+"""The length of a value in a message."""
+
+_TRUE: Final = ("1", "t", "true")
+_FALSE: Final = ("0", "f", "false")
+_UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3_600}
+_PART: Final = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(_UNITS_S)})")
+
+
+class Url(NamedTuple):
+    """An address, and whether it uses TLS."""
+
+    scheme: str
+    address: Address
+
+    def __str__(self) -> str:
+        return f"{self.scheme}://{format_address(self.address)}"
+
+    @property
+    def is_encrypted(self) -> bool:
+        return self.scheme == "https"
+
+    @property
+    def is_everywhere(self) -> bool:
+        """Whether it stands for all interfaces."""
+        return self.address[0] in ("0.0.0.0", "::")
+
+    @property
+    def bind(self) -> Address:
+        """The address to listen on. In Go, the address for all interfaces includes both IPv4 and IPv6."""
+        return ("", self.address[1]) if self.is_everywhere else self.address
+
+
+def parse_url(text: str) -> Url | None:
+    """None: it is not `http://host:port` or `https://host:port`."""
+    scheme, _, rest = text.strip().partition("://")
+    if scheme.lower() not in ("http", "https") or any(char in rest for char in "/@?#"):
+        return None
+    try:
+        address = parse_host_port(rest.replace("%25", "%"))
+        check_member(1, *address)
+    except ConfigurationError:
+        return None
+    return Url(scheme.lower(), address)
+
+
+@dataclass(frozen=True, slots=True)
+class Flags:
+    """The flags that have a value. The methods raise Unusable for an invalid one.
+
+    spellings: how the operator has written a flag, if not as `--name`.
+    ignored: names for the log, by the reason why they have no effect.
+    """
+
+    values: Mapping[str, str]
+    spellings: Mapping[str, str] = field(default_factory=dict[str, str])
+    ignored: dict[str, list[str]] = field(default_factory=dict[str, list[str]])
+
+    def __contains__(self, name: str) -> bool:
+        return name in self.values
+
+    def spelling(self, name: str) -> str:
+        """The name of a flag for messages."""
+        return self.spellings.get(name, f"--{name}")
+
+    def ignore(self, names: Iterable[str], why: str) -> None:
+        """Note for the log that these flags have no effect, if they are given."""
+        if given := [self.spelling(name) for name in sorted(names) if name in self]:
+            self.ignored.setdefault(why, []).extend(given)
+
+    def invalid(self, name: str, expected: str) -> Unusable:
+        """The error for a value that is not what the flag needs."""
+        return Unusable(f"{self.spelling(name)} is {self.text(name)[:SHOWN_CHARS_MAX]!r}: give {expected}")
+
+    def text(self, name: str, default: str = "") -> str:
+        return self.values.get(name, default)
+
+    def texts(self, name: str, default: str = "") -> list[str]:
+        """The parts of a list with commas."""
+        return [part.strip() for part in self.text(name, default).split(",") if part.strip()]
+
+    def choice(self, name: str, *choices: str) -> str:
+        """One of the choices. The first is the default."""
+        if (text := self.text(name, choices[0])) not in choices:
+            raise self.invalid(name, " or ".join(choices))
+        return text
+
+    def is_true(self, name: str, *, default: bool = False) -> bool:
+        text = self.text(name, str(default)).lower()
+        if text not in _TRUE + _FALSE:
+            raise self.invalid(name, "true or false")
+        return text in _TRUE
+
+    def number(self, name: str, default: int, lowest: int, highest: int) -> int:
+        """A whole number. It may begin with 0x, or with 0 for an octal one."""
+        text = self.text(name, str(default))
+        try:
+            number = int(text, 8 if re.fullmatch(r"[+-]?0[0-9_]+", text) else 0)
+        except ValueError:
+            number = None
+        if number is None or not lowest <= number <= highest:
+            raise self.invalid(name, f"a whole number from {lowest} to {highest}")
+        return number
+
+    def duration_s(self, name: str) -> float:
+        """A duration such as `1h30m`."""
+        text = self.text(name).removeprefix("+")
+        if len(text) > SHOWN_CHARS_MAX or _PART.sub("", text):
+            raise self.invalid(name, "a duration such as 1h30m")
+        return sum(float(amount) * _UNITS_S[unit] for amount, unit in _PART.findall(text))
+
+    def urls(self, name: str, default: str = "") -> list[Url]:
+        """The different URLs, sorted as etcd sorts them."""
+        parsed = list(map(parse_url, self.texts(name, default)))
+        if None in parsed or (name in self and not parsed):
+            raise self.invalid(
+                name, "URLs such as http://10.0.0.1:2379 or https://[::1]:2379, without a path"
+            )
+        return sorted({url for url in parsed if url is not None}, key=str)

@@ -1,0 +1,71 @@
+"""Collects the flags from the command line, the environment and the file, with etcd's precedence."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from difflib import get_close_matches
+from pathlib import Path
+
+import click
+
+from ..support.exits import Unusable
+from .flags import Flags
+from .table import KNOWN, SUPPORTED, SWITCHES
+
+__all__ = ["collect", "parse_words"]
+
+
+def parse_words(words: Sequence[str]) -> dict[str, str]:
+    """Parse a command line as Go's package `flag` does. The last value of a flag counts. Raises UsageError."""
+    given: dict[str, str] = {}
+    rest = iter(words)
+    for word in rest:
+        is_end = word == "--"
+        if is_end and (word := next(rest, "--")) == "--":
+            break
+        name, equals, value = word.removeprefix("-").removeprefix("-").partition("=")
+        if is_end or not word.startswith("-"):
+            raise click.UsageError(
+                f"{word!r} is not a flag. Write true and false as in --client-cert-auth=true."
+            )
+        if name in ("h", "help"):
+            return {"help": "true"}
+        if name not in KNOWN:
+            close = get_close_matches(name, SUPPORTED, 1)
+            raise click.NoSuchOption(f"--{name}", possibilities=[f"--{each}" for each in close])
+        found = value if equals else "true" if name in SWITCHES else next(rest, None)
+        if found is None or (name in SWITCHES and not found):
+            raise click.UsageError(f"--{name} needs a value")
+        given[name] = found
+    return given
+
+
+def collect(given: Mapping[str, str], environment: Mapping[str, str]) -> Flags:
+    """The flags in effect. An empty value stands for the default. Raises Unusable.
+
+    given: the command line. A file replaces it and the variables. Otherwise a flag must not be in both.
+    """
+    variables = {name: value for name, value in environment.items() if name.startswith("ETCD_")}
+    if file := given.get("config-file") or variables.get("ETCD_CONFIG_FILE"):
+        flags = _read(Path(file))
+        others = [f"--{name}" for name in given if name != "config-file"]
+        if others := others + sorted(set(variables) - {"ETCD_CONFIG_FILE"}):
+            flags.ignored[f"only {file} counts"] = others
+        return flags
+    values, spellings = dict(given), dict[str, str]()
+    for name in sorted(KNOWN - {"version"}):  # Images of etcd set ETCD_VERSION for other purposes.
+        variable = f"ETCD_{name.upper().replace('-', '_')}"
+        if variable in variables:
+            if name in given:
+                raise Unusable(f"both {variable} and --{name} are set: remove one of them")
+            values[name], spellings[name] = variables.pop(variable), variable
+    unknown = {"etcd has no such variable": sorted(variables)} if variables else {}
+    return Flags({name: value for name, value in values.items() if value}, spellings, unknown)
+
+
+def _read(file: Path) -> Flags:
+    try:
+        from .config_file import read_file
+    except ModuleNotFoundError as error:
+        raise Unusable("--config-file needs the package PyYAML: pip install 'totora[etcd]'") from error
+    return read_file(file)

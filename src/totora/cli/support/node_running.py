@@ -1,0 +1,46 @@
+"""What the commands that run a node share: its log, and how it ends."""
+
+from __future__ import annotations
+
+import logging
+import signal
+from collections.abc import Generator
+from contextlib import contextmanager
+from typing import Any
+
+from ...aio.node import Node
+from ...errors import RaftError, ReplayMismatch
+from .exits import Failed, Interrupted
+from .log_printer import LogPrinter
+
+__all__ = ["exiting_on_signal", "reporting", "until_stopped"]
+
+
+async def until_stopped(node: Node[Any]) -> int:
+    """Wait until the node stops by itself. Raises the cause, or returns the exit code 0."""
+    cause = await node.stopped()
+    if isinstance(cause, RaftError | OSError):
+        raise cause
+    if cause is not None:
+        raise RuntimeError("the node has stopped because of the error above") from cause
+    return 0
+
+
+@contextmanager
+def reporting(printer: LogPrinter, level: int = logging.INFO) -> Generator[None]:
+    """Print the events of the node that runs in this block."""
+    logging.getLogger("totora").setLevel(level)
+    try:
+        with printer:
+            yield
+    except ReplayMismatch as error:
+        raise Failed(f"{error} or --accept-replay {error.index}") from error
+
+
+@contextmanager
+def exiting_on_signal() -> Generator[None]:
+    """Exit without a message after a signal. SIGTERM is how service managers stop a node, so it is a success."""
+    try:
+        yield
+    except Interrupted as interrupted:
+        raise SystemExit(0 if interrupted.number == signal.SIGTERM else 128 + interrupted.number) from None
