@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 import signal
 import socket
 import ssl
@@ -17,8 +18,10 @@ import pytest
 from support.ports import free_addresses
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.in_process import invoke
 from tests.cli.shell import LONG_TIMEOUTS
 from tests.etcd.certificates import Authority
+from tests.etcd.snapshot_files import exported, random_store
 
 KEY = {"key": b64encode(b"color").decode()}
 PUT = KEY | {"value": b64encode(b"blue").decode()}
@@ -171,3 +174,42 @@ def test_common_name_is_a_user_only_with_client_cert_auth(names_users, members, 
     post(url, "auth/enable", {}, tls)
     assert (request(f"{url}/v3/kv/range", KEY, tls)[0] == 200) == names_users
     assert any(b"$2a$10$" in file.read_bytes() for file in (tmp_path / "a").iterdir()), "bcrypt is used"
+
+
+def test_members_restore_a_snapshot_with_the_flags_of_etcdutl(members, tmp_path):
+    store, file = random_store(random.Random(1), 50), tmp_path / "snapshot.db"
+    file.write_bytes(exported(store))
+    urls = free_urls(6)
+    clients, peers = dict(zip("cab", urls[:3], strict=True)), dict(zip("cab", urls[3:], strict=True))
+    listed = ",".join(f"{name}={url}" for name, url in peers.items())
+    for name, peer in peers.items():
+        words = (
+            "--initial-cluster",
+            listed,
+            "--initial-cluster-token=t",
+            "--initial-advertise-peer-urls",
+            peer,
+        )
+        done = invoke(
+            "restore", str(file), "--name", name, f"--data-dir={tmp_path / name}", *words, "--write"
+        )
+        assert done.exit_code == 0, done.stderr
+        members.run(name, clients[name], peer, *words)
+    members.wait_until_ready(3)
+    assert post(clients["a"], "kv/put", PUT)["header"]["revision"] == str(store.latest + 1)
+    assert post(clients["c"], "kv/range", KEY)["kvs"][0]["value"] == PUT["value"]
+    found = post(clients["b"], "cluster/member/list", {"linearizable": True})["members"]
+    assert [(each["name"], each["peerURLs"]) for each in found] == [(name, [peers[name]]) for name in "abc"]
+
+
+def test_restore_without_members_makes_a_cluster_of_one(members, tmp_path):
+    file, (client, peer, other) = tmp_path / "snapshot.db", free_urls(3)
+    file.write_bytes(exported(random_store(random.Random(1), 5)))
+    words = "restore", str(file), "--data-dir", str(tmp_path / "a"), "--write"
+    assert "give either --id" in invoke(*words, "--id=1", "--name=a").stderr
+    assert "a new cluster of 1 node" in invoke(*words).stdout
+    members.run(
+        "a", client, peer, f"--initial-cluster=a={peer},b={other}", "--initial-advertise-peer-urls", peer
+    )
+    members.wait_until_ready()
+    eventually_in_thread("the node warns", lambda: "began with fewer members" in members.stderr("a"))

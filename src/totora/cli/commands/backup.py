@@ -25,6 +25,8 @@ from ...storage.restoring import plan
 from ...storage.restoring import restore as restore_data
 from ...storage.segment import opened
 from ...types import Address, NodeId, NodeStatus, format_address
+from ..etcd.flags import Flags
+from ..etcd.members import founders
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX, json_option, parse_address, parse_nodes
@@ -105,13 +107,18 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option(
     "--data",
+    "--data-dir",
     type=click.Path(path_type=Path),
     metavar="DIRECTORY",
     required=True,
     help="New data directory. It must be empty or not exist.",
 )
 @click.option(
-    "--id", "node_id", type=INDEX, metavar="N", required=True, help="ID of the first node of the new cluster."
+    "--id",
+    "node_id",
+    type=INDEX,
+    metavar="N",
+    help="ID of the first node of the new cluster. A backup of totora needs it.",
 )
 @click.option(
     "--address",
@@ -124,6 +131,24 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
     metavar="ID=HOST:PORT,...",
     callback=lambda context, option, text: None if text is None else parse_nodes(text),
     help="For a snapshot of etcd, instead of --address: all members of the new cluster.",
+)
+@click.option(
+    "--name", metavar="NAME", help="For a snapshot of etcd, instead of --id: the name of this member."
+)
+@click.option(
+    "--initial-cluster",
+    metavar="MEMBERS",
+    help="With --name: NAME=URL of all members. Default: only this one.",
+)
+@click.option(
+    "--initial-advertise-peer-urls",
+    metavar="URLS",
+    help="With --name: where members reach this one. Default: its URL in --initial-cluster, or http://localhost:2380.",
+)
+@click.option(
+    "--initial-cluster-token",
+    metavar="TEXT",
+    help="With --name: members form one cluster only if they have the same token.",
 )
 @click.option(
     "--bump-revision",
@@ -145,7 +170,7 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
 def restore(
     file: Path,
     data: Path,
-    node_id: NodeId,
+    node_id: NodeId | None,
     address: Address | None,
     nodes: dict[NodeId, Address] | None,
     bump_revision: int,
@@ -153,6 +178,7 @@ def restore(
     skip_hash_check: bool,
     write: bool,
     as_json: bool,
+    **etcd_options: str | None,
 ) -> None:
     """Make a new cluster from the backup FILE. It has one node, with everything that FILE contains. FILE is checked first.
     Without --write, only prints what would be done.
@@ -161,28 +187,31 @@ def restore(
     and never mixes with the old one, even if that is still running.
 
     FILE may also come from etcdctl snapshot save, with etcd 3.4 to 3.6. Keys, revisions, history, leases, users and roles are
-    kept. With --nodes, restore the same FILE on every member, and start them all without --join.
+    kept. With --nodes or --initial-cluster, restore the same FILE on every member, and start them all without --join.
 
     --json: an object with written, data, id, address, and the fields that totora backup prints. For a snapshot of etcd, these
     are file, revision, compacted, keys, leases, users, roles, auth_enabled and size_bytes instead.
     """
     if mark_compacted and not bump_revision:
         raise click.UsageError("--mark-compacted needs --bump-revision")
+    flags = Flags({name.replace("_", "-"): value for name, value in etcd_options.items() if value})
     if _is_from_etcd(file):
-        members = _members(node_id, address, nodes)
+        node_id, members = _members(node_id, address, nodes, flags)
         _require_new(data)
         from ..support.etcd_import import Imported  # It takes long to load.
 
         imported = Imported(file, bump=bump_revision, verify=not skip_hash_check)
         if write:
-            imported.write(data, node_id, members)
+            imported.write(data, node_id, members, flags.text("initial-cluster-token", "etcd-cluster"))
         _print_import(file, imported, data, node_id, members, write, as_json)
         return
     with _opened(file) as found:
-        if nodes or bump_revision or skip_hash_check:
+        if nodes or bump_revision or skip_hash_check or flags.values:
             raise click.UsageError(
-                f"{file} is a backup of totora: --nodes, --bump-revision and --skip-hash-check are for snapshots of etcd"
+                f"{file} is a backup of totora: --nodes and the options of etcdutl are for snapshots of etcd"
             )
+        if node_id is None:
+            raise click.UsageError("Missing option '--id'.")
         _require_new(data)
         planned = plan(found, node_id, address)
         if write:
@@ -212,13 +241,20 @@ def _is_from_etcd(file: Path) -> bool:
 
 
 def _members(
-    id: NodeId, address: Address | None, nodes: dict[NodeId, Address] | None
-) -> dict[NodeId, Address]:
-    """The members of a cluster that begins with a snapshot of etcd."""
+    id: NodeId | None, address: Address | None, nodes: dict[NodeId, Address] | None, flags: Flags
+) -> tuple[NodeId, dict[NodeId, Address]]:
+    """This node and all members of a cluster that begins with a snapshot of etcd."""
+    if id is None and address is None and nodes is None:
+        named = founders(flags)
+        return named.id, named.nodes
+    if id is None or flags.values:
+        raise click.UsageError(
+            "give either --id with --address or --nodes, or --name with the --initial options"
+        )
     if address is not None and nodes is None:
-        return checked_member(id, {id: address})
+        return id, checked_member(id, {id: address})
     if nodes is not None and address is None:
-        return checked_member(id, nodes)
+        return id, checked_member(id, nodes)
     raise click.UsageError("a snapshot of etcd needs either --address, or --nodes for several members")
 
 

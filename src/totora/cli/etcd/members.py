@@ -58,6 +58,10 @@ def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
     names = disk.list() if data_directory(flags).is_dir() else []
     if IDENTITY in names:
         identity = read_identity(disk)
+        if identity.nodes and len(identity.nodes) < len(
+            {part.partition("=")[0] for part in flags.texts("initial-cluster")}
+        ):
+            flags.ignore(["initial-cluster"], "the cluster in the data directory began with fewer members")
         first = identity.configuration.member(identity.node_id)
         is_given = "initial-advertise-peer-urls" in flags
         address = _advertised(flags)[0].address if is_given or first is None else first.address
