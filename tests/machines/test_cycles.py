@@ -149,18 +149,74 @@ def test_edits_that_lose_links_are_refused():
 
 @dataclass(eq=False)
 class Person:
-    friends: "set[Person]"
+    name: str
+    friends: "set[Person]" = field(default_factory=set)
+    pairs: "set[tuple[Person, float]]" = field(default_factory=set)
+    fixed: "frozenset[Person]" = frozenset()
+
+    def __hash__(self):
+        return hash(self.name)
+
+
+def test_cycles_through_sets_are_restored():
+    shop = holder(people=(list[Person], []), best=(set[Person], set()))
+    writer, reader = Objects([shop]), Objects([copy := type(shop)()])
+
+    def described(shop):
+        at = {id(each): number for number, each in enumerate(shop.people)}
+        assert all(each in person.friends for person in shop.people for each in person.friends)
+        return [
+            ({at[id(each)] for each in it.friends}, {(at[id(each)], repr(n)) for each, n in it.pairs})
+            for it in shop.people
+        ], [it.name for it in shop.people if it.friends is shop.best]
+
+    for seed in range(by_level(quick=12, ci=100)):
+        rng = random.Random(seed)
+        shop.people = people = [Person(name) for name in "abcde"]
+        for person in people:
+            person.friends.update(rng.sample(people, 2))
+            person.pairs.add((rng.choice(people), rng.choice([1, 2.5])))
+        shop.best = rng.choice(people).friends = rng.choice(people).friends
+        parts = list((capture := writer.capture(sort_sets=seed % 2 == 0)).parts())
+        assert not any(capture.verify_all(parts).checksums.values())  # The order of a set is arbitrary.
+        reader.restore(iter(parts))
+        assert described(copy) == described(shop), seed
+
+
+@dataclass(eq=False)
+class Folder:
+    parent: "Folder | None"
+    inside: "list[Folder]" = field(default_factory=list)
+
+    def __post_init__(self):
+        if self.parent is not None:
+            self.parent.inside.append(self)
+
+
+class Page(msgspec.Struct, eq=False):
+    parent: "Page | None"
+    inside: "list[Page]" = []
+
+    __post_init__ = Folder.__post_init__
+
+
+@pytest.mark.parametrize("kind", [Folder, Page])
+def test_post_init_does_not_run_again_in_a_cycle(kind):
+    leaf = kind(kind(kind(None)))
+    copy, losses = restart(holder(leaf=(kind | None, leaf)))
+    for child in copy.leaf, copy.leaf.parent:
+        assert (type(child), child.parent.inside, losses) == (kind, [child], [])
 
 
 def test_cycles_that_cannot_be_saved_are_reported():
-    person = Person(set())
-    person.friends.add(person)
-    checked = row_class("next", "last", "previous", namespace={"__post_init__": lambda self: None})
+    person = Person("Ann")
+    person.fixed = frozenset([person])
+    hook = {"__post_init__": lambda self: setattr(self, "twice", 2 * self.id)}
     for shop, reason in (
-        (holder(it=(Person | None, person)), r"Shop\.it and Shop\.it\.friends\[\.\.\.\] are one"),
+        (holder(it=(Person | None, person)), r"Shop\.it and Shop\.it\.fixed\[\.\.\.\] are one"),
         (holder(it=(Team | None, ring(300)[0])), "refer to it by a key"),
         (holder(it=(list[Team], ring(2)), booking=(Booking, Paid())), "class Paid"),
-        (pair(checked), r"Row\.__post_init__"),
+        (pair(row_class("next", "last", "previous", namespace=hook)), "'twice'.*make it a field"),
     ):
         with pytest.raises(SnapshotFailed, match=reason):
             restart(shop)

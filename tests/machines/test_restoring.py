@@ -15,7 +15,7 @@ import pytest
 
 from tests.levels import by_level
 from tests.machines.holders import CONTAINERS, Booking, Paid, holder, restart
-from totora import Replicated, command
+from totora import Replicated, SnapshotFailed, command
 from totora.machines import Buckets, Objects
 from totora.machines.encoding.state import PART
 from totora.machines.snapshots import scan
@@ -113,6 +113,65 @@ def test_values_keep_their_classes(container):
     copy, losses = restart(holder(**{f"a{at}": put(*case) for at, case in enumerate(EXACT)}))
     assert [repr(get(getattr(copy, f"a{at}"))) for at in range(len(EXACT))] == [repr(it) for _, it in EXACT]
     assert not losses
+
+
+def checked_class(make, hint, accepts):
+    def check(self):
+        assert accepts
+
+    hooks = {"__post_init__": check}
+    fields = [("value", hint), ("note", str, "none")]
+    match make:
+        case "dataclass":
+            return make_dataclass("Row", fields, namespace=hooks, frozen=True, slots=True)
+        case "struct":
+            return msgspec.defstruct("Row", fields, namespace=hooks, rename="upper", omit_defaults=True)
+        case _:
+            return msgspec.defstruct("Row", fields, namespace=hooks, array_like=True, frozen=True, tag=True)
+
+
+@pytest.mark.parametrize("make", ["dataclass", "struct", "array struct"])
+def test_rejected_records_are_restored(make):
+    """Each kind of value inside such a record, and such a record inside each container."""
+    containers = [each for name, each in CONTAINERS.items() if "model" not in name]
+    others = [(float | int, 1), (Color | None, Color.RED), (tuple[UUID, bytes], (UUID(int=1), b"a"))]
+    for (hint, value), (put, get) in zip(EXACT[2:] + others, itertools.cycle(containers)):
+        row = checked_class(make, hint, accepts := [True])
+        shop = holder(rows=put(row, row(value)))
+        expected = Objects([shop]).checksums()
+        accepts.clear()
+        copy, losses = restart(shop)
+        assert (repr(get(copy.rows)), losses) == (repr(get(shop.rows)), [])
+        assert type(get(copy.rows)) is row
+        assert Objects([copy]).checksums() == expected
+
+
+def test_rejected_records_in_unions_and_keys():
+    key = checked_class("dataclass", int, accepts := [True])
+    one, other = (
+        checked_class("array struct", int, accepts),
+        msgspec.defstruct("Other", [], tag=True, array_like=True),
+    )
+    shop = holder(rows=(dict[key, one | other | None], {key(1): other(), key(2): one(3), key(3): None}))
+    accepts.clear()
+    assert restart(shop)[0].rows == shop.rows
+    assert Objects([shop]).capture().verify_all().needs_new_release
+    shop.rows[next(iter(shop.rows))] = "text"
+    with pytest.raises((SnapshotFailed, AssertionError)):
+        restart(shop)
+
+
+def test_rejection_that_would_lose_an_attribute_keeps_the_log():
+    @dataclass
+    class Stock:
+        count: int
+
+        def __post_init__(self):
+            assert self.count > 0
+            self.unit = "kg"
+
+    with pytest.raises(SnapshotFailed, match="'unit'"):
+        restart(holder(rows=(list[Stock], [changed(Stock(1), count=0)])))
 
 
 @dataclass

@@ -427,6 +427,41 @@ def test_restart_with_a_post_init_that_reads_the_time(error):
         assert service.deploy(Offers).ask(1, "extend") == 10
 
 
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_restart_from_a_snapshot_with_a_value_that_post_init_rejects(is_edited):
+    today = [0]
+
+    def program(title):
+        @dataclass
+        class Offer:
+            until: int
+
+            def __post_init__(self):
+                if self.until < today[0]:
+                    raise ValueError("it has expired")
+
+        class Offers(Replicated):
+            TITLE = title
+            offers: list[Offer]
+
+            @command
+            def add(self, until: int) -> list[int]:
+                self.offers.append(Offer(until))
+                return [each.until for each in self.offers]
+
+        return Offers
+
+    with Service(1) as service:
+        service.deploy(program("same")).ask(1, "add", 5)
+        service.call(lambda node: node.snapshot(), at=1)
+        today[0] = 7
+        service.stop(1).deploy(program("edited" if is_edited else "same"))
+        assert service.ask(1, "add", 9) == [5, 9]
+        service.call(lambda node: node.snapshot(), at=1)
+        assert len(service.events("snapshotted")) == 2
+        assert not service.advance(8).events("diverged")
+
+
 @pytest.mark.parametrize("skew", [1, 0.5, None, MemoryError])
 def test_checkpoint_outranks_a_replay_in_another_environment(skew):
     class Bookings(release()):

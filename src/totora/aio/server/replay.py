@@ -113,7 +113,7 @@ def _checksums(applier: AnyApplier, parts: Iterable[bytes]) -> dict[str, int] | 
             capture.verify(part)
     except MemoryError:
         raise
-    except Exception:  # `__post_init__` may raise anything.
+    except Exception:  # A default factory or a hash function may raise anything.
         return None
     return capture.checksums
 

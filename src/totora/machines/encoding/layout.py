@@ -77,6 +77,7 @@ class Variant:
     record: the annotation, if it is a class with fields or a TypedDict.
     tag: what distinguishes it from other records in a union.
     values_of: the enum whose members are decoded as their values.
+    info: what msgspec knows about a record.
     """
 
     kind: type
@@ -84,6 +85,7 @@ class Variant:
     record: Any = None
     tag: str | int | None = None
     values_of: type | None = None
+    info: RecordInfo | None = None
 
     @property
     def is_collection(self) -> bool:
@@ -114,13 +116,25 @@ class Variant:
         """Whether this variant, or one inside it, contains itself."""
         return any(each in branch.layout.within() for each in self.within for branch in each.branches)
 
+    @cached_property
+    def may_reject(self) -> bool:
+        """Whether decoding runs code of this class, or of one inside it."""
+        return any(each.runs_code for each in self.within)
+
+    @cached_property
+    def is_recursive_set(self) -> bool:
+        """Whether this is a `set` whose members may lead back to it."""
+        return self.kind is set and any(each.record and each.is_recursive for each in self.within)
+
     def fits(self, values: Sequence[Any]) -> bool:
         """False for tuples of the wrong length, which the verification of a snapshot refuses."""
         return self.kind is not tuple or self.is_collection or set(map(len, values)) == {len(self.branches)}
 
 
 class Layout(dict[type, Variant]):
-    """The variants of an annotation, by their classes."""
+    """The variants of an annotation, by their classes. is_untyped: it is `Any`."""
+
+    is_untyped = False
 
     def within(self) -> list[Variant]:
         """These variants, and those of all values inside them."""
@@ -185,6 +199,7 @@ class _Builder:
         key = id(info), is_key
         if key not in self._layouts:
             self._layouts[key] = layout = Layout()
+            layout.is_untyped = isinstance(info, mi.AnyType | mi.CustomType)
             layout.update((variant.kind, variant) for variant in self._variants(info, is_key))
         return self._layouts[key]
 
@@ -242,7 +257,7 @@ class _Builder:
             for at, field in enumerate(info.fields)
         )
         kind = dict if is_dict else class_of(info)
-        return Variant(kind, branches, info.cls, getattr(info, "tag", None))
+        return Variant(kind, branches, info.cls, getattr(info, "tag", None), info=info)
 
 
 def _is_mutable(variant: Variant) -> bool:

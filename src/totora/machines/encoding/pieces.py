@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-__all__ = ["LARGE_BYTES", "join", "split"]
+__all__ = ["LARGE_BYTES", "items_of", "join", "split"]
 
 LARGE_BYTES: Final = 128 << 10
 """Values with fewer bytes are decoded at once."""
@@ -24,6 +24,7 @@ WINDOW_BYTES: Final = 64 << 10
 
 _END: Final = re.compile(r"trailing characters \(byte (\d+)\)")
 _SKIP: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
+_ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
@@ -59,6 +60,15 @@ def join(pieces: Sequence[bytes]) -> bytes:
     heads = [head for piece in pieces if (head := _read_head(memoryview(piece)))]
     items = (piece[at:] for piece, (_, _, at) in zip(pieces, heads, strict=True))
     return b"".join((_head(heads[0][0], sum(count for _, count, _ in heads)), *items))
+
+
+def items_of(value: bytes | memoryview | msgspec.Raw) -> tuple[bool, list[msgspec.Raw]] | None:
+    """Whether a collection is a mapping, and its encoded items, or keys and values in turn. None: it is none."""
+    view = memoryview(value)
+    if (head := _read_head(view)) is None:
+        return None
+    is_mapping, count, at = head
+    return is_mapping, _ITEMS(_head(False, 2 * count if is_mapping else count) + view[at:])
 
 
 def _head(is_mapping: bool, count: int) -> bytes:

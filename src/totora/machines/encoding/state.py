@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from copy import deepcopy
 from typing import Any, ClassVar, Final, get_args, get_origin
 
@@ -18,6 +19,7 @@ from ...wire.types.schema_reader import schema_of
 from ...wire.types.translation import FromStored, ToStored
 from ...wire.types.type_info import has_models
 from ..containers.buckets import Buckets
+from .builder import Builder
 from .generics import arguments, filled_in
 from .large_dicts import large_part, model_pieces
 from .layout import layout_of
@@ -53,13 +55,14 @@ class Attribute:
     """
 
     __slots__ = (
-        "_decode",
+        "_decode_typed",
         "_default",
-        "_has_models",
+        "_from_stored",
         "_in_pieces",
         "_kinds",
         "_to_stored",
         "_type",
+        "has_models",
         "hint",
         "label",
         "layout",
@@ -84,13 +87,13 @@ class Attribute:
         elif hint is Buckets:
             hint = dict[str, Any]
         self.hint = hint
-        self._has_models = has_models(hint)
+        self.has_models = has_models(hint)
         restored = self._default
         try:
             decode = decoder_of(hint)
             self.layout = layout_of(hint)
             if not isinstance(restored, Buckets):
-                restored = decode((encode if self._has_models else msgspec.msgpack.encode)(restored))
+                restored = decode((encode if self.has_models else msgspec.msgpack.encode)(restored))
         except NameError as error:
             raise unresolved(self.label, error) from error
         except (TypeError, ValueError, NotImplementedError) as error:
@@ -99,10 +102,7 @@ class Attribute:
             ) from error
         self.schema = schema_of(hint, self.label, allows_custom=True)
         self._to_stored = ToStored(self.schema)
-        from_stored = FromStored(self.schema)
-        self._decode: Callable[[Any], Any] = (
-            (lambda data: decode(from_stored(bytes(data)))) if from_stored.is_needed else decode
-        )
+        self._from_stored, self._decode_typed = FromStored(self.schema), decode
         self.problem = self._problem(hint, restored)
         self._kinds = {variant.kind for variant in self.layout.within()}
         self._in_pieces = not is_limited(hint) and all(
@@ -167,7 +167,7 @@ class Attribute:
         try:
             if sort_sets and not self.has_one_encoding:
                 value = in_order(value)
-            if self._has_models:
+            if self.has_models:
                 part = yield from large_part(owner, self.stored, model_pieces(value))
             else:  # This refuses a model, which would be restored as a dictionary.
                 part = msgspec.msgpack.encode((owner, self.stored, value))
@@ -205,34 +205,56 @@ class Attribute:
 
     # -- reading snapshots
 
-    def pieces(self, owner: str, value: msgspec.Raw) -> Iterator[tuple[int, Any]]:
+    def _decode(self, data: Any, tree: Builder | None) -> Any:
+        """Decode with msgspec if possible. tree: the builder for a value with placeholders; None: it has none."""
+        if self._from_stored.is_needed:
+            data = self._from_stored(bytes(data))
+        if tree is not None and self._needs_builder:
+            return tree.value(data, self.layout)
+        try:
+            return self._decode_typed(data)
+        except Exception as error:  # The code of a record may raise anything.
+            if isinstance(error, MemoryError) or not any(each.may_reject for each in self.layout.values()):
+                raise
+            with suppress(ValueError):  # The error of msgspec has the path.
+                return Builder().value(data, self.layout)
+            raise
+
+    @property
+    def _needs_builder(self) -> bool:
+        """Whether msgspec would pass a placeholder to the code of a record, or put it into a set."""
+        variants = () if self.has_models else self.layout.within()
+        return any(each.is_recursive_set or (each.runs_code and each.is_recursive) for each in variants)
+
+    def pieces(self, owner: str, value: msgspec.Raw, *, is_tree: bool) -> Iterator[tuple[int, Any]]:
         """Decode the value of a part as `restore` does, a large collection in pieces (`pieces.split`).
 
         Raises SnapshotFailed if that is not possible.
         """
         try:
             for start, piece in self._split(value):
-                yield start, self._decode(piece)
+                yield start, self._decode(piece, Builder(is_tree=True) if is_tree else None)
         except (ValueError, RecursionError) as error:
             raise self.failed(owner, error) from error
 
-    def _decode_whole(self, value: msgspec.Raw) -> Any:
+    def _decode_whole(self, value: msgspec.Raw, tree: Builder | None) -> Any:
         """Decode a large dictionary in pieces, because msgspec holds the interpreter lock, and so stops the event loop."""
         if get_origin(self.hint) is not dict:
-            return self._decode(value)
-        pieces = (self._decode(piece) for _, piece in self._split(value))
+            return self._decode(value, tree)
+        pieces = (self._decode(piece, tree) for _, piece in self._split(value))
         decoded = next(pieces)
         for piece in pieces:
             decoded.update(piece)
         return decoded
 
-    def restore(self, replica: object, value: msgspec.Raw, *, is_first: bool) -> Any:
+    def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> Any:
         """Put the value of a part into the attribute, and return it. Raises ConfigurationError if it has another type.
 
+        tree: see `_decode`.
         is_first: no earlier part has a bucket of this attribute, which may have become a dict since.
         """
         try:
-            decoded = self._decode_whole(value)
+            decoded = self._decode_whole(value, tree)
         except (ValueError, RecursionError) as error:
             raise ConfigurationError(
                 f"{self.label} is annotated as {self._type}, and the snapshot contains something else: {error}; "

@@ -47,6 +47,7 @@ class Capture:
         self._sums: dict[Path, dict[str, int]] = {}
         self._trees: dict[Path, str] = {}
         """The attributes with cycles, each with the suffix of its checksums."""
+        self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
         """A sentence for each kind of value that a restart would change. Complete after the last part."""
@@ -66,7 +67,8 @@ class Capture:
 
     def verify(self, part: bytes) -> None:
         """Check that a restart can read this part, and add it to the checksums."""
-        if part in self._head or part == MARKER:
+        is_tree, self._is_after_marker = self._is_after_marker, part == MARKER
+        if part in self._head or self._is_after_marker:
             return
         name, stored, value = PART.decode(part)
         kind = type(self.objects[name])
@@ -76,7 +78,7 @@ class Capture:
         sums, label = self._sums.setdefault((name, stored), {}), f"{name}.{stored}"
         label += self._trees.get((name, stored), "")
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
-        for start, piece in attribute.pieces(name, value):
+        for start, piece in attribute.pieces(name, value, is_tree=is_tree):
             if not by_bytes:
                 add_checksums(sums, label, attribute.layout, piece, start if self._is_ordered else None)
         if by_bytes:
@@ -90,8 +92,12 @@ class Capture:
 
     @property
     def needs_new_release(self) -> bool:
-        """Whether the state has a cycle or a pydantic model, after the last step. Earlier releases refuse both."""
-        return bool(self._trees) or self._scan.has_models
+        """Whether earlier releases refuse the state, after the last step."""
+        return self._has_cycle_or_rejected or self._scan.has_models
+
+    @property
+    def _has_cycle_or_rejected(self) -> bool:
+        return bool(self._trees) or self._scan.has_rejected
 
     @property
     def checksums(self) -> dict[str, int]:
@@ -112,7 +118,8 @@ class Capture:
     def _each_part(self) -> Iterator[bytes]:
         while self._parts:
             yield from self._parts.popleft()
-        if self._trees and self.losses:  # Earlier releases keep the log of such a state, which is exact.
+        # Earlier releases keep the log of such a state, which is exact.
+        if self._has_cycle_or_rejected and self.losses:
             raise SnapshotFailed(self.losses[0])
         yield from encode_corrections(self._scan.corrections)
 

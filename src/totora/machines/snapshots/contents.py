@@ -7,12 +7,14 @@ are `corrections`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import chain, pairwise
 from typing import Any, Final
 
 import msgspec
 
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
+from ..encoding.builder import Builder
 from ..encoding.state import PART, state_of
 from ..replicated import Replicated
 from .capture import Capture
@@ -91,7 +93,8 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
     writer = 0
     corrections: list[Correction] = []
     first_parts: dict[Path, Any] = {}
-    for part in parts:
+    trees = Builder(is_tree=True)
+    for previous, part in pairwise(chain([b""], parts)):
         if part == MARKER:
             continue
         name, stored, value = PART.decode(part)
@@ -103,7 +106,10 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
             writer = msgspec.msgpack.decode(value, type=int)
         elif stored in state.stored:
             path = name, stored
-            decoded = state.stored[stored].restore(objects[name], value, is_first=path not in first_parts)
+            tree = trees if previous == MARKER else None
+            decoded = state.stored[stored].restore(
+                objects[name], value, tree, is_first=path not in first_parts
+            )
             first_parts.setdefault(path, decoded)
         elif stored.startswith(PREFIX):
             corrections += decode_corrections(stored)
@@ -111,7 +117,7 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
             objects[name].__totora__.reordered = decode_reordered(stored)
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
-    correct(objects, corrections, first_parts)
+    correct(objects, corrections, first_parts, trees.unfilled)
     for name, replica in objects.items():
         prepare_restored(name, replica)
 

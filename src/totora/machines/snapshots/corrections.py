@@ -19,6 +19,7 @@ import msgspec
 
 from ...errors import ConfigurationError
 from ..containers.buckets import Buckets
+from ..encoding.builder import Members, set_field
 from ..encoding.layout import Access, Branch, Layout, Variant
 from ..encoding.state import state_of
 from ..replicated import Replicated
@@ -76,6 +77,7 @@ class Link(msgspec.Struct, tag=2, array_like=True, gc=False):
 
 
 Correction: TypeAlias = Shared | Converted | Link
+_Unfilled: TypeAlias = Mapping[int, tuple[set[Any], Members]]
 
 
 def _by_name(*kinds: type) -> dict[str, type]:
@@ -90,6 +92,7 @@ _DECODED_AS: Final[dict[type, tuple[type, ...]]] = {
     tuple: (list,),
     set: (frozenset, list),
     frozenset: (set, list),
+    Members: (set,),
     Counter: (dict,),
     OrderedDict: (dict,),
     defaultdict: (dict,),
@@ -148,15 +151,19 @@ def decode_corrections(stored: str) -> list[Correction]:
 
 
 def correct(
-    objects: Mapping[str, Replicated], corrections: Sequence[Correction], first_parts: Mapping[Path, Any]
+    objects: Mapping[str, Replicated],
+    corrections: Sequence[Correction],
+    first_parts: Mapping[Path, Any],
+    unfilled: _Unfilled,
 ) -> None:
     """Correct the decoded states. Paths into attributes and fields that this program lacks are skipped.
 
     first_parts: the decoded value of the first part of each attribute.
+    unfilled: see `Builder`.
 
     Raises ConfigurationError if a link is lost.
     """
-    editor = _Editor(objects, first_parts)
+    editor = _Editor(objects, first_parts, unfilled)
     shared: dict[Path, list[Path]] = {}
     for correction in corrections:
         if isinstance(correction, Shared):
@@ -172,6 +179,8 @@ def correct(
             editor.edit(path, first)
     for link in links if shared else ():  # Its target may have been replaced by that of another attribute.
         editor.link(link)
+    for empty, members in unfilled.values():
+        empty.update(members)
 
 
 def _first_of_class(firsts: dict[type, Any], value: Any, _: Layout) -> Any:
@@ -182,8 +191,10 @@ def _first_of_class(firsts: dict[type, Any], value: Any, _: Layout) -> Any:
 class _Editor:
     """Replaces values in the states of objects."""
 
-    def __init__(self, objects: Mapping[str, Replicated], first_parts: Mapping[Path, Any]) -> None:
-        self._objects, self._first_parts = objects, first_parts
+    def __init__(
+        self, objects: Mapping[str, Replicated], first_parts: Mapping[Path, Any], unfilled: _Unfilled
+    ) -> None:
+        self._objects, self._first_parts, self._unfilled = objects, first_parts, unfilled
         self._positions: dict[Path, dict[str, int]] = {}
         self._keys: dict[int, tuple[object, list[Any]]] = {}
         """Dictionaries with their keys, by their IDs."""
@@ -245,6 +256,9 @@ class _Editor:
         if type(value) is Buckets:
             self._edited(value._bucket_of(path[0]), layout, path[1:], change)
             return value
+        if id(value) in self._unfilled:
+            self._edited(self._unfilled[id(value)][1], layout, path, change)
+            return value
         branch, key = self._step(value, layout, path[0])
         is_attribute = branch.access is Access.ATTRIBUTE and not isinstance(value, tuple)
         old = getattr(value, key) if is_attribute else value[key]
@@ -257,7 +271,7 @@ class _Editor:
         for branch in () if variant is None else variant.branches:
             if branch.access is Access.VALUES:
                 return branch, self._keys_of(value)[step]
-            if branch.access is Access.ITEMS or branch.stored == step:
+            if branch.access is Access.ITEMS or type(value) is Members or branch.stored == step:
                 return branch, step if isinstance(value, list | tuple) else branch.name
         raise LookupError(step)
 
@@ -272,8 +286,6 @@ def replaced(value: Any, key: Any, new: Any) -> Any:
         return tuple.__new__(type(value), (*value[:key], new, *value[key + 1 :]))
     if isinstance(value, dict | list):
         value[key] = new
-    elif isinstance(value, msgspec.Struct):
-        msgspec.structs.force_setattr(value, key, new)
     else:
-        object.__setattr__(value, key, new)
+        set_field(value, key, new)
     return value

@@ -16,6 +16,7 @@ import msgspec
 
 from ...errors import SnapshotFailed
 from ...wire.types.models import encode
+from ..encoding.builder import Members
 from ..encoding.layout import Access, Branch, Layout, Variant
 from ..encoding.state import Attribute
 from ..encoding.values import in_order, too_deep
@@ -161,12 +162,14 @@ class SpanningTree:
 
     def _copy(self, value: Any) -> Any:
         kind = type(value)
-        for hook in ("__post_init__", "__attrs_post_init__"):
-            if hasattr(kind, hook):  # A restore would call it with placeholders.
-                raise SnapshotFailed(
-                    f"{self._attribute.label} has a cycle, and {kind.__name__}.{hook} would run before the cycle "
-                    "is restored: move its code to the commands"
-                )
+        has_hook = hasattr(kind, "__post_init__") or hasattr(kind, "__attrs_post_init__")
+        if self._attribute.has_models and (has_hook or kind is set):  # `Builder` cannot create models.
+            raise SnapshotFailed(
+                f"{self._attribute.label} has a cycle, pydantic models, and sets or a __post_init__: "
+                "refer to objects by keys"
+            )
+        if kind is set:
+            return Members(value)
         new = copy(value)
         if new is value and not isinstance(value, tuple):
             raise TypeError(f"{kind.__name__} cannot be copied")
@@ -174,9 +177,11 @@ class SpanningTree:
 
 
 def _recursive_variant(value: Any, layout: Layout) -> Variant | None:
-    """The variant of a value that may lead to a cycle. Members of sets have no path, so they get no links."""
+    """The variant of a value that may lead to a cycle. Members of a frozenset have no path, so they get no links."""
     variant = layout.get(type(value)) or variant_for(layout, type(value))
-    if variant is None or not variant.is_recursive or isinstance(value, set | frozenset):
+    if variant is None or not variant.is_recursive:
+        return None
+    if isinstance(value, set | frozenset) and not (type(value) is set and variant.is_recursive_set):
         return None
     return variant if variant.fits([value]) else None
 

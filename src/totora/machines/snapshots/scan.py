@@ -9,6 +9,7 @@ import sys
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
@@ -20,6 +21,7 @@ import msgspec
 from ...errors import SnapshotFailed
 from ...wire.types.decoding import decoder_of
 from ...wire.types.models import encode, is_model
+from ..encoding.builder import Builder, Members
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.values import in_order
 from .corrections import FACTORIES, Correction, Path, Shared, conversion, variant_for
@@ -103,7 +105,7 @@ class Scan:
 
     losses: a sentence for each kind of value that no correction restores.
     incomparable: the objects and attributes whose decoded values may differ between equal replicas.
-    has_models: whether a value is a pydantic model.
+    has_models: whether a value is a pydantic model. has_rejected: whether the code of a record rejects it.
     originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
     """
 
@@ -112,7 +114,7 @@ class Scan:
         self.losses: Final[list[str]] = []
         self.incomparable: Final[set[Path]] = set()
         self.originals: dict[int, object] = {}
-        self.has_models = False
+        self.has_models = self.has_rejected = False
         self._seen: dict[int, tuple[Path | None, str]] = {}
         self._alive: list[object] = []
         """The objects in `_seen`, whose IDs must not be used again."""
@@ -158,7 +160,9 @@ class Scan:
         if kind is defaultdict:
             self.check_defaults(chunk.values, chunk.root)
         variant = variant_for(chunk.layout, kind)
-        if kind not in chunk.layout:
+        if kind is Members:  # Their order decides the shape of the tree.
+            self.incomparable.add(chunk.root[:2])
+        elif kind not in chunk.layout:
             self._convert(chunk, range(len(chunk.values)))
         elif kind is datetime:
             self._convert(chunk, [at for at, each in enumerate(chunk.values) if _has_zone(each)])
@@ -168,13 +172,37 @@ class Scan:
             return ()
         if kind in (set, frozenset) and variant.kind is list:
             self.incomparable.add(chunk.root[:2])
-        if variant.record is not None and (field := _lost_field(chunk.values, variant)) is not None:
+        if variant.record is not None and (field := self._lost_field(chunk.values, variant)) is not None:
             self._lose(
                 chunk,
                 f"has {field!r}, which a restart would not restore: make it a field that __post_init__ "
                 "does not change",
             )
         return variant.branches
+
+    def _lost_field(self, records: Sequence[Any], variant: Variant) -> str | None:
+        """The name of a key or an attribute of these records that decoding drops or changes."""
+        kind, names = variant.kind, {branch.name for branch in variant.branches}
+        if kind is dict:
+            return min(map(str, set[Any]().union(*records) - names), default=None)
+        found: set[str] = set[str]().union(*map(vars, records)) if hasattr(records[0], "__dict__") else set()
+        others = {name for name in found - names if not _is_derived(kind, name)}
+        if self.originals and variant.is_recursive:  # In a tree, such a record runs no code.
+            return min(others, default=None)
+        if not (others or variant.runs_code) or (copies := self._decoded(records, variant)) is None:
+            return None
+        return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
+
+    def _decoded(self, records: Sequence[Any], variant: Variant) -> list[Any] | None:
+        """What a restore makes of records. None: it fails, which the verification of the snapshot reports."""
+        with suppress(Exception):  # `__post_init__` may raise anything.
+            return list(decoder_of(list[variant.record])(encode(records)))  # type: ignore[name-defined]
+        with suppress(Exception):
+            layout = Layout({variant.kind: variant})
+            copies = [Builder().value(encode(each), layout) for each in records]
+            self.has_rejected = True
+            return copies
+        return None
 
     def _find_shared(self, chunk: _Chunk) -> None:
         counts = _references(chunk.values)
@@ -215,22 +243,6 @@ def _described(lost: object) -> str:
 
 def _has_zone(value: datetime) -> bool:
     return value.tzinfo is not None and value.tzinfo is not UTC
-
-
-def _lost_field(records: Sequence[Any], variant: Variant) -> str | None:
-    """The name of a key or an attribute of these records that decoding drops or changes."""
-    kind, names = variant.kind, {branch.name for branch in variant.branches}
-    if kind is dict:
-        return min(map(str, set[Any]().union(*records) - names), default=None)
-    found: set[str] = set[str]().union(*map(vars, records)) if hasattr(records[0], "__dict__") else set()
-    others = {name for name in found - names if not _is_derived(kind, name)}
-    if not (others or variant.runs_code):
-        return None
-    try:
-        copies = decoder_of(list[variant.record])(encode(records))  # type: ignore[name-defined]
-    except Exception:  # `__post_init__` may raise anything. The verification of the snapshot reports it.
-        return None
-    return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
 
 
 def _is_derived(kind: type, name: str) -> bool:
