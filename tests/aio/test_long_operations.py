@@ -167,7 +167,7 @@ def test_long_operation_is_named_in_the_status(method, name, times_out):
             await pair.add()
             call = await block(pair, getattr(pair, method))
             now_ns = node.clock.now_ns
-            node.clock.now_ns = lambda: now_ns() + 5 * applier.SLOW_NS
+            node.clock.now_ns = node.clock.awake_ns = lambda: now_ns() + 5 * applier.SLOW_NS
             if times_out:
                 node._applier.expire(node._applier.calls.ready[0].deadline_ns)
             BLOCKED.clear()
@@ -232,7 +232,7 @@ def test_slow_calls_after_fast_ones_end_a_slice(method, monkeypatch):
         async with node_of(work := Work()) as node:
             await work.change(0)
             now_ns = node.clock.now_ns
-            node.clock.now_ns = lambda: now_ns() + sum(costs) * applier.SLICE_NS
+            node.clock.now_ns = node.clock.awake_ns = lambda: now_ns() + sum(costs) * applier.SLICE_NS
             calls = asyncio.gather(*map(getattr(work, method), [0] * 70 + [1] * 10))
             assert 1 <= await most_per_iteration(calls, lambda: sum(costs)) <= 2
 

@@ -39,8 +39,8 @@ def test_large_set_is_restored_in_pieces(monkeypatch):
     seen, restored, sizes = set_of(5_000, 100), Members("seen"), []
     parts = Objects([seen]).capture().parts()
     attribute = state_of(Members).attributes["members"]
-    decode = attribute._decode
-    monkeypatch.setattr(attribute, "_decode", lambda data: sizes.append(len(data)) or decode(data))
+    decode = attribute._decode_typed
+    monkeypatch.setattr(attribute, "_decode_typed", lambda data: sizes.append(len(data)) or decode(data))
     Objects([restored]).restore(parts)
     assert list(restored.members) == list(seen.members)
     assert max(sizes) <= LARGE_BYTES

@@ -72,7 +72,7 @@ def test_watches_skip_only_other_keys(monkeypatch, size_bytes):
             assert not is_in_history
             continue
         assert [each.key for each in found] == [key for key in keys[after:] if key.startswith(prefix)]
-        assert len(table._idle._prefixes) * idle_prefixes.PREFIX_BYTES <= size_bytes
+        assert len(table._idle.prefixes) * idle_prefixes.PREFIX_BYTES <= size_bytes
         beyond_history += not is_in_history
     assert beyond_history > 100
 
@@ -101,7 +101,7 @@ def test_unused_prefixes_are_forgotten():
     for n in range(10):
         table.pass_time(n * idle_prefixes.UNUSED_NS)
         topic_for(partial(table.changes_since.direct, 0, str(n)))
-    assert list(table._idle._prefixes) == list(table.__totora__.waiters._prefixes) == ["9"]
+    assert list(table._idle.prefixes) == list(table.__totora__.waiters._prefixes) == ["9"]
 
 
 def test_unused_prefixes_are_forgotten_in_steps():
@@ -111,7 +111,7 @@ def test_unused_prefixes_are_forgotten_in_steps():
     table.pass_time(idle_prefixes.UNUSED_NS)
     for prefix, left in (("a", STEP_ITEMS + 1), ("b", 2)):
         topic_for(partial(table.changes_since.direct, 0, prefix))
-        assert len(table._idle._prefixes) == left
+        assert len(table._idle.prefixes) == left
 
 
 class Counting(dict):

@@ -49,12 +49,13 @@ class _Prefix:
 class IdlePrefixes:
     """The revisions in which the watched prefixes of an object did not change. Create it in `prepare`.
 
+    prefixes: the watched ones. Without any, `wake` does nothing.
     reported: a watch with an earlier revision must get a new one instead of waiting.
     """
 
     def __init__(self, own: Metadata) -> None:
         self._own = own
-        self._prefixes = OrderedDict[str, _Prefix]()
+        self.prefixes = OrderedDict[str, _Prefix]()
         self._size_bytes = self._revision = self.reported = 0
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -63,7 +64,7 @@ class IdlePrefixes:
 
     def wake(self, key: str | None, revision: int) -> None:
         """Wake the watches of a key; None: of all keys. revision: the last one before the change."""
-        if self._prefixes:
+        if self.prefixes:
             self._revision = revision
             self._own.waiters.wake(key)
 
@@ -78,7 +79,7 @@ class IdlePrefixes:
 
     def skip(self, prefix: str, revision: int, latest: int) -> int:
         """The revision, at most `latest`, up to which the prefix is known not to have changed since `revision`."""
-        known = self._prefixes.get(prefix)
+        known = self.prefixes.get(prefix)
         if known is None:
             return revision
         if known.since is not None and known.since <= revision:
@@ -87,13 +88,13 @@ class IdlePrefixes:
 
     def add(self, prefix: str, since: int) -> None:
         """Remember that no key with the prefix has changed after this revision."""
-        known = self._prefixes.get(prefix)
+        known = self.prefixes.get(prefix)
         if known is None:
             self._size_bytes += PREFIX_BYTES + len(prefix)
             self._evict()
             topic = Topic(self._own.waiters, prefix=prefix)
-            known = self._prefixes[prefix] = _Prefix(topic, lambda: self._revision)
-        self._prefixes.move_to_end(prefix)
+            known = self.prefixes[prefix] = _Prefix(topic, lambda: self._revision)
+        self.prefixes.move_to_end(prefix)
         known.used_ns = self._own.log_age_ns
         known.since = since if known.since is None else min(since, known.since)
         known.topic.waiters.add(known.topic, known.changed)
@@ -104,12 +105,12 @@ class IdlePrefixes:
 
     def _evict(self) -> None:
         """Forget the oldest prefixes: those beyond the memory limit, and up to `STEP_ITEMS` unused ones."""
-        for count in range(len(self._prefixes)):
-            prefix, oldest = next(iter(self._prefixes.items()))
+        for count in range(len(self.prefixes)):
+            prefix, oldest = next(iter(self.prefixes.items()))
             is_used = self._own.log_age_ns < oldest.used_ns + UNUSED_NS
             if self._size_bytes <= SIZE_BYTES_MAX and (is_used or count >= STEP_ITEMS):
                 return
-            del self._prefixes[prefix]
+            del self.prefixes[prefix]
             self._size_bytes -= PREFIX_BYTES + len(prefix)
             if oldest.since is not None:
                 oldest.topic.waiters.remove(oldest.topic, oldest.changed)

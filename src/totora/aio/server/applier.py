@@ -374,11 +374,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _execute_entries(self) -> bool:
         """Execute entries for one slice. Returns whether there is nothing more to do."""
-        self._until_ns = self._clock.now_ns() + SLICE_NS
+        self._until_ns = self._clock.awake_ns() + SLICE_NS
         left, continued = self._slice_steps, self._unfinished
         while done := self._step(left):
             left -= done
-            if not left or self._clock.now_ns() >= self._until_ns:
+            if not left or self._clock.awake_ns() >= self._until_ns:
                 return False
             if continued and self._unfinished is None:  # Queries go before the next long command.
                 return False
@@ -513,7 +513,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._commands.read,
             self._apply_unless_skipped if self._skipped else self._start_command,
         )
-        now_ns, until_ns = self._clock.now_ns, self._until_ns
+        awake_ns, until_ns = self._clock.awake_ns, self._until_ns
         done, outer = self._outcomes.append, sys.exception()
         run = self._run if self.signature.has_objects else None
         if run is not None:
@@ -527,8 +527,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                     return
                 except BaseException as error:
                     done(self._failed(payload, error, outer))
-                if now_ns() >= until_ns:
-                    if (duration_ns := now_ns() - until_ns + SLICE_NS) >= SLOW_NS:
+                if awake_ns() >= until_ns:
+                    if (duration_ns := awake_ns() - until_ns + SLICE_NS) >= SLOW_NS:
                         self.on_slow(self.name_of(payload), duration_ns)
                     return
         finally:

@@ -40,6 +40,7 @@ class LoopClock:
         self._loop = loop
         # Not methods: these are called at each step of a commit.
         self.now_ns: Callable[[], int] = _time_source()
+        self.awake_ns: Callable[[], int] = time.monotonic_ns
         self.call_soon: _CallSoon = cast(Any, loop.call_soon)
         self._distant: dict[_Timer, int] = {}
         """The times of the timers that may be due after the next check for sleep."""

@@ -66,6 +66,7 @@ class Dictionary(Replicated):
         self._keys = SortedKeys(self.items)
         self._changes_bytes = sum(map(_size, self.changes))
         self._idle = IdlePrefixes(self.__totora__)
+        self._plan_review()
 
     # -- changes
 
@@ -126,17 +127,27 @@ class Dictionary(Replicated):
         self._remember(Item(key, b"", self.revision + 1, is_gone=True))
 
     def _remember(self, change: Item) -> None:
-        self._idle.wake(change.key, self.revision)
+        if self._idle.prefixes:
+            self._idle.wake(change.key, self.revision)
         self.revision = change.revision
         changes = self.changes
         changes.append(change)
-        before_bytes, count = self._changes_bytes, len(changes)
-        self._changes_bytes = size_bytes = before_bytes + len(change.key) + len(change.value)
-        if size_bytes > CHANGES_BYTES_MAX or count > CHANGES_MAX:
+        self._changes_bytes = size_bytes = self._changes_bytes + len(change.key) + len(change.value)
+        if size_bytes > self._review_bytes or len(changes) > self._review_count:
+            self._review_changes()
+
+    def _review_changes(self) -> None:
+        if self._changes_bytes > CHANGES_BYTES_MAX or len(self.changes) > CHANGES_MAX:
             self._forget()
-        elif size_bytes > CHANGES_BYTES_MAX * 3 // 4 >= before_bytes or count == CHANGES_MAX * 3 // 4:
-            # This revision is in the half that `_forget` will keep, and has time to reach the watches.
+        else:  # This revision is in the half that `_forget` will keep, and has time to reach the watches.
             self._idle.report_progress(self.revision, self.revision)
+        self._plan_review()
+
+    def _plan_review(self) -> None:
+        """The changes are reviewed when they reach three quarters of a limit, and when they exceed it."""
+        count, size_bytes = CHANGES_MAX * 3 // 4 - 1, CHANGES_BYTES_MAX * 3 // 4
+        self._review_count = count if len(self.changes) <= count else CHANGES_MAX
+        self._review_bytes = size_bytes if self._changes_bytes <= size_bytes else CHANGES_BYTES_MAX
 
     def _forget(self) -> None:
         """Remove the oldest changes until at most half of the maximum number and size remain."""
@@ -160,6 +171,7 @@ class Dictionary(Replicated):
             self._idle.wake(None, self.revision)
             self.revision = next_number - 1
             self.changes, self._changes_bytes = [], 0
+            self._plan_review()
 
     # -- time
 

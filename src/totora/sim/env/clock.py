@@ -315,6 +315,9 @@ class VirtualClock:
         elapsed_ns = self._loop.now_ns - self._since_ns
         return self._since_ns + self._offset_ns + elapsed_ns + elapsed_ns * self._drift_ppm // 1_000_000
 
+    def awake_ns(self) -> int:
+        return self.now_ns()
+
     def wall_ns(self) -> int:
         return self.now_ns() + self.wall_offset_ns
 
