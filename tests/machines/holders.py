@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, make_dataclass
 from functools import cached_property
-from typing import NamedTuple, TypedDict
+from typing import NamedTuple, TypedDict, get_args
 
 import msgspec
 from pydantic import create_model
@@ -86,3 +86,9 @@ class Paid(Booking):
 class Folder:
     parent: "Folder | None"
     children: "list[Folder]"
+
+
+def only_command(commands):
+    """The type of the calls of the only command in a union, apart from those that all groups of objects have."""
+    (kind,) = (each for each in get_args(commands) if not each.__name__.startswith("("))
+    return kind

@@ -19,7 +19,7 @@ from typing_extensions import TypeAliasType
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
-from tests.machines.holders import holder, restart
+from tests.machines.holders import holder, only_command, restart
 from totora import (
     Client,
     ConfigurationError,
@@ -299,7 +299,7 @@ def test_unsupported_model_is_refused_at_the_start(error, use, tmp_path):
 def test_invalid_argument_is_refused(value, error):
     codec = codec_of(None, Objects([shop(argument=Page[Seat])]).signature)
     with pytest.raises(InvalidRequest, match=error):
-        codec.encode(codec.entry_type(value))
+        codec.encode(only_command(codec.entry_type)(value))
 
 
 def test_unset_fields_survive_a_rename():
@@ -422,7 +422,7 @@ def test_typed_model_is_compared_from_rules_4(rules, monkeypatch):
     objects, execution = Objects([Orders()]), Execution()
     execution.rules = rules
     monkeypatch.setitem(RUNNING, execution, None)
-    assert objects.apply(objects.signature.command(Order(cents=1))).cents == 100
+    assert objects.apply(only_command(objects.signature.command)(Order(cents=1))).cents == 100
     assert execution.has_omitted_result == (rules == 3)
 
 

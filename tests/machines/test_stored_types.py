@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 import msgspec
 import pytest
 
-from tests.machines.holders import model
+from tests.machines.holders import model, only_command
 from tests.storage.directory import files_of
 from tests.storage.typed_logs import directory, opened
 from totora import Baseline, ConfigurationError, Removed, Replicated, Since, command, evolved, migration
@@ -86,7 +86,7 @@ def in_command(former, now, value):
         reader.types.first_forms["Holder.put"].schema.digest
         == writer.types.first_forms["Holder.put"].schema.digest
     )
-    return reader.decode(writer.encode(writer.entry_type(value))).value
+    return reader.decode(writer.encode(only_command(writer.entry_type)(value))).value
 
 
 def in_object(kind):

@@ -186,7 +186,7 @@ def _nondeterministic(command: str, source: Source) -> str:
     remedy = "ctx.now" if source.is_clock else "ctx.uuid() or ctx.random"
     return (
         f"{command} calls {source.name}(), whose result is different on each node and after each restart: "
-        f"add the parameter `*, ctx: totora.Context` and use {remedy}, or pass the value as an argument"
+        f"write `ctx = totora.Context(self)` and use {remedy}, or pass the value as an argument"
     )
 
 

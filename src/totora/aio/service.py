@@ -9,12 +9,14 @@ import threading
 from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import replace
-from typing import Any, Final
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakSet
 
 from ..config import Settings, checked_nodes, is_loopback
 from ..environment import DEV_NODES, ClusterConfig
 from ..errors import ConfigurationError, NodeStopped
+from ..machines.context import delay_ns_of
 from ..machines.objects import Handle, Objects, replicas_of
 from ..machines.replicated import Replicated
 from ..machines.state_guard import guard
@@ -24,6 +26,9 @@ from .api.portal import Portal
 from .client import Client
 from .system.native_threads import is_own_thread, uses_gevent
 from .system.tls import tls_contexts
+
+if TYPE_CHECKING:
+    from .node import Node
 
 __all__ = ["Service", "for_new_cluster"]
 
@@ -78,6 +83,7 @@ class Service:
         self._inherited: Final[list[_ServiceClient]] = []
         """The clients of parent processes. Their finalizers must not touch what the parents still use."""
         self._test: tuple[ClusterConfig, Objects] | None = None
+        self._test_node: Node[Any] | None = None
         self._replicas: Final = replicas_of(objects)
         if not self._replicas:
             raise ConfigurationError("a service needs objects, as in Service(bookings, locks)")
@@ -100,6 +106,24 @@ class Service:
         Raises ConfigurationError within another such block of this service.
         """
         return _Block(self._start_test)
+
+    def advance(self, duration_s: float | timedelta) -> None:
+        """Within `testing()`: let this time pass at once. It returns when the timers that are due have run, each at its
+        own time. Keys, locks and other leases expire as if all processes had been paused.
+
+        Example::
+
+            with service.testing():
+                service.advance(600)
+        """
+        from .server.advancing import advance
+
+        if self._test_node is None:
+            raise ConfigurationError(
+                "service.advance() is for tests: call it within `with service.testing():`"
+            )
+        node, duration_ns = self._test_node, delay_ns_of(duration_s)
+        node.wait(lambda: advance(node._started().timers, duration_ns))
 
     def close(self) -> None:
         """Disconnect. Calls in progress fail, and the next call connects again. It is not needed at exit.
@@ -180,11 +204,12 @@ class Service:
             stack.enter_context(node)
         stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
         self._test = ClusterConfig({1: node.address}), objects
+        self._test_node = node
         stack.callback(self._end_test)
         self._connect()
 
     def _end_test(self) -> None:
-        self._test = None
+        self._test = self._test_node = None
         self._close_all()
 
     @staticmethod

@@ -16,7 +16,7 @@ truncations always start at the beginning of a batch. The header, version 1, has
     40      8     sequence         number of the first entry within the session, from 1
     48      8     leader_time_ns   wall clock at the start of the term plus the time since then, in ns since the epoch; 0: unknown
     56      4     machine_version  version of the state machine for which the commands are; 0: none
-    60      4     reserved         0
+    60      4     correction_s     what the members' clocks add to leader_time_ns, with sign; 0 in earlier releases
 
 The body contains `count` lengths (4 bytes each), followed by the encoded entries.
 """
@@ -46,7 +46,7 @@ __all__ = [
 UNCOMMITTED_BYTES_MAX: Final = 64 << 20
 """The maximum size of the uncommitted entries. The leader refuses proposals that exceed it."""
 
-_HEADER: Final = struct.Struct("<IBBHIIQQQQQII")
+_HEADER: Final = struct.Struct("<IBBHIIQQQQQIi")
 _CHECKSUM: Final = struct.Struct("<I")
 _LENGTH: Final = struct.Struct("<I")
 HEADER_BYTES: Final = _HEADER.size
@@ -113,6 +113,7 @@ class Batch:
     """
 
     __slots__ = (
+        "correction_s",
         "count",
         "data",
         "first_index",
@@ -129,7 +130,7 @@ class Batch:
 
     def __init__(self, data: bytes, fields: tuple[int, ...]) -> None:
         _, _, self.kind, self.rules, body_bytes, self.count, self.term, self.first_index = fields[:8]
-        self.session, self.sequence, self.leader_time_ns, self.machine_version, _ = fields[8:]
+        self.session, self.sequence, self.leader_time_ns, self.machine_version, self.correction_s = fields[8:]
         self.last_index: LogIndex = self.first_index + self.count - 1
         self.data = data
         self.size_bytes = HEADER_BYTES + body_bytes
@@ -148,6 +149,7 @@ class Batch:
         leader_time_ns: int = 0,
         machine_version: int = 0,
         rules: int = 0,
+        correction_s: int = 0,
     ) -> Batch:
         """Encode a new batch. All new batches are created here."""
         fields = (
@@ -163,7 +165,7 @@ class Batch:
             sequence,
             leader_time_ns,
             machine_version,
-            0,
+            correction_s,
         )
         header = _HEADER.pack(*fields)[4:]
         checksum = _CHECKSUM.pack(zlib.crc32(body, zlib.crc32(header)))
@@ -182,7 +184,13 @@ class Batch:
             leader_time_ns=self.leader_time_ns,
             machine_version=self.machine_version,
             rules=self.rules,
+            correction_s=self.correction_s,
         )
+
+    @property
+    def utc_ns(self) -> int:
+        """The time of the batch by the clocks of the members, in nanoseconds since the epoch."""
+        return self.leader_time_ns + self.correction_s * 1_000_000_000
 
     @classmethod
     def parse(cls, data: bytes) -> Batch:

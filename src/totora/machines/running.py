@@ -9,21 +9,45 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import Any, Final, Protocol, TypeVar
 
+from ..core.batch import Batch
+from ..errors import ConfigurationError
 from .steps import STEP_ITEMS, Steps, Unfinished, advance
 
-__all__ = ["RUNNING", "Running", "marked_steps", "running_here"]
+__all__ = ["RUNNING", "Moment", "Running", "marked_steps", "require_moment", "running_here"]
 
 T = TypeVar("T")
+
+
+class Moment:
+    """The batch whose commands are being executed, from which they get their time and random numbers.
+
+    age_ns: the age of the log.
+    draws: counts the random numbers so far.
+    """
+
+    __slots__ = ("age_ns", "batch", "draws")
+
+    def __init__(self, batch: Batch, age_ns: int, draws: int = 0) -> None:
+        self.batch, self.age_ns, self.draws = batch, age_ns, draws
+
+    @property
+    def is_unit_test(self) -> bool:
+        """Whether the command is executed without a log."""
+        return self.batch.term == 0
 
 
 class Running(Protocol):
     """A state machine that is executing a command or query in one thread.
 
     rules: the rules that it follows (`core.versions.RULES`).
+    moment: None: it executes neither a command nor a migration.
     """
 
     @property
     def rules(self) -> int: ...
+
+    @property
+    def moment(self) -> Moment | None: ...
 
     def is_here(self) -> bool:
         """Whether the current thread is that thread."""
@@ -35,6 +59,10 @@ class Running(Protocol):
 
     def omit_result(self) -> None:
         """Report that a command does not build a result that an earlier release builds. Replicas cannot compare it."""
+        ...
+
+    def timer_failed(self, command: str, error: Exception) -> None:
+        """Report the error of a command that has no caller."""
         ...
 
     def ignored(self, call: str) -> Awaitable[Any]:
@@ -57,6 +85,16 @@ def marked_steps(running: Running, steps: Steps[T]) -> Steps[T]:
         finally:
             del RUNNING[running]
         yield STEP_ITEMS
+
+
+def require_moment(what: str) -> Moment:
+    """The moment of the command that this thread executes. Raises ConfigurationError if there is none."""
+    running = running_here()
+    if running is None or running.moment is None:
+        raise ConfigurationError(
+            f"{what} works only within a command or a migration: only there do all replicas have the same time and state"
+        )
+    return running.moment
 
 
 def running_here() -> Running | None:

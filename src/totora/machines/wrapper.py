@@ -6,12 +6,12 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, Generic, ParamSpec, Protocol, Self, TypedDict, TypeVar
 
-from ..errors import ConfigurationError
+from ..errors import ConfigurationError, InvalidRequest
 from ..session.requests import Leased, Stale, level_of, timeout_ns_of
 from .own import Caller
 from .parameters import function_signature
 
-__all__ = ["NO_OPTIONS", "Options", "Wrapper", "checked_options"]
+__all__ = ["NO_OPTIONS", "Options", "Wrapper", "checked_options", "require_key"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -25,7 +25,27 @@ class Options(TypedDict, total=False):
     read: Stale | Leased
 
 
+class KeyedOptions(Options, total=False):
+    """The same for a command with an idempotency key."""
+
+    key: str
+
+
 NO_OPTIONS: Final[Options] = {}
+
+KEY_CHARS_MAX: Final = 255
+
+
+def require_key(key: object) -> None:
+    """Raises InvalidRequest unless this can be an idempotency key."""
+    if (
+        not isinstance(key, str)
+        or not 0 < len(key) <= KEY_CHARS_MAX
+        or key.encode(errors="ignore").decode() != key
+    ):
+        raise InvalidRequest(
+            f"an idempotency key is a text of 1 to {KEY_CHARS_MAX} characters, not {key!r:.50}"
+        )
 
 
 def checked_options(*, timeout_s: float | None = None, read: Stale | Leased | None = None) -> Options:
@@ -41,10 +61,15 @@ def checked_options(*, timeout_s: float | None = None, read: Stale | Leased | No
 
 
 class Declaration(Protocol):
-    """A decorated method in its class. changes: whether it may change the state."""
+    """A decorated method in its class.
+
+    changes: whether it may change the state.
+    takes_key: whether it sends exactly one command, which can have an idempotency key.
+    """
 
     name: str
     changes: bool
+    takes_key: bool
     function: Callable[..., Any]
 
 
@@ -66,15 +91,26 @@ class Wrapper(Generic[P, A_co]):
         """The node or client. Raises ConfigurationError if there is none, and within a command or query."""
         raise NotImplementedError
 
-    def using(self, *, timeout_s: float | None = None, read: Stale | Leased | None = None) -> Self:
+    def using(
+        self, *, timeout_s: float | None = None, read: Stale | Leased | None = None, key: str | None = None
+    ) -> Self:
         """The same method with these options. They replace all those of an earlier `using`.
 
         timeout_s: the maximum time to wait for a call. Default: that of the node or client.
         read: the consistency of a query, see `Node.query`.
+        key: the idempotency key of a command. A later call with this key, from any process, has no effect, and gets the
+            first result or error. It raises KeyReused if the command or its arguments differ.
         """
         if read is not None and self._method.changes:
             raise ConfigurationError(f"{self.__name__} is a command: read= is for queries")
         options = checked_options(timeout_s=timeout_s, read=read)
+        if key is not None:
+            if not self._method.takes_key:
+                raise ConfigurationError(
+                    f"{self.__qualname__} takes no idempotency key: key= is for single commands"
+                )
+            require_key(key)
+            options = KeyedOptions(**options, key=key)
         return self if options == self._options else type(self)(self._method, self._owner, options)
 
     def wait(self: Wrapper[P, Awaitable[R]], *args: P.args, **kwargs: P.kwargs) -> R:

@@ -19,7 +19,7 @@ from .types.decoding import decoder_of
 from .types.models import encode
 from .types.type_info import classes_in
 
-__all__ = ["ANY_EXCEPTION", "Raised", "decode_exception", "encode_exception"]
+__all__ = ["ANY_EXCEPTION", "Raised", "decode_exception", "encode_exception", "place_of"]
 
 ANY_EXCEPTION: Final = "*"
 """In a set of packages: exceptions of all other imported modules keep their class too."""
@@ -135,6 +135,11 @@ def _frames_of(error: Exception) -> str:
         f'  File "{_file_of(frame)}", line {line}, in {frame.f_code.co_name}'
         for frame, line in frames[-FRAMES_MAX:]
     )
+
+
+def place_of(error: Exception) -> str:
+    """The innermost line of the user's code in the traceback."""
+    return _frames_of(error).rpartition("\n")[2].strip() or "totora"
 
 
 def _module_of(frame: FrameType) -> str:

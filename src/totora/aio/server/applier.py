@@ -32,10 +32,13 @@ from ...errors import (
     RaftError,
     Unavailable,
 )
-from ...machines.running import RUNNING, marked_steps
+from ...machines.local_failures import is_local
+from ...machines.running import RUNNING, Moment, marked_steps
 from ...machines.signature import Signature
 from ...machines.snapshots.footer import check_restored
 from ...machines.steps import Steps, Unfinished, advance
+from ...machines.stored_calls import name_of_command
+from ...machines.timers import skip_timer
 from ...ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
 from ...types import LogIndex
 from ...wire.entries import EntryCodec
@@ -45,7 +48,6 @@ from ..api.execution import Execution, marked
 from ..system.program import fingerprint_of
 from ..system.rate_limit import RateLimiter
 from .calls import Calls, KeptResults
-from .local_failures import is_local
 from .notes import CHECKED_RULES, Digests
 from .parked import Query
 from .parts import CustomCapture, StateParts, parts_of
@@ -82,6 +84,9 @@ _BETWEEN: Final = b""
 """The part of a snapshot between the kept results and the parts of the state machine. The first part of all is the time."""
 
 WARN_EVERY_NS: Final = 60_000_000_000
+
+MIGRATION_DRAWS: Final = 1 << 64
+"""Migrations get other random numbers than the commands of the same batch."""
 
 T = TypeVar("T")
 
@@ -222,6 +227,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return not (self._is_in_batch or self._unfinished or self._suspended)
 
     @property
+    def is_restoring(self) -> bool:
+        """Whether another thread uses the state machine."""
+        return self._suspended > 0
+
+    @property
     def applied_index(self) -> LogIndex:
         """The last entry that the state machine has executed."""
         return self._first_index - 1 + len(self._outcomes)
@@ -268,7 +278,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._suspended += 1
         self.calls.drop_results()
         self.upcoming.clear()
-        self._unfinished = self._answering = None
+        self._unfinished = self._answering = self._run.moment = None
         self._payloads = iter(())
 
     def restore(self, pieces: Iterator[bytes]) -> None:
@@ -455,6 +465,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _begin_commands(self, batch: Batch) -> Steps[None]:
         yield from self._enter(batch)
+        self._run.moment = Moment(batch, self.time.age_ns)
         self._payloads = iter(batch.payloads()) if batch.count <= self._whole_count else batch.each_payload()
         self._is_in_batch = True
         if self._is_replaying and self.listener is not None:
@@ -489,7 +500,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._know_version()
         if (version := program_of(self.time.version)) > program_of(before):
             if self.signature.has_objects:
-                with marked(batch.rules):
+                with marked(batch.rules, Moment(batch, self.time.age_ns, draws=MIGRATION_DRAWS)):
                     cast("Objects", self.machine).migrate(before, self.time.version)
             self.changed_index = batch.last_index
             self._log("info", "machine_version", version=version, index=batch.first_index)
@@ -553,13 +564,15 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _apply_unless_skipped(self, command: T) -> object:
         if self.applied_index + 1 in self._skipped:
             self._log("warning", "command_skipped", index=self.applied_index + 1)
+            if self.signature.has_objects:
+                skip_timer(cast("Objects", self.machine).objects, command)
             raise RuntimeError("the command was not executed, because it is in Settings.skip_entries")
         return self._start_command(command)
 
     def name_of(self, payload: memoryview) -> str:
         """The name of a command, without its arguments."""
         try:
-            return type(self._codec.decode(payload)).__name__
+            return name_of_command(self._codec.decode(payload))
         except (ValueError, MemoryError):
             return "unknown command"
 
@@ -602,7 +615,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._first_index, self._outcomes = first_index + len(outcomes), []
         self.command_index = self.changed_index = self._first_index - 1
         self.batch_count += 1
-        self._is_in_batch = False
+        self._is_in_batch, self._run.moment = False, None
         try:
             results, digests = encode_with_digests(
                 outcomes, has_arguments=self._rules < KIND_RULES, is_canonical=self._rules >= CHECKED_RULES

@@ -16,13 +16,13 @@ import msgspec
 from ...core.batch import Batch, LogClock
 from ...core.roles import Leader
 from ...core.version_numbers import program_of
+from ...machines.local_failures import is_local
 from ...machines.running import RUNNING, Running, marked_steps
 from ...machines.steps import Steps, finish
 from ...ports import Clock, NumberingMachine, TimedMachine, Timer, VersionedMachine
 from ...session.engine import Engine
 from ...types import LogIndex
 from ..system.rate_limit import RateLimiter
-from .local_failures import is_local
 
 __all__ = ["MachineTime", "Timekeeper", "wait_ns"]
 

@@ -55,6 +55,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "replaying": "executes entries {first_index:,} to {last_index:,} again, because its checkpoint may not contain all data",
     "not_restorable": "may lose state at a restart: {cause}",
     "machine_version": "uses version {version} of the state machine from entry {index:,} on",
+    "timer_failed": "got {cause} from the timer for {command} at entry {index:,}, which is not repeated: {place}",
     "machine_failed": "got an error from {method} of the state machine: {cause}",
     "diverged": "found a difference at entry {index:,}: {why}",
     "replay_accepted": "accepted a difference at entry {index:,} because of accept_replay: {why}",

@@ -53,7 +53,7 @@ def state(source: Path, index: LogIndex | None, name: str, as_json: bool) -> Non
     reached = execute(source, whole, index)
     states = {
         key: {attribute: _plain(getattr(each, attribute)) for attribute in state_of(type(each)).attributes}
-        for key, each in whole.objects.items()
+        for key, each in whole.in_use().items()
     }
     if as_json:
         click.echo(to_json({"index": reached, "objects": states}))

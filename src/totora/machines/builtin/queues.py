@@ -33,12 +33,14 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
 class Jobs(msgspec.Struct, frozen=True, array_like=True):
     """The number of jobs in a queue.
 
-    waiting: jobs that no worker has.
+    waiting: jobs that a worker could take.
     taken: jobs that workers have.
+    delayed: jobs whose delay has not passed.
     """
 
     waiting: int
     taken: int
+    delayed: int = 0
 
 
 class Extension(Protocol):
@@ -91,9 +93,17 @@ class Queue(LeaseHolder):
 
     def add(self, job: Job) -> None:
         """Add a job with an existing ID at the end of the queue."""
+        self.keep(job)
+        self.make_ready(job.id)
+
+    def keep(self, job: Job) -> None:
+        """Add a job that no worker gets before `make_ready`."""
         self.jobs[job.id] = job
         self._ids.add(job.id)
-        self._ready.append(job.id, None)
+
+    def make_ready(self, id: int) -> None:
+        """Put a job that neither waits nor is taken at the end of the queue."""
+        self._ready.append(id, None)
         self._assign_jobs()
 
     def pop(self, id: int) -> Job:
@@ -168,5 +178,6 @@ class Queue(LeaseHolder):
 
     @query
     def count(self) -> Jobs:
-        """The number of jobs that wait, and of jobs that workers have."""
-        return Jobs(len(self.ready) + len(self.returned), len(self.taken))
+        """The number of jobs that wait, that workers have, and that are delayed."""
+        waiting = len(self.ready) + len(self.returned)
+        return Jobs(waiting, len(self.taken), len(self.jobs) - waiting - len(self.taken))

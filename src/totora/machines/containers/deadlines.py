@@ -48,6 +48,10 @@ class Deadlines(Generic[K]):
             self.drop(first[1])
             yield first[1]
 
+    def in_order(self) -> Iterator[tuple[int, K]]:
+        """The deadlines with their keys, the earliest first."""
+        return iter(self._order)
+
     def earliest(self) -> int | None:
         """The earliest deadline; None: there is none."""
         first = self._order.first()

@@ -37,7 +37,16 @@ from .values import (
     unsupported,
 )
 
-__all__ = ["NOTHING_CHANGED", "PART", "Attribute", "AttributeChanges", "StateAttributes", "state_of"]
+__all__ = [
+    "NOTHING_CHANGED",
+    "PART",
+    "Attribute",
+    "AttributeChanges",
+    "Declaration",
+    "StateAttributes",
+    "declarations_of",
+    "state_of",
+]
 
 _NOTHING: Final = object()
 _NOT_SAVED: Final = "which a snapshot cannot contain"
@@ -290,6 +299,34 @@ class AttributeChanges(msgspec.Struct, frozen=True):
 NOTHING_CHANGED: Final = AttributeChanges({}, {})
 
 
+class Declaration:
+    """A member of a class that keeps its state in a hidden attribute. Snapshots use the name of the member for it."""
+
+    def __init__(self, hint: Any, initial: object) -> None:
+        self.hint, self._initial = hint, initial
+        self.name = self.attribute = ""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self.name, self.attribute = name, f"_{name}_history"
+        setattr(owner, self.attribute, self._initial)
+
+
+def _declared_in(kind: type) -> dict[str, Declaration]:
+    members = {name: member for base in reversed(kind.__mro__) for name, member in vars(base).items()}
+    found = {name: member for name, member in members.items() if issubclass(type(member), Declaration)}
+    for name, member in found.items():
+        if member.name != name:
+            raise ConfigurationError(
+                f"{kind.__name__}.{name} needs a declaration of its own in the class body"
+            )
+    return found
+
+
+def declarations_of(kind: type) -> Mapping[str, Declaration]:
+    """The declarations of a class and its bases, by their names in snapshots."""
+    return state_of(kind).declarations
+
+
 class StateAttributes:
     """The attributes of the state of a class.
 
@@ -299,15 +336,20 @@ class StateAttributes:
     """
 
     def __init__(self, kind: type, changes: AttributeChanges) -> None:
+        declared = _declared_in(kind)
         hints = {
             name: filled_in(hint, arguments(kind, _owner_of(kind, name)))
             for name, hint in resolved(kind, kind.__name__).items()
-            if not _is_constant(hint)
+            if not _is_constant(hint) and name not in declared
         }
         self.removed: Final = changes.removed
-        _check_changes(kind.__name__, set(hints), changes)
+        _check_changes(kind.__name__, {*hints, *declared}, changes)
+        self.declarations: Final = {changes.renamed.get(name, name): each for name, each in declared.items()}
         self.attributes: Final = {
             name: Attribute(kind, name, hint, changes.renamed.get(name, name)) for name, hint in hints.items()
+        } | {
+            each.attribute: Attribute(kind, each.attribute, each.hint, stored)
+            for stored, each in self.declarations.items()
         }
         self.stored: Final = self.attributes | {each.stored: each for each in self.attributes.values()}
 

@@ -73,7 +73,7 @@ class Capture:
         name, stored, value = PART.decode(part)
         kind = type(self.objects[name])
         attribute = state_of(kind).stored.get(stored)
-        if attribute is None:
+        if attribute is None or stored in getattr(kind, "__totora_uncompared__", ()):
             return
         sums, label = self._sums.setdefault((name, stored), {}), f"{name}.{stored}"
         label += self._trees.get((name, stored), "")

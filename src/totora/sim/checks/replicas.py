@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from ...core.version_numbers import includes
+from ...core.version_numbers import program_of
 from ...errors import SnapshotFailed
 from ...machines.objects import Handle, Objects
 from ...machines.own import is_ready_made
@@ -26,6 +26,7 @@ from ...machines.signature import signature_of
 from ...machines.snapshots.capture import Capture
 from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ...types import NodeId
+from ...wire.results import KeptOutcome
 from ...wire.types.catalog import Catalog
 from ..determinism.instrumentation import instrument
 from ..world import Machine
@@ -183,7 +184,8 @@ class _Replica:
         except Exception as error:
             self._replicas.applied(self, command, {"raised": f"{type(error).__name__}: {error}"})
             raise
-        self._replicas.applied(self, command, {"result": plain(result)})
+        compared = result.digest if isinstance(result, KeptOutcome) else result
+        self._replicas.applied(self, command, {"result": plain(compared)})
         return result
 
     def query(self, query: Any) -> Any:
@@ -222,7 +224,7 @@ class _Replica:
             list(map(type, each.objects.values())) if isinstance(each, Objects) else type(each)
             for each in (self.machine, other.machine)
         ]
-        return kinds[0] == kinds[1] and includes(other.version, self.signature.version)
+        return kinds[0] == kinds[1] and program_of(other.version) >= program_of(self.signature.version)
 
 
 class _Restorable(_Replica):
@@ -332,7 +334,12 @@ def _inner(value: Any, above: tuple[int, ...] = ()) -> dict[str, Any]:
     """The values directly inside a value, by the text that a path has for them."""
     match value:
         case Replicated():
-            return {f".{name}": each for name, each in vars(value).items() if not isinstance(each, Call)}
+            skipped = getattr(value, "__totora_uncompared__", ())
+            return {
+                f".{name}": each
+                for name, each in vars(value).items()
+                if not isinstance(each, Call) and name not in skipped
+            }
         case Mapping():
             return {f"[{_text(plain(key, above))}]": each for key, each in value.items()}
         case Set():

@@ -115,8 +115,10 @@ class _Process:
         self.jobs = Queue(str, ttl_s=ttl_s, deliveries_max=DELIVERIES_MAX)
         Objects([self.locks, self.jobs, self.barriers]).bind(self)
 
-    def apply(self, command: Any, /, *, timeout_s: float | None = None) -> asyncio.Future[Any]:
-        outcome = self.node.apply(command, timeout_s=timeout_s)
+    def apply(
+        self, command: Any, /, *, timeout_s: float | None = None, key: str | None = None
+    ) -> asyncio.Future[Any]:
+        outcome = self.node.apply(command, timeout_s=timeout_s, key=key)
         self._deliveries.sent(command, outcome)
         if timeout_s is None or timeout_s > GIVE_UP_S:
             outcome.add_done_callback(self._count_failure)

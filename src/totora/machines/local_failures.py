@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 from typing import Final
 
-from ...errors import LocalFailure
+from ..errors import LocalFailure
 
 __all__ = ["is_local"]
 

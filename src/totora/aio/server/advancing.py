@@ -1,0 +1,52 @@
+"""Lets time pass at once on the only node of a test: `Service.advance`."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from ...core.roles import Leader
+from ...errors import ConfigurationError
+from .timer_runner import TimerRunner
+
+__all__ = ["advance"]
+
+ROUNDS_MAX: Final = 100_000
+"""The number of times at which timers may run during one call."""
+
+ROUND_NS: Final = 100_000_000
+
+
+async def advance(runner: TimerRunner | None, duration_ns: int) -> None:
+    """Move the time and the age of the log forward, and stop at each timer to execute it."""
+    assert runner is not None, "a service has objects"
+    context = runner.context
+    engine, applier = context.engine, context.applier
+
+    async def next_entry() -> None:
+        await context.wait(partial(applier.at, applier.applied_index + 1), ROUND_NS)
+
+    while (now_ns := runner.now_ns()) is None or applier.time.term != context.raft.current_term:
+        await next_entry()
+    end_ns = now_ns + duration_ns
+    for _ in range(ROUNDS_MAX):
+        due_ns = runner.timers.earliest()
+        if due_ns is None or due_ns > end_ns:
+            break
+        _skip_to(runner, due_ns)
+        context.guard(runner.check)
+        await next_entry()
+    else:
+        raise ConfigurationError(f"timers ran at {ROUNDS_MAX:,} different times: advance in smaller steps")
+    _skip_to(runner, end_ns)
+    age_ns = engine.log_age_ns(context.clock.now_ns()) or 0
+    while applier.time.age_ns < age_ns:  # Keys and leases expire at the next entry.
+        context.guard(engine.keep_time)
+        await next_entry()
+
+
+def _skip_to(runner: TimerRunner, time_ns: int) -> None:
+    role, now_ns = runner.context.raft.role, runner.now_ns()
+    if isinstance(role, Leader) and now_ns is not None and now_ns < time_ns:
+        role.epoch_ns += time_ns - now_ns
+        runner.context.engine.clocks.skipped_ns += time_ns - now_ns

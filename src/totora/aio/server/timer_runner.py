@@ -1,0 +1,110 @@
+"""`TimerRunner`: appends an entry for each timer that is due, while this node leads (docs/design/timers.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, cast
+
+import msgspec
+
+from ...core.roles import Leader
+from ...errors import RaftError
+from ...machines.objects import Objects
+from ...machines.timers import TIMERS, TIMERS_RULES, Timers
+from ...ports import Timer
+from ...session.groups import LENGTH_BYTES, Appended
+from ...types import LogIndex
+from .context import Context
+from .requests import Requests
+
+__all__ = ["TimerRunner"]
+
+ENTRIES_MAX: Final = 512
+"""So many entries are appended at once. The next ones follow when these are executed, so other commands go in between."""
+
+WAIT_MIN_NS: Final = 1_000_000
+WAIT_MAX_NS: Final = 1_000_000_000
+"""The time is read again at least this often, because the clocks may be corrected."""
+
+RETRY_NS: Final = 100_000_000
+
+
+class TimerRunner:
+    """The timers of one node."""
+
+    def __init__(self, context: Context, requests: Requests) -> None:
+        self.context, self._requests = context, requests
+        self.timers: Final = cast(Timers, cast(Objects, context.applier.machine).objects[TIMERS])
+        self._is_stopped = False
+        self._wake_up: Timer | None = None
+        self._awaited_ns: int | None = None
+        """The time of the timer for which `_wake_up` was set."""
+        self._is_sending = False
+        self._sent_index: LogIndex = 0
+
+    def applied(self, _: LogIndex) -> None:
+        """All committed entries are executed. A new leader gets here as soon as its first entry is committed."""
+        if self.timers.dues and self.timers.earliest() != self._awaited_ns:
+            self.context.guard(self.check)
+
+    def stop(self) -> None:
+        """The node stops."""
+        self._is_stopped = True
+        self._stop_waiting()
+
+    def _stop_waiting(self) -> None:
+        if self._wake_up is not None:
+            self._wake_up.cancel()
+        self._wake_up = self._awaited_ns = None
+
+    def now_ns(self) -> int | None:
+        """The time that a command would get now; None: this node does not lead."""
+        raft, now = self.context.raft, self.context.clock.now_ns()
+        age_ns = self.context.engine.log_age_ns(now)
+        if age_ns is None or not isinstance(raft.role, Leader):
+            return None
+        return self.timers.time_at(raft.role.utc_ns(now), age_ns)
+
+    def check(self) -> None:
+        """Append the entries that are due, or wait for the next timer."""
+        self._stop_waiting()
+        applier, raft = self.context.applier, self.context.raft
+        if self._is_sending or raft.role_name != "leader":
+            return
+        # The entries that were sent last are one batch.
+        is_executed = max(applier.command_index, applier.restored_index) >= self._sent_index
+        is_current = is_executed and applier.time.term == raft.current_term
+        if applier.is_restoring or not is_current or raft.log.summary.rules < TIMERS_RULES:
+            self._wait(RETRY_NS)
+            return
+        due_ns, now_ns = self.timers.earliest(), self.now_ns()
+        if due_ns is None or now_ns is None:
+            return
+        if due_ns <= now_ns:
+            self._send(self.timers.due(now_ns, self.context.settings.threshold(ENTRIES_MAX)))
+        else:
+            self._wait(max(WAIT_MIN_NS, min(due_ns - now_ns, WAIT_MAX_NS)))
+            self._awaited_ns = due_ns
+
+    def _wait(self, duration_ns: int) -> None:
+        clock = self.context.clock
+        self._wake_up = clock.call_at(clock.now_ns() + duration_ns, partial(self.context.guard, self.check))
+
+    def _send(self, due: Sequence[tuple[int, str]]) -> None:
+        payloads = [msgspec.msgpack.encode((f"{TIMERS}.fire", id, name)) for id, name in due]
+        # Half of a batch leaves room for its header.
+        count = self.context.settings.batch_limit_bytes // 2 // (max(map(len, payloads)) + LENGTH_BYTES)
+        self._is_sending = True
+        try:
+            self._requests.submit(payloads[: max(1, count)], None, None, self._sent)
+        except RaftError as error:
+            self._sent(error)
+
+    def _sent(self, outcome: Appended | RaftError) -> None:
+        self._is_sending = False
+        if isinstance(outcome, Appended):
+            self._sent_index = outcome.first_index
+        if not self._is_stopped:
+            self._stop_waiting()
+            self._wait(RETRY_NS)  # Usually `applied` comes earlier.

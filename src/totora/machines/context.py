@@ -1,0 +1,110 @@
+"""`Context`: the time, IDs, random numbers and timers of the current command."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, ParamSpec
+from uuid import UUID
+
+from ..errors import ConfigurationError
+from .parameters import require_arguments
+from .randomness import Random
+from .replicated import Call, Replicated, moment_of
+from .timers import TIMERS, Timers
+
+__all__ = ["Context", "delay_ns_of"]
+
+P = ParamSpec("P")
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MICROSECOND: Final = timedelta(microseconds=1)
+
+DELAY_MAX_S: Final = 100 * 365 * 86_400
+
+
+class Context:
+    """What a command may use in place of the clock, `uuid4` and `random`. It is equal on all replicas and in every replay::
+
+        @command
+        def hold(self, seat: str) -> UUID:
+            ctx = Context(self)
+            self.held[seat] = ctx.now
+            ctx.after(600, self.release, seat)
+            return ctx.uuid()
+
+    Create it in each command or migration that needs it, and do not keep it. Raises ConfigurationError in other
+    places, such as queries. In a unit test without a cluster, it is 1 January 2000, and timers never run.
+    """
+
+    def __init__(self, replica: Replicated) -> None:
+        if not hasattr(replica, "__totora__"):
+            raise TypeError(
+                f"Context takes the replicated object, as in Context(self), not {type(replica).__name__}"
+            )
+        self._moment: Final = moment_of(replica, "Context")
+        group = replica.__totora__.group
+        self._group: Final = None if self._moment.is_unit_test else group
+        self._timers: Final[Timers] = Timers() if self._group is None else self._group.objects[TIMERS]
+        self._now_ns: Final = self._timers.read_time(self._moment)
+
+    @property
+    def now(self) -> datetime:
+        """The time of this command, in UTC. It does not change during a command, and never decreases."""
+        return _EPOCH + self._now_ns // 1_000 * _MICROSECOND
+
+    @property
+    def random(self) -> Random:
+        """Random numbers. They are not fit for secrets."""
+        return Random(self._moment)
+
+    def uuid(self) -> UUID:
+        """A new UUID of version 4. It does not repeat, even after a restore. It is not fit for secrets."""
+        return UUID(bytes=self.random.randbytes(16), version=4)
+
+    def after(
+        self, delay_s: float | timedelta, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs
+    ) -> int:
+        """Execute a command once, when this time has passed. Returns the ID of the timer.
+
+        command: of this object or another one of the node. Its arguments are copied now.
+
+        Raises the errors of a call with wrong arguments, EntryTooLarge, and Overloaded if there are too many timers.
+        """
+        return self._add(self._now_ns + delay_ns_of(delay_s), command, args, kwargs)
+
+    def at(self, when: datetime, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> int:
+        """Like `after`, at a time with a time zone. If it has passed, the command follows soon."""
+        if not _is_aware(when):
+            raise ValueError(f"the time of a timer is a datetime with a time zone, not {when!r}")
+        delay_ns_of(max(when - self.now, timedelta()))
+        return self._add(max(0, (when - _EPOCH) // _MICROSECOND * 1_000), command, args, kwargs)
+
+    def cancel(self, timer: int) -> bool:
+        """Cancel the timer with this ID. Returns False if it has run or was cancelled."""
+        return self._timers.cancel(timer)
+
+    def _add(self, due_ns: int, command: object, args: Sequence[Any], kwargs: Mapping[str, Any]) -> int:
+        if not isinstance(command, Call) or not command._method.changes:
+            raise ConfigurationError(
+                "a timer calls a method with @command, as in ctx.after(600, self.release, seat)"
+            )
+        replica, method = command._owner, command._method
+        if self._group is None:
+            require_arguments(method.name, method.function, replica, *args, **kwargs)
+            return self._timers.add(self._moment, due_ns, b"")
+        return self._timers.add(
+            self._moment, due_ns, self._group.stored.encode(replica, method.name, args, kwargs)
+        )
+
+
+def _is_aware(when: object) -> bool:
+    return isinstance(when, datetime) and when.utcoffset() is not None
+
+
+def delay_ns_of(delay_s: object) -> int:
+    """A delay in nanoseconds. Raises ValueError."""
+    seconds = delay_s.total_seconds() if isinstance(delay_s, timedelta) else delay_s
+    if not isinstance(seconds, int | float) or not 0 <= seconds <= DELAY_MAX_S:
+        raise ValueError(f"a delay is from 0 seconds to 100 years, not {delay_s!r}")
+    return round(seconds * 1_000_000) * 1_000

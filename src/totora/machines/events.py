@@ -1,0 +1,139 @@
+"""The events of users' objects on a node. `totora.Events` is the interface (docs/design/timers.md).
+
+The latest events are an ordinary attribute of their object. So snapshots, schemas and checksums cover them.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import Any, Final, Protocol
+
+import msgspec
+
+from ..errors import Compacted, EntryTooLarge, InvalidRequest
+from ..wire.entries import EntryCodec
+from .containers.pages import page_of
+from .encoding.state import Declaration, declarations_of
+from .own import group_of
+from .replicated import Replicated, moment_of, query
+from .waiting import not_yet, wake
+
+__all__ = ["EVENTS", "EventLog", "EventReader", "skip_positions"]
+
+EVENTS: Final = "(events)"
+"""The name of the `EventReader`. No class can have it."""
+
+EVENT_BYTES_MAX: Final = 64 << 10
+HISTORY_MAX: Final = 1_000_000
+
+
+class History(Protocol):
+    """The latest events, whose positions are consecutive.
+
+    last: the position of the latest event; 0: there was none.
+    dropped: the position of the latest event that is no longer kept; 0: all are kept.
+    limit: at least so many are kept.
+    """
+
+    events: list[Any]
+    last: int
+    dropped: int
+    limit: int
+
+
+class EventLog(Declaration):
+    """The declaration of events in a class. Its methods get an object of that class."""
+
+    def __init__(self, event_type: Any, history: int) -> None:
+        _require_limit(history)
+        self._event_type: Final = event_type
+        fields: list[Any] = [("events", list[event_type]), ("last", int), ("dropped", int), ("limit", int)]
+        kind = msgspec.defstruct("History", fields, module=__name__)
+        super().__init__(kind, kind([], 0, 0, history))
+
+    @cached_property
+    def codec(self) -> EntryCodec[Any]:
+        return EntryCodec(self._event_type, name="the type of the events")
+
+    def history(self, replica: Replicated) -> History:
+        found: History = getattr(replica, self.attribute)
+        return found
+
+    def append(self, replica: Replicated, event: object) -> int:
+        """Add a copy of the event, and return its position. Raises InvalidRequest if it has another type."""
+        moment, history = moment_of(replica, f"{self.name}.emit"), self.history(replica)
+        try:
+            encoded = self.codec.encode(event)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"{replica.__totora__.name}.{self.name}.emit: {error}") from error
+        if len(encoded) > EVENT_BYTES_MAX:
+            raise EntryTooLarge(len(encoded), EVENT_BYTES_MAX, "an event")
+        history.events.append(self.codec.decode(encoded))
+        # A restored log skips indexes. So this position is new even if the backup had no event yet.
+        history.last = history.last + 1 if history.last else moment.batch.first_index
+        # Removing several at once makes the cost of each event independent of the limit.
+        if len(history.events) > history.limit + history.limit // 8:
+            del history.events[: -history.limit]
+            history.dropped = history.last - history.limit
+        wake(replica, self)
+        return history.last
+
+    def keep(self, replica: Replicated, count: int) -> None:
+        moment_of(replica, f"{self.name}.keep")
+        _require_limit(count)
+        self.history(replica).limit = count
+
+    def page(self, replica: Replicated, after: int) -> tuple[int, tuple[bytes, ...]]:
+        """The position of the next event, and some encoded events from there on. Raises NotYet, Compacted."""
+        history = self.history(replica)
+        if after == history.last:
+            raise not_yet(replica, "there is no new event", key=self)
+        first = history.last + 1 - len(history.events)
+        if after != history.dropped and not first <= after < history.last:
+            raise Compacted(
+                first,
+                f"the events after position {after:,} of {replica.__totora__.name}.{self.name} are no longer kept, "
+                "or are not from this cluster: read the current state and its position, and continue from there",
+            )
+        start = max(after + 1, first)
+        events = map(history.events.__getitem__, range(start - first, len(history.events)))
+        return start, tuple(page_of(map(self.codec.encode, events), len))
+
+
+def skip_positions(replica: Replicated, next_position: int) -> None:
+    """The cluster was restored from a backup. Readers may have seen events that it lacks, so none of them can continue."""
+    for log in declarations_of(type(replica)).values():
+        if isinstance(log, EventLog) and (history := log.history(replica)).last:
+            history.events.clear()
+            history.last = history.dropped = max(history.last + 1, next_position - 1)
+
+
+def _require_limit(count: object) -> None:
+    if not isinstance(count, int) or not 1 <= count <= HISTORY_MAX:
+        raise ValueError(f"the history has from 1 to {HISTORY_MAX:,} events, not {count!r}")
+
+
+class EventReader(Replicated):
+    """The queries for the events of all objects. It has no state. stream: the name of the events in snapshots."""
+
+    def __init__(self) -> None:
+        super().__init__(EVENTS)
+
+    def _find(self, owner: str, stream: str) -> tuple[EventLog, Replicated]:
+        replica = group_of(self).objects.get(owner)
+        log = None if replica is None else declarations_of(type(replica)).get(stream)
+        if replica is None or not isinstance(log, EventLog):
+            raise InvalidRequest(f"the program of this node has no events {owner}.{stream}")
+        return log, replica
+
+    @query
+    def position(self, owner: str, stream: str) -> int:
+        """The position of the latest event."""
+        log, replica = self._find(owner, stream)
+        return log.history(replica).last
+
+    @query
+    def page(self, owner: str, stream: str, after: int) -> tuple[int, tuple[bytes, ...]]:
+        """See `EventLog.page`."""
+        log, replica = self._find(owner, stream)
+        return log.page(replica, after)

@@ -1,0 +1,111 @@
+"""`Keys`: the outcomes of the calls with an idempotency key (docs/design/timers.md).
+
+    hold.using(key=...)("A1") -> an entry `Keys.once` that contains the call -> its outcome, or the first one
+
+Every group of objects has one. It is part of a snapshot only after its first use.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from typing import ClassVar, Final
+
+import msgspec
+
+from ..errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
+from ..wire.results import KeptOutcome, Results, encode_with_digests
+from .local_failures import is_local
+from .own import group_of
+from .replicated import Replicated, command
+from .running import require_moment
+from .steps import Steps, in_steps
+from .wrapper import require_key
+
+__all__ = ["KEYS", "Keys"]
+
+KEYS: Final = "(keys)"
+"""The name of the object. No class can have it."""
+
+KEYS_MAX: Final = 250_000
+RETENTION_NS: Final = 24 * 3_600 * 1_000_000_000
+OUTCOMES_BYTES_MAX: Final = 64 << 20
+
+FINGERPRINT_BYTES_MAX: Final = 32
+
+EXPIRED_MAX: Final = 8
+"""The number of expired keys that a new key removes."""
+
+_DECODE: Final = msgspec.msgpack.Decoder(Results).decode
+
+
+class Keys(Replicated):
+    """The idempotency keys of all objects, the oldest first.
+
+    keys: the fingerprint of the first call and the age of the log then, by key.
+    outcomes: its encoded `Results`. They differ between programs, for example in the line numbers of errors. So replicas
+        do not compare them, and nothing but the answer to a repeated call depends on them.
+    """
+
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("outcomes", "_kept", "_size_bytes")
+
+    keys: dict[str, tuple[bytes, int]]
+    outcomes: dict[str, bytes]
+
+    def __init__(self) -> None:
+        super().__init__(KEYS)
+
+    def prepare(self) -> None:
+        self._order, self._kept = deque(self.keys), deque(self.outcomes)
+        self._size_bytes = sum(map(len, self.outcomes.values()))
+
+    @command
+    @in_steps
+    def once(self, key: str, fingerprint: bytes, call: bytes) -> Steps[KeptOutcome]:
+        """Execute a call, unless the key is known. Raises KeyReused if it is known with another fingerprint."""
+        require_key(key)
+        if len(fingerprint) > FINGERPRINT_BYTES_MAX:
+            raise InvalidRequest(f"a fingerprint has at most {FINGERPRINT_BYTES_MAX} bytes")
+        if key in self.keys:
+            return self._repeated(key, fingerprint)
+        moment, outer = require_moment("an idempotency key"), sys.exception()
+        steps = group_of(self).stored.execute(call, is_timer=False)
+        try:
+            outcome = yield from steps
+        except Exception as error:
+            if is_local(error, moment.batch.rules, outer):
+                raise
+            outcome = CommandFailed(0, error)
+        results, digests = encode_with_digests([outcome], is_canonical=True)
+        self._add(key, fingerprint, moment.age_ns, msgspec.msgpack.encode(results))
+        return KeptOutcome(results, digests[0])
+
+    def _repeated(self, key: str, fingerprint: bytes) -> KeptOutcome:
+        if self.keys[key][0] != fingerprint:
+            raise KeyReused(
+                f"the idempotency key {key!r} was used with another command or other arguments: use a new key"
+            )
+        if key in self.outcomes:
+            return KeptOutcome(_DECODE(self.outcomes[key]))
+        lost = OutcomeUnknown(
+            f"the call with the key {key!r} was executed, but its outcome is no longer kept"
+        )
+        return KeptOutcome(encode_with_digests([CommandFailed(0, lost)])[0])
+
+    def _add(self, key: str, fingerprint: bytes, age_ns: int, outcome: bytes) -> None:
+        for _ in range(min(EXPIRED_MAX, len(self._order))):
+            if len(self._order) < KEYS_MAX and self.keys[self._order[0]][1] + RETENTION_NS > age_ns:
+                break
+            oldest = self._order.popleft()
+            del self.keys[oldest]
+            if oldest in self.outcomes:
+                self._drop_outcome()
+        self.keys[key], self.outcomes[key] = (fingerprint, age_ns), outcome
+        self._order.append(key)
+        self._kept.append(key)
+        self._size_bytes += len(outcome)
+        while self._size_bytes > OUTCOMES_BYTES_MAX:
+            self._drop_outcome()
+
+    def _drop_outcome(self) -> None:
+        self._size_bytes -= len(self.outcomes.pop(self._kept.popleft()))

@@ -1,0 +1,126 @@
+"""`Timers`: the time of commands, and the calls that wait for it (docs/design/timers.md).
+
+    a command: Context.after -> Timers.add
+    the leader, when it is due: an entry `Timers.fire` -> the stored call
+
+Every group of objects has one. It is part of a snapshot only after its first use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+from itertools import islice, takewhile
+from typing import Any, ClassVar, Final
+
+from ..errors import EntryTooLarge, Overloaded
+from .containers.deadlines import Deadlines
+from .own import group_of, name_of_call
+from .replicated import Replicated, command
+from .running import Moment, require_moment, running_here
+from .steps import Steps, in_steps
+
+__all__ = ["TIMERS", "TIMERS_RULES", "Timers", "skip_timer"]
+
+TIMERS: Final = "(timers)"
+"""The name of the object. No class can have it."""
+
+TIMERS_RULES: Final = 5
+"""The first rules of `core.versions.RULES` that include timers and idempotency keys."""
+
+TIMERS_MAX: Final = 4_000_000
+CALL_BYTES_MAX: Final = 16 << 10
+
+SLOWEST_PERCENT: Final = 99
+"""While the time is ahead of the clocks, it passes at this rate until they have caught up."""
+
+
+class Timers(Replicated):
+    """The timers of all objects. Times are nanoseconds since the epoch.
+
+    dues: the time of each timer, by ID.
+    calls: its command, encoded like an entry of the log.
+    last: the ID of the latest timer.
+    now_ns, age_ns: the latest time that a command has read, and the age of the log then.
+    """
+
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("calls",)
+
+    dues: dict[int, int]
+    calls: dict[int, bytes]
+    last: int
+    now_ns: int
+    age_ns: int
+
+    def __init__(self) -> None:
+        super().__init__(TIMERS)
+
+    def prepare(self) -> None:
+        self._deadlines = Deadlines(self.dues)
+
+    def time_at(self, utc_ns: int, age_ns: int) -> int:
+        """The time for a batch with this clock reading and this age."""
+        if not self.now_ns:
+            return utc_ns
+        return max(utc_ns, self.now_ns + (age_ns - self.age_ns) * SLOWEST_PERCENT // 100)
+
+    def read_time(self, moment: Moment) -> int:
+        """The time of the current command. No later command gets an earlier one."""
+        self.now_ns, self.age_ns = self.time_at(moment.batch.utc_ns, moment.age_ns), moment.age_ns
+        return self.now_ns
+
+    def add(self, moment: Moment, due_ns: int, call: bytes) -> int:
+        """Add a timer, and return its ID. Raises EntryTooLarge, Overloaded."""
+        if len(call) > CALL_BYTES_MAX:
+            raise EntryTooLarge(len(call), CALL_BYTES_MAX, "the call of a timer")
+        if len(self.dues) >= TIMERS_MAX:
+            raise Overloaded(TIMERS_MAX, "timers")
+        # A restored log skips indexes, so no ID is given out twice.
+        self.last = max(self.last + 1, moment.batch.first_index)
+        self.calls[self.last] = call
+        self._deadlines.put(self.last, due_ns)
+        return self.last
+
+    def cancel(self, id: int) -> bool:
+        """Remove a timer. Returns whether it was pending."""
+        self._deadlines.drop(id)
+        return self.calls.pop(id, None) is not None
+
+    def cancel_calls(self, commands: Container[str]) -> None:
+        """Remove the timers of the commands with these names."""
+        for id in [id for id, call in self.calls.items() if name_of_call(call) in commands]:
+            self.cancel(id)
+
+    def earliest(self) -> int | None:
+        """The time of the next timer; None: there is none."""
+        return self._deadlines.earliest()
+
+    def due(self, now_ns: int, count_max: int) -> list[tuple[int, str]]:
+        """The arguments of `fire` for the first timers that are due."""
+        found = takewhile(lambda timer: timer[0] <= now_ns, self._deadlines.in_order())
+        return [(id, name_of_call(self.calls[id])) for _, id in islice(found, count_max)]
+
+    @command
+    @in_steps
+    def fire(self, id: int, name: str) -> Steps[None]:
+        """Remove a timer that is due, and execute its command. Otherwise do nothing, so the entry may be repeated.
+
+        name: that of the command, for log messages and for readers of the log.
+        """
+        due_ns = self.dues.get(id)
+        if due_ns is None or due_ns > self.read_time(require_moment("a timer")):
+            return
+        call = self.calls[id]
+        self.cancel(id)
+        try:
+            yield from group_of(self).stored.execute(call, is_timer=True)
+        except Exception as error:
+            if (running := running_here()) is not None:
+                running.timer_failed(name_of_call(call), error)
+            raise
+
+
+def skip_timer(objects: Mapping[str, Replicated], command: Any) -> None:
+    """The operator skips this entry. If it fires a timer, remove that, because the leader would fire it again."""
+    timers = objects[TIMERS]
+    if isinstance(timers, Timers) and type(command).__name__ == f"{TIMERS}.fire":
+        timers.cancel(command.id)

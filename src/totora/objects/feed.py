@@ -1,0 +1,90 @@
+"""`Feed`: the one subscription of a node or client to the events of an object, which all its listeners share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Sequence
+from functools import partial
+from itertools import islice
+from typing import Final, TypeAlias
+from weakref import WeakKeyDictionary
+
+from ..machines.encoding.state import state_of
+from ..machines.events import EVENTS, EventLog, EventReader
+from ..machines.own import Caller, group_of
+from ..machines.replicated import Replicated
+from .holding import until_answered
+
+__all__ = ["Feed", "feed_of"]
+
+RECENT_MAX: Final = 4_096
+RECENT_BYTES_MAX: Final = 4 << 20
+"""The latest events are kept in memory, for listeners that are a little slower than others."""
+
+Page: TypeAlias = tuple[int, Sequence[bytes]]
+"""The position of an event, and the encoded events from there on."""
+
+_FEEDS: Final[WeakKeyDictionary[Caller, dict[tuple[str, str], Feed]]] = WeakKeyDictionary()
+
+
+def feed_of(replica: Replicated, log: EventLog) -> Feed:
+    """The feed of these events. Only for the event loop of the object's node or client."""
+    names = replica.__totora__.name, state_of(type(replica)).attributes[log.attribute].stored
+    feeds = _FEEDS.setdefault(replica.caller, {})
+    if names not in feeds:
+        feeds[names] = Feed(*names)
+    return feeds[names]
+
+
+class Feed:
+    """Listeners at the same position share one query, so at most one waits at the node.
+
+    The methods take the object, because a reference to it would keep its node or client alive.
+    """
+
+    def __init__(self, owner: str, stream: str) -> None:
+        self._names: Final = owner, stream
+        self._recent: Final = deque[bytes]()
+        self._last = self._size_bytes = 0
+        self._queries: Final[dict[int, asyncio.Future[Page]]] = {}
+
+    async def position(self, replica: Replicated) -> int:
+        """The position of the latest event."""
+        return await until_answered(replica.caller, partial(_reader(replica).position, *self._names))
+
+    async def after(self, replica: Replicated, position: int) -> Page:
+        """Wait for the events after a position. Raises Compacted."""
+        return await until_answered(replica.caller, partial(self._ask, replica, position))
+
+    async def _ask(self, replica: Replicated, position: int) -> Page:
+        if 0 < (count := self._last - position) <= len(self._recent) and position:
+            return position + 1, list(islice(reversed(self._recent), count))[::-1]
+        query = self._queries.get(position)
+        if query is None or query.done():
+            page: Awaitable[Page] = _reader(replica).page(*self._names, position)
+            query = self._queries[position] = asyncio.ensure_future(page)
+            query.add_done_callback(partial(self._answered, position))
+        return await asyncio.shield(query)
+
+    def _answered(self, position: int, query: asyncio.Future[Page]) -> None:
+        if self._queries.get(position) is query:
+            del self._queries[position]
+        if not query.cancelled() and query.exception() is None:
+            self._remember(*query.result())
+
+    def _remember(self, first: int, events: Sequence[bytes]) -> None:
+        if first > self._last + 1:
+            self._recent.clear()
+            self._last, self._size_bytes = first - 1, 0
+        for event in events[self._last + 1 - first :]:
+            self._recent.append(event)
+            self._last += 1
+            self._size_bytes += len(event)
+        while len(self._recent) > RECENT_MAX or self._size_bytes > RECENT_BYTES_MAX:
+            self._size_bytes -= len(self._recent.popleft())
+
+
+def _reader(replica: Replicated) -> EventReader:
+    reader: EventReader = group_of(replica).objects[EVENTS]
+    return reader
