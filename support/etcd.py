@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 
 from support.ports import free_addresses
 from support.processes import Processes
-from support.waiting import eventually_in_thread
+from support.waiting import HANG_S, eventually_in_thread
 from totora import Address, NodeId
 
 __all__ = ["ETCD", "ETCDUTL", "GO_CLIENTS", "Cluster", "Etcd"]
@@ -33,7 +33,10 @@ class Cluster(ABC):
 
     clients: the address at which each server accepts clients.
     token: sent with each request of `post`; empty: none.
+    start_s: how long a server may take to answer after its start.
     """
+
+    start_s = HANG_S
 
     def __init__(self, folder: Path, count: int = 3) -> None:
         addresses = list(free_addresses(2 * count).values())
@@ -117,7 +120,7 @@ class Cluster(ABC):
     def wait_until_served(self) -> None:
         """Wait until each running server answers a linearizable read."""
         for id in self._processes.running:
-            eventually_in_thread(f"server {id} answers", partial(self._serves, id))
+            eventually_in_thread(f"server {id} answers", partial(self._serves, id), self.start_s)
 
     def _serves(self, id: NodeId) -> bool:
         self._processes.assert_running(id)

@@ -20,7 +20,7 @@ from msgspec.structs import asdict
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from bench.harness.output import emit, reporting_failure
-from bench.systems.etcd import run_load
+from bench.systems.etcd import Totora, run_load
 from support.etcd import GO_CLIENTS, Cluster, Etcd
 
 __all__ = ["main"]
@@ -30,15 +30,6 @@ LOADS: Final = [
     for operation in ("put", "get")
     for in_flight, through in ((64, "leader"), (64, "follower"), (1, "leader"))
 ]
-
-
-class Totora(Cluster):
-    """Nodes of `totora serve`."""
-
-    def command(self, id: int, data: Path) -> list[str]:
-        nodes = ",".join(f"{peer}={host}:{port}" for peer, (host, port) in self.peers.items())
-        options = ["--id", str(id), "--nodes", nodes, "--etcd", self.endpoint(id), "--data", str(data)]
-        return [sys.executable, "-m", "totora.cli", "serve", *options]
 
 
 def measure(name: str, cluster: Cluster, seconds: float) -> None:

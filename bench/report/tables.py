@@ -130,6 +130,18 @@ def etcd_api(results: Results) -> str:
     )
 
 
+def etcd_move(results: Results) -> str:
+    columns = {
+        "import_cpu_s": "import: processor time, s",
+        "import_mib": "its memory, MiB",
+        "export_cpu_s": "export: processor time, s",
+        "export_mib": "more memory, MiB",
+        "loaded_s": "export under load, s",
+        "elections": "elections",
+    }
+    return _columns(results["etcd_move"], "store_mb", columns).replace("store_mb", "store, MB")
+
+
 def failover(results: Results) -> str:
     return _columns(
         results["failover"], "system", {"failover_ms": "failover, ms", "restart_ms": "restart, ms"}
@@ -248,6 +260,7 @@ BLOCKS: Final[dict[str, Callable[[Results], str]]] = {
         libraries,
         own_clients,
         etcd_api,
+        etcd_move,
         failover,
         restart,
         snapshots,

@@ -6,6 +6,7 @@ import base64
 import json
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
@@ -18,7 +19,7 @@ from bench.harness.usage import Usage
 from support import etcd
 from support.waiting import eventually_in_thread
 
-__all__ = ["Etcd", "run_load"]
+__all__ = ["Etcd", "Totora", "run_load"]
 
 KEY: Final = base64.b64encode(b"key").decode()
 REQUEST_S: Final = 0.2
@@ -35,6 +36,19 @@ def run_load(
     return Measurement(
         answer["per_s"], answer["p50_ms"], answer["p99_ms"], usage.cpu_us(answer["all"]), 0, usage.peak_mib
     )
+
+
+class Totora(etcd.Cluster):
+    """Nodes of `totora serve`."""
+
+    @property
+    def nodes(self) -> str:
+        """The value of --nodes."""
+        return ",".join(f"{peer}={host}:{port}" for peer, (host, port) in self.peers.items())
+
+    def command(self, id: int, data: Path) -> list[str]:
+        options = ["--id", str(id), "--nodes", self.nodes, "--etcd", self.endpoint(id), "--data", str(data)]
+        return [sys.executable, "-m", "totora.cli", "serve", *options]
 
 
 class Etcd:

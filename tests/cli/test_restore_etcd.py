@@ -27,11 +27,7 @@ ALONE = "--id", "1", "--address", "127.0.0.1:7001"
 
 @pytest.fixture
 def store():
-    store = random_store(random.Random(1), 200)
-    store.rights = type(store.rights)()
-    for id in list(store.granted):
-        store.granted[id] = type(store.granted[id])(3_600, 0)
-    return store
+    return random_store(random.Random(1), 200)
 
 
 @pytest.fixture

@@ -55,7 +55,7 @@ def random_request(rng, revision, large_bytes=0):
         (10, "txn", kv.TxnRequest(success=puts)),
         (8, "delete_range", kv.DeleteRangeRequest(key=key(), range_end=rng.choice((b"", b"", key())))),
         (1, "compact", kv.CompactionRequest(revision=rng.choice((revision, rng.randint(1, revision))))),
-        (4, "grant", kv.LeaseGrantRequest(ttl=rng.randrange(1_000), id=lease)),
+        (4, "grant", kv.LeaseGrantRequest(ttl=rng.randrange(3_600, 9_000), id=lease)),
         (2, "revoke", kv.LeaseRevokeRequest(id=lease)),
         (1, "user_add", auth.UserAddRequest(name=name, hashed_password=f"hash {revision}", options=options)),
         (1, "role_add", auth.RoleAddRequest(name=role)),
