@@ -135,9 +135,11 @@ def test_directory_of_etcd_is_not_changed(tmp_path, file):
 
     before, (host, port) = contents(), free_addresses(1)[1]
     node = "--id", "1", "--nodes", f"1={host}:{port}", "--data"
+    url, peer = "http://{}:{}".format(*free_addresses(1)[1]), ("--listen-peer-urls", f"http://{host}:{port}")
     for words in (
         ("node", *node, data / "member"),
         ("serve", *node, data),
+        ("etcd", "--data-dir", data, "--listen-client-urls", url, "--advertise-client-urls", url, *peer),
         (
             "serve",
             "--id",
