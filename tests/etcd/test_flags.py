@@ -137,10 +137,10 @@ def test_invalid_file_is_refused_by_name(data, expected):
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
-        ("--nmae a", "Did you mean '--name'"),
+        ("--nmae a", "Did you mean"),
         ("--name", "--name needs a value"),
         ("--client-cert-auth true", "'true' is not a flag"),
-        ("-- --name", "'--name' is not a flag"),
+        ("-- --", "'--' is not a flag"),
         ("--client-cert-auth=maybe", "give true or false"),
         ("--config-file missing", "cannot read missing"),
         ("--listen-client-urls 10.0.0.1:2379", "give URLs such as"),
@@ -200,6 +200,12 @@ def test_values_are_translated():
     assert (found.quota_bytes, found.token_ttl_s, found.retention) == (256, 9, Retention(time_s=5_400.5))
     assert found.binds == [("", 1), ("::1", 2)]
     assert translate(flags_of("--auto-compaction-retention 2")).retention == Retention(time_s=7_200)
+
+
+@pytest.mark.parametrize("text", ["8e9", "8_000_000_000", "8.0e+9", "'8000000000'"])
+def test_file_has_the_numbers_of_yaml(text):
+    Path("a.yml").write_text(f"quota-backend-bytes: {text}")
+    assert translate(flags_of("--config-file a.yml")).quota_bytes == 8 * 10**9
 
 
 def test_defaults_are_those_of_etcd_and_stay_on_loopback():

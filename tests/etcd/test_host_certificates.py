@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 
 import pytest
-import uvloop
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
 from tests.etcd.certificates import Authority
 from totora import Node
 from totora.aio.remote.client_stream import status_of
+from totora.aio.system.host_certificates import HostCheck
+from totora.aio.system.loops import new_event_loop
 from totora.aio.system.real import real_ports
 from totora.cli.etcd.flags import Flags
 from totora.cli.etcd.security import peer_contexts
@@ -20,9 +22,7 @@ from totora.types import NodeStatus
 HERE, ELSEWHERE = "127.0.0.1", "127.0.0.9"
 
 
-@pytest.mark.parametrize(
-    "new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"]
-)
+@pytest.mark.parametrize("use_uvloop", [False, True])
 @pytest.mark.parametrize(
     ("node_host", "hosts", "flags", "refusal"),
     [
@@ -39,7 +39,7 @@ HERE, ELSEWHERE = "127.0.0.1", "127.0.0.9"
         (ELSEWHERE, [HERE], {}, "issue it for that address"),
     ],
 )
-def test_certificate_must_be_that_of_a_peer(node_host, hosts, flags, refusal, new_loop, tmp_path, caplog):
+def test_certificate_must_be_that_of_a_peer(node_host, hosts, flags, refusal, use_uvloop, tmp_path, caplog):
     authority, address = Authority(tmp_path), free_addresses(1)[1]
 
     def contexts(name, hosts, flags):
@@ -51,7 +51,23 @@ def test_certificate_must_be_that_of_a_peer(node_host, hosts, flags, refusal, ne
         async with Node(1, {1: address}, entry_type=str, tls=contexts("node", [node_host], flags)):
             return await status_of(real_ports(None, contexts("caller", hosts, {})), address, HANG_S)
 
-    with asyncio.Runner(loop_factory=new_loop) as runner:
+    with asyncio.Runner(loop_factory=lambda: new_event_loop(use_uvloop=use_uvloop)) as runner:
         answer = runner.run(ask())
     assert isinstance(answer, NodeStatus) == (refusal is None)
     assert refusal is None or refusal in f"{answer} {caplog.text}"
+
+
+@pytest.mark.parametrize(
+    ("name", "is_accepted"),
+    [("db.test", True), ("*.pods.test", True), ("other.test", False), ("*.test", False)],
+)
+def test_names_are_resolved_in_both_directions(name, is_accepted, monkeypatch):
+    def addresses(host, port, *_):
+        if host != "db.test":
+            raise socket.gaierror("unknown")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (HERE, port))]
+
+    monkeypatch.setattr(socket, "getaddrinfo", addresses)
+    monkeypatch.setattr(socket, "getnameinfo", lambda *_: ("a.pods.test", "0"))
+    certificate = {"subjectAltName": [("DNS", "unknown.test"), ("DNS", name)]}
+    assert (asyncio.run(HostCheck().refusal(certificate, HERE)) is None) == is_accepted

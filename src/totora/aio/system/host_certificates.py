@@ -6,6 +6,7 @@ address from which the connection comes. A certificate that names no host is tha
 
 from __future__ import annotations
 
+import asyncio
 import ipaddress
 import socket
 import ssl
@@ -14,6 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from .dialling import task_of
 from .resolving import is_name, look_up, name_of
 from .tls import common_name
 
@@ -84,12 +86,24 @@ async def _is_for_address(hosts: list[str], source: str) -> bool:
     if _is_for(hosts, source):
         return True
     names = list(filter(is_name, hosts))[:NAMES_MAX]
-    with suppress(OSError):
-        if names and _is_for(names, await name_of(source)):
-            return True
-    for name in names:
-        with suppress(OSError):
-            found = () if name.startswith("*") else await look_up((name, 0), socket.SOCK_STREAM)
-            if _is_for([info[4][0] for info in found], source):
-                return True
-    return False
+    if not names:
+        return False
+
+    async def has_reverse_name() -> bool:
+        return _is_for(names, await name_of(source))
+
+    async def resolves(name: str) -> bool:
+        return _is_for([info[4][0] for info in await look_up((name, 0), socket.SOCK_STREAM)], source)
+
+    # All at once, so that a name without an answer does not delay the others.
+    asking = [task_of(has_reverse_name()), *(task_of(resolves(name)) for name in names if "*" not in name)]
+    try:
+        for answer in asyncio.as_completed(asking):
+            with suppress(OSError):
+                if await answer:
+                    return True
+        return False
+    finally:
+        for task in asking:
+            task.cancel()
+        await asyncio.gather(*asking, return_exceptions=True)

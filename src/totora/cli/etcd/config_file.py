@@ -46,8 +46,12 @@ class _Loader(yaml.SafeLoader):
     """Keeps values as they are written, because the flag decides whether `off` or `010` is text."""
 
 
+def _text(loader: _Loader, node: Any) -> str:
+    return str(loader.construct_scalar(node))
+
+
 for _kind in ("bool", "float", "int", "timestamp", "value"):
-    _Loader.add_constructor(f"tag:yaml.org,2002:{_kind}", _Loader.construct_yaml_str)
+    _Loader.add_constructor(f"tag:yaml.org,2002:{_kind}", _text)
 
 
 def read_file(file: Path) -> Flags:
@@ -59,16 +63,16 @@ def read_file(file: Path) -> Flags:
         if name is None:
             unknown.append(key)
             continue
-        spellings[name] = f"{key} in {file}"
+        spellings[name] = key
         parts = cast("list[object]", value) if isinstance(value, list) else [value]
         if not all(isinstance(part, str | None) for part in parts):
-            raise Unusable(f"{spellings[name]} needs a value or a list of values")
+            raise Unusable(f"{key} in {file} needs a value or a list: check the indentation after it")
         text = ",".join(str(part).strip() for part in parts if part is not None)
         if "\N{REPLACEMENT CHARACTER}" in text or "\0" in text:
-            raise Unusable(f"{spellings[name]} has an invalid character: save the file as UTF-8")
+            raise Unusable(f"{key} in {file} has an invalid character: save the file as UTF-8")
         values[name] = _WORDS.get(text.lower(), text) if name in SWITCHES else text
     ignored = {f"etcd has no such key at this place of {file}": unknown} if unknown else {}
-    return Flags({name: text for name, text in values.items() if text}, spellings, ignored)
+    return Flags({name: text for name, text in values.items() if text}, spellings, ignored, str(file))
 
 
 def _entries(file: Path, document: object) -> Iterator[tuple[str, str | None, object]]:

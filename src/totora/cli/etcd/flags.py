@@ -20,6 +20,7 @@ SHOWN_CHARS_MAX: Final = 200
 _TRUE: Final = ("1", "t", "true")
 _FALSE: Final = ("0", "f", "false")
 _UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3_600}
+_FLOAT: Final = re.compile(r"[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
 _PART: Final = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(_UNITS_S)})")
 
 
@@ -66,22 +67,27 @@ class Flags:
 
     spellings: how the operator has written a flag, if not as `--name`.
     ignored: names for the log, by the reason why they have no effect.
+    file: where the flags are from; empty: the command line and the environment.
     """
 
     values: Mapping[str, str]
     spellings: Mapping[str, str] = field(default_factory=dict[str, str])
     ignored: dict[str, list[str]] = field(default_factory=dict[str, list[str]])
+    file: str = ""
 
     def __contains__(self, name: str) -> bool:
         return name in self.values
 
     def spelling(self, name: str) -> str:
         """The name of a flag for messages."""
+        return f"{self._written(name)} in {self.file}" if self.file else self._written(name)
+
+    def _written(self, name: str) -> str:
         return self.spellings.get(name, f"--{name}")
 
     def ignore(self, names: Iterable[str], why: str) -> None:
         """Note for the log that these flags have no effect, if they are given."""
-        if given := [self.spelling(name) for name in sorted(names) if name in self]:
+        if given := [self._written(name) for name in sorted(names) if name in self]:
             self.ignored.setdefault(why, []).extend(given)
 
     def invalid(self, name: str, expected: str) -> Unusable:
@@ -108,14 +114,16 @@ class Flags:
         return text in _TRUE
 
     def number(self, name: str, default: int, lowest: int, highest: int) -> int:
-        """A whole number. It may begin with 0x, or with 0 for an octal one."""
+        """A whole number. It may begin with 0x, or with 0 for an octal one. YAML also permits forms such as 8e9."""
         text = self.text(name, str(default))
+        number: int | None
         try:
             number = int(text, 8 if re.fullmatch(r"[+-]?0[0-9_]+", text) else 0)
         except ValueError:
-            number = None
+            number = int(float(text)) if _FLOAT.fullmatch(text) and float(text).is_integer() else None
         if number is None or not lowest <= number <= highest:
-            raise self.invalid(name, f"a whole number from {lowest} to {highest}")
+            limits = f" from {lowest} to {highest}" if number is not None else " without a unit"
+            raise self.invalid(name, f"a whole number{limits}")
         return number
 
     def duration_s(self, name: str) -> float:

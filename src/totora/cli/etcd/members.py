@@ -58,9 +58,8 @@ def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
     names = disk.list() if data_directory(flags).is_dir() else []
     if IDENTITY in names:
         identity = read_identity(disk)
-        if identity.nodes and len(identity.nodes) < len(
-            {part.partition("=")[0] for part in flags.texts("initial-cluster")}
-        ):
+        listed = {part.partition("=")[0] for part in flags.texts("initial-cluster")}
+        if 0 < len(identity.nodes) < len(listed):
             flags.ignore(["initial-cluster"], "the cluster in the data directory began with fewer members")
         first = identity.configuration.member(identity.node_id)
         is_given = "initial-advertise-peer-urls" in flags

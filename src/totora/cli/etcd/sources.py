@@ -20,14 +20,13 @@ def parse_words(words: Sequence[str]) -> dict[str, str]:
     given: dict[str, str] = {}
     rest = iter(words)
     for word in rest:
-        is_end = word == "--"
-        if is_end and (word := next(rest, "--")) == "--":
-            break
+        if word == "--":
+            if (extra := next(rest, None)) is None:
+                break
+            raise _no_flag(extra)
         name, equals, value = word.removeprefix("-").removeprefix("-").partition("=")
-        if is_end or not word.startswith("-"):
-            raise click.UsageError(
-                f"{word!r} is not a flag. Write true and false as in --client-cert-auth=true."
-            )
+        if not word.startswith("-"):
+            raise _no_flag(word)
         if name in ("h", "help"):
             return {"help": "true"}
         if name not in KNOWN:
@@ -38,6 +37,10 @@ def parse_words(words: Sequence[str]) -> dict[str, str]:
             raise click.UsageError(f"--{name} needs a value")
         given[name] = found
     return given
+
+
+def _no_flag(word: str) -> click.UsageError:
+    return click.UsageError(f"{word!r} is not a flag. Write true and false as in --client-cert-auth=true.")
 
 
 def collect(given: Mapping[str, str], environment: Mapping[str, str]) -> Flags:
