@@ -1,0 +1,209 @@
+"""Pending timers, events and idempotency keys while the program changes."""
+
+from dataclasses import dataclass, replace
+from uuid import UUID
+
+import pytest
+
+from totora import (
+    Baseline,
+    Client,
+    ConfigurationError,
+    Context,
+    Events,
+    InvalidRequest,
+    Removed,
+    Replicated,
+    command,
+    evolved,
+    migration,
+    query,
+)
+from totora.machines import Objects
+from totora.objects import Queue
+from totora.sim.world import Gate, World
+
+
+@dataclass
+class OldMail:
+    id: UUID
+    text: str
+
+
+@evolved(added={"urgent": 2}, renamed={"body": "text"})
+@dataclass
+class Mail:
+    id: UUID
+    body: str
+    urgent: bool = False
+
+
+class Common(Replicated):
+    sent: list[str]
+
+    @query
+    def all(self) -> list[str]:
+        return self.sent
+
+
+class First(Common):
+    changes = Events(OldMail)
+
+    @command
+    def plan(self, text: str, delay_s: int) -> OldMail:
+        ctx = Context(self)
+        ctx.after(delay_s, self.send, mail := OldMail(ctx.uuid(), text))
+        return mail
+
+    @command
+    def send(self, mail: OldMail) -> None:
+        self.sent.append(mail.text)
+        self.changes.emit(mail)
+
+    @command
+    def remind(self, delay_s: int) -> None:
+        self.sent.append("reminder")
+        Context(self).after(delay_s, self.remind, delay_s)
+
+
+class Edited(First):
+    @command
+    def send(self, mail: OldMail) -> None:
+        self.sent.append(mail.text.upper())
+        raise KeyError
+
+
+class Third(Common, renamed={"news": "changes"}):
+    news = Events(Mail)
+
+    @command(added={"copies": 2})
+    def plan(self, text: str, delay_s: int, copies: int = 1) -> Mail:
+        ctx = Context(self)
+        ctx.after(delay_s, self.send, mail := Mail(ctx.uuid(), text), copies)
+        return mail
+
+    @command(added={"copies": 2})
+    def send(self, mail: Mail, copies: int = 1) -> None:
+        self.sent += [mail.body] * copies
+        self.news.emit(mail)
+
+
+class Second(Third):
+    @command(removed=2)
+    def remind(self, delay_s: int) -> None:
+        self.sent.append("reminder")
+        Context(self).after(delay_s, self.remind, delay_s)
+
+    @migration(2)
+    def announce(self) -> None:
+        self.plan.direct("upgraded", 0)
+
+
+class Fatal(Common):
+    @command
+    def plan(self) -> None:
+        Context(self).after(1, self.fail)
+
+    @command
+    def fail(self) -> None:
+        raise MemoryError
+
+
+def program(kind):
+    jobs = Queue(str, "jobs")
+    return [kind("Mails"), Removed(2, jobs) if kind is Second else Baseline(2) if kind is Third else jobs]
+
+
+async def deploy(world, kind, *ids):
+    world.machine = lambda: Objects(program(kind))
+    for id in ids:
+        if world.hosts[id].up:
+            await world.hosts[id].stop()
+        await world.hosts[id].start()
+        await world.sleep(3)
+
+
+def client(world, objects):
+    nodes = {id: world.addresses[id] for id in world.nodes}
+    return Client(nodes, objects=objects, ports=lambda: world.hosts[1]._ports(Gate()))
+
+
+def logged(world, name):
+    return [fields for _, _, event, fields in world.log if event == name]
+
+
+def test_timers_events_and_keys_survive_a_rolling_upgrade():
+    async def scenario(world):
+        await deploy(world, First, 1, 2, 3)
+        (old, jobs), (new, _) = olds, news = program(First), program(Second)
+        async with client(world, olds), client(world, news):
+            await old.plan("before", 90)
+            await jobs.put("removed with its queue", delay_s=90)
+            await deploy(world, Second, 1, 2)
+            first = await old.plan.using(key="k")("during", 1)
+            await world.sleep(20)
+            await deploy(world, Second, 3)
+            assert await new.plan.using(key="k")("during", 1) == Mail(first.id, "during")
+            await new.plan("after", 80, copies=2)
+            await world.sleep(100)
+            assert await new.all() == ["during", "upgraded", "before", "after", "after"]
+            old_events, new_events = old.changes.listen(0), new.news.listen(0)
+            for text in "during", "upgraded", "before", "after":
+                assert (await anext(old_events)).value.text == (await anext(new_events)).value.body == text
+        await world.sleep(20)
+        assert logged(world, "diverged") == logged(world, "timer_failed") == []
+        await world.stop_all()
+
+    World(1).run(scenario)
+
+
+def test_command_with_pending_timers_cannot_be_deleted():
+    async def scenario(world):
+        await deploy(world, First, 1)
+        async with client(world, objects := program(First)):
+            await objects[0].remind(60)
+        await deploy(world, Second, 1)
+        with pytest.raises(ConfigurationError, match=r"a timer for Mails\.remind"):
+            await deploy(world, Third, 1)
+        await deploy(world, Second, 1)
+        await world.sleep(200)
+        assert [each["cause"] for each in logged(world, "timer_failed")] == [InvalidRequest.__name__]
+        await deploy(world, Third, 1)
+        async with client(world, objects := program(Third)):
+            assert await objects[0].all() == ["reminder", "upgraded", "reminder"]
+        await world.stop_all()
+
+    World(2, size=1).run(scenario)
+
+
+def test_timer_that_has_run_is_not_replayed_with_other_code():
+    async def scenario(world):
+        await deploy(world, First, 1)
+        async with client(world, objects := program(First)):
+            await objects[0].plan("mail", 60)
+        await world.sleep(75)
+        world.hosts[1].kill()
+        await deploy(world, Edited, 1)
+        assert world.hosts[1].machine.objects["Mails"].sent == ["mail"]
+        await world.stop_all()
+
+    World(3, size=1).run(scenario)
+
+
+def test_skipped_timer_is_not_fired_again():
+    async def scenario(world):
+        await deploy(world, Fatal, 1)
+        world.hosts[1]._may_fail = True
+        async with client(world, objects := program(Fatal)):
+            await objects[0].plan()
+        await world.until(lambda: logged(world, "local_failure"))
+        (failure,) = logged(world, "local_failure")
+        assert failure["command"] == "Mails.fail by a timer"
+        world.settings = replace(world.settings, skip_entries=(failure["index"],))
+        await deploy(world, Fatal, 1)
+        await world.sleep(10)
+        assert len(logged(world, "local_failure")) == 1
+        assert not world.hosts[1].machine.timers.dues
+        await world.stop_all()
+
+    World(4, size=1).run(scenario)
