@@ -69,6 +69,24 @@ def test_leader_timestamps_never_jump() -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("off_s", "correction_s"), [(0, 0), (-90, -90), (3_600, 3_600), (1 << 33, (1 << 31) - 1)]
+)
+def test_correction_of_the_time_adds_no_age(off_s: int, correction_s: int) -> None:
+    c = elected_cluster()
+    c.step(1, ev.ClockRead(c.leader(1).utc_ns(c.now) + off_s * S))
+    before_ns, time_ns = age_ns(c, 1), c.now + c.leader(1).epoch_ns
+    c.propose(1, b"x")
+    c.step(1, ev.AgeRequested())
+    c.deliver()
+    assert [batch.utc_ns - time_ns for batch in c.log(2)[-2:]] == [correction_s * S] * 2
+    assert age_ns(c, 2) - before_ns < S
+
+
+def test_follower_ignores_the_clock() -> None:
+    assert not elected_cluster().step(2, ev.ClockRead(7))
+
+
 def test_new_leader_clock_skew_adds_no_age() -> None:
     """The clock is ahead by thirty seconds, and a lock may be held for ten.
 
