@@ -95,6 +95,8 @@ class _Checks:
         self._report: Final = report
         self._reported: Final[set[tuple[str, int]]] = set()
         self._budget_s, self._refilled_s = BUDGET_S, time.monotonic()
+        with intercepted(lambda source, frame: None):
+            pass  # The first search of all modules is slow. A command would be reported for that.
 
     def wrap(self, name: str, run: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(run)
