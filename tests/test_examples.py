@@ -121,10 +121,11 @@ def test_example_of_an_object_runs(code: str) -> None:
         own, other = free_addresses(2).values()
         prices, locks, mails = totora.objects.Dict(float, "prices"), Locks(), Queue(str, "mails")
         seen, barriers, visits = Set(str, "seen"), Barriers(), Counter("visits")
-        async with Node(1, {1: own}, objects=[prices, locks, mails, seen, barriers, visits]):
+        notes = totora.objects.Dict(str, "notes")
+        async with Node(1, {1: own}, objects=[notes, prices, locks, mails, seen, barriers, visits]):
             await mails.put("to ann")
             names = {name: getattr(totora.objects, name) for name in totora.objects.__all__}
-            names |= {"Node": Node, "nodes": {1: other}, "expect": expect}
+            names |= {"Node": Node, "nodes": {1: other}, "expect": expect, "asyncio": asyncio, "notes": notes}
             names |= {"prices": prices, "locks": locks, "mails": mails}
             names |= {"seen": seen, "barriers": barriers, "visits": visits}
             async with asyncio.timeout(HANG_S):

@@ -1,9 +1,10 @@
-"""Tests `totora serve`, and the commands `kv`, `lock` and `elect` that use it."""
+"""Tests `totora serve`, and the commands `kv`, `lock`, `elect` and `once` that use it."""
 
 from __future__ import annotations
 
 import json
 import signal
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -194,3 +195,40 @@ def test_lost_lock_terminates_command(tmp_path: Path) -> None:
             assert holding.wait(HANG_S) == 1
             assert holding.stderr is not None
             assert b"the lock 'x' was lost: the command was stopped" in holding.stderr.read()
+
+
+# -- once
+
+
+def once(name, script):
+    """The period began an hour ago, so it does not end during the test."""
+    offset_s = (int(time.time()) - 4 * 86_400 - 3_600) % (366 * 86_400)
+    return "once", name, "--per", "366d", "--offset", f"{offset_s}s", "--", "sh", "-c", script
+
+
+def test_once_repeats_a_command_until_it_succeeds(cluster):
+    *words, _ = once("report", "")
+    assert ask(cluster, *words, "exit 7") == Ended(7, "", "")
+    assert ask(cluster, *words[:-2], "nobody-has-this").failed().startswith("totora once: cannot run")
+    ran = ask(cluster, *words, "echo $TOTORA_PERIOD")
+    assert ask(cluster, *words, "echo again") == Ended(0, "", "")
+    (record,) = ask(cluster, "kv", "list", "once/report/").lines
+    assert (ran.code, record.split()[0]) == (0, f"once/report/{ran.out.strip()}")
+
+
+def test_once_takes_over_from_a_command_that_is_stopped(cluster, tmp_path):
+    """The first command exits with 0 after the signal, which is no success."""
+    *words, script = once("backup", f"trap 'exit 0' TERM; echo first >{tmp_path}/out; sleep 600 & wait")
+    with started(*words, script, TOTORA_NODES=cluster.node_list) as first:
+        written(tmp_path / "out")
+        with started(*words, "echo second", TOTORA_NODES=cluster.node_list) as second:
+            first.send_signal(signal.SIGTERM)
+            assert (first.wait(HANG_S), second.wait(HANG_S)) == (143, 0)
+            assert second.stdout.read() == b"second\n"
+
+
+@pytest.mark.parametrize("options", ["--per 1", "--per 0s", "--per 367d", "--per 1h --offset 1h"])
+def test_once_refuses_a_wrong_period(cluster, options):
+    refused = ask(cluster, "once", "x", *options.split(), "--", "true")
+    assert refused.code == 2
+    assert ("--offset" if "--offset" in options else "--per") in refused.err.splitlines()[-1]

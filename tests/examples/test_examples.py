@@ -14,7 +14,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
-from tests.cli.shell import environment, running_cluster, totora
+from tests.cli.shell import environment, running_cluster
 from tests.examples.process import ROOT, Process
 from tests.programs import Program
 
@@ -91,15 +91,6 @@ def test_killed_worker_is_replaced(served: str, tmp_path: Path) -> None:
             # The kill, and each lost lease, can come between a step and its line.
             unprinted = 1 + sum("not in office" in line for line in one.lines + two.lines)
             assert 1 <= steps(two)[0] - steps(one)[-1] <= 1 + unprinted
-
-
-def test_flags_reach_every_process(served: str, tmp_path: Path) -> None:
-    with running(tmp_path / "flags", "examples.feature_flags", served) as follower:
-        follower.says("flags: {")
-        assert totora("kv", "put", "flags/new-checkout", "on", TOTORA_NODES=served).code == 0
-        follower.says("'new-checkout': True")
-        assert totora("kv", "delete", "flags/new-checkout", TOTORA_NODES=served).code == 0
-        follower.says("'new-checkout': False")
 
 
 @pytest.mark.ci

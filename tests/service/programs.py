@@ -1,8 +1,10 @@
 """Programs that fork or patch their process: `python -m tests.service.programs NAME`."""
 
 import asyncio
+import math
 import multiprocessing
 import signal
+import socket
 import sys
 from importlib import import_module
 
@@ -47,6 +49,28 @@ def fork():
             in_children(child, lambda: asyncio.run(shop.work_in_task("task")))
             assert shop.locks.lock("parent").holders.wait()
         shop.check(3)
+
+
+def mirror_in_children():
+    """A child follows the changes with its own client. During an outage, it reads the keys of its parent."""
+    shop, waiting = new_shop(), import_module("support.waiting")
+
+    def follow():
+        shop.numbers.put.wait("size", 2)
+        waiting.eventually_in_thread("the change arrives", lambda: shop.mirror["ize"] == 2)
+
+    def read_without_cluster():
+        shop.service._test = import_module("totora.environment").ClusterConfig(silent), shop.service._test[1]
+        assert shop.mirror["ize"] == 2
+        assert 0 < shop.mirror.age_s < math.inf
+
+    with shop.service.testing(), socket.create_server(("127.0.0.1", 0)) as server:
+        silent = {1: server.getsockname()}
+        shop.numbers.put.wait("size", 1)
+        assert shop.mirror["ize"] == 1
+        in_children(follow)
+        shop.mirror.refresh.wait()
+        in_children(read_without_cluster)
 
 
 def gevent():

@@ -34,7 +34,7 @@ def run_module(*arguments, cwd=ROOT, **variables):
     assert "Traceback" not in done.stderr, done.stderr
 
 
-@pytest.mark.parametrize("name", ["fork", pytest.param("gevent", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("name", ["fork", "mirror_in_children", pytest.param("gevent", marks=pytest.mark.ci)])
 def test_program(name):
     run_module(PROGRAMS, name)
 

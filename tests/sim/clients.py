@@ -20,7 +20,7 @@ def client_of(world: World, *ids: int) -> Client[str]:
     )
 
 
-def client_elsewhere(world: World, *ids: NodeId) -> Client[str]:
+def client_elsewhere(world: World, *ids: NodeId, objects=None) -> Client[str]:
     """Return a client on a separate machine, which partitions between nodes do not affect."""
     gate = Gate()
     ports = replace(
@@ -29,4 +29,5 @@ def client_elsewhere(world: World, *ids: NodeId) -> Client[str]:
         clock=VirtualClock(world.loop, gate),
     )
     nodes = {id: world.addresses[id] for id in ids or world.nodes}
-    return Client(nodes, entry_type=str, settings=world.settings, ports=lambda: ports)
+    contents = {"entry_type": str} if objects is None else {"objects": objects}
+    return Client(nodes, settings=world.settings, ports=lambda: ports, **contents)

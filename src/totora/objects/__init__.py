@@ -6,6 +6,8 @@ from .batteries import Batteries
 from .collections import Change, Dict, Set, Versioned
 from .holding import Held
 from .locks import Election, Holder, Lock, Locks
+from .mirrors import Mirror
+from .once import Once, Run
 from .queues import DeadLetter, DeadLetters, Jobs, Queue, Task
 
 __all__ = [
@@ -22,7 +24,10 @@ __all__ = [
     "Jobs",
     "Lock",
     "Locks",
+    "Mirror",
+    "Once",
     "Queue",
+    "Run",
     "Set",
     "Task",
     "Versioned",

@@ -1,4 +1,4 @@
-"""`totora lock` and `totora elect`: run a command while holding a lock, or while winning an election."""
+"""`totora lock`, `elect` and `once`: run a command while holding a lock, while winning an election, or once per period."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
 from typing import Any, Final, TypeVar
 
 import click
@@ -16,14 +17,15 @@ from ...aio.remote.diagnosis import why_unavailable
 from ...errors import LeaseLost, NotYet, RaftError
 from ...objects.batteries import Batteries
 from ...objects.holding import Held
+from ...objects.once import PERIOD_MAX_S, Once, Run, format_period
 from ..support.children import supervised
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.options import Seconds
+from ..support.options import Period, Seconds
 from ..support.running import new_client, run, why_failed
 from ..support.text import escape
 
-__all__ = ["elect", "lock"]
+__all__ = ["elect", "lock", "once"]
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -37,13 +39,15 @@ the lock a fifth of the lease later."""
 _LOCK: Final = """Wait for the lock NAME, run COMMAND while holding it, and exit with the exit code of COMMAND.
 
 \b
-totora lock nightly -- ./report.sh --full
+totora lock database -- ./migrate.sh --all
 
 COMMAND and all processes that it started are stopped if the lock is lost, because the cluster was unreachable for the time
 --ttl, and if this command is stopped or killed.
 
 The variable TOTORA_TOKEN contains a fencing token, a number that is higher for each new holder. Systems that COMMAND writes
 to can use it to reject writes of former holders.
+
+Every caller runs COMMAND in turn. For a job that cron starts on several hosts, use totora once.
 """
 
 
@@ -56,9 +60,21 @@ A host that loses the election's lease stops COMMAND and all processes that it s
 When COMMAND ends, this command ends with its exit code. TOTORA_TOKEN: see totora lock.
 """
 
+_ONCE: Final = """Put this into the crontab of several hosts: one of them runs COMMAND in each period, and the others wait for it.
+
+\b
+0 3 * * * totora once nightly --per 1d -- ./report.sh
+
+If COMMAND fails or its host dies, the next host runs it. So COMMAND may run twice in a period. Runs do not overlap. Each host
+finds the period by its own clock: days begin at midnight in UTC, and weeks on Monday.
+
+The exit code is that of COMMAND if it ran here, 0 if it has succeeded in this period, and 1 if the lock was lost or the time for
+waiting is over. TOTORA_PERIOD contains the start of the period. TOTORA_TOKEN and lost locks: see totora lock.
+"""
+
 
 def _holding(command: F) -> F:
-    """Add the arguments and options that both commands have."""
+    """Add the arguments and options that all these commands have."""
     for option in (
         click.option(
             "--ttl",
@@ -152,6 +168,82 @@ def elect(options: ClusterOptions, name: str, command: tuple[str, ...], ttl: flo
     raise SystemExit(run(competing, "in order"))
 
 
+@click.command(help=_ONCE)
+@_holding
+@click.option(
+    "--per",
+    "per_s",
+    type=Period(),
+    metavar="TIME",
+    required=True,
+    help="The period, such as 15m, 1h, 1d or 1w.",
+)
+@click.option(
+    "--offset", "offset_s", type=Period(), metavar="TIME", default="0s", help="Periods begin this much later."
+)
+@click.option(
+    "--timeout",
+    "wait_s",
+    type=Seconds(),
+    metavar="SECONDS",
+    help="Maximum waiting time. Default: one period.",
+)
+@cluster_options(timeout_help=None, has_json=False)
+def once(
+    options: ClusterOptions,
+    name: str,
+    command: tuple[str, ...],
+    ttl: float,
+    per_s: int,
+    offset_s: int,
+    wait_s: float | None,
+) -> None:
+    """See `_ONCE`."""
+    if not 0 < per_s <= PERIOD_MAX_S:
+        raise click.BadParameter("a period is between 1s and 366d.", param_hint="'--per'")
+    if offset_s >= per_s:
+        raise click.BadParameter("it must be shorter than the period.", param_hint="'--offset'")
+    code: int | None = None
+    is_quiet = not sys.stderr.isatty()  # cron mails all output.
+
+    async def job(explaining: asyncio.Task[None], due: Run) -> None:
+        nonlocal code
+        explaining.cancel()
+        code = await _run(command, due.held, TOTORA_PERIOD=format_period(due.period))
+        if code:
+            raise _JobFailed
+
+    async def running() -> int:
+        client, shared = _open(options)
+        each = Once(name, per_s=per_s, locks=shared.locks, records=shared.kv, offset_s=offset_s, ttl_s=ttl)
+        async with client:
+            explaining = asyncio.create_task(_explain(client, f"waiting for {name!r}", is_quiet=is_quiet))
+            try:
+                ran = await each.run(partial(job, explaining), timeout_s=wait_s)
+            except _JobFailed:
+                return code or 1
+            except LeaseLost:
+                raise Failed(f"the lock of {name!r} was lost: another host may run the command") from None
+            except ValueError as error:
+                raise Failed(str(error)) from error
+            except RaftError as error:
+                why = await why_failed(options, error, of_objects=True)
+                raise Failed(
+                    why if code is None else f"the command succeeded, but may run again: {why}"
+                ) from error
+            finally:
+                explaining.cancel()
+        if not ran and not is_quiet:
+            _print(f"{name!r} has already succeeded in this period")
+        return 0
+
+    raise SystemExit(run(running, "in order"))
+
+
+class _JobFailed(Exception):
+    """The command of `totora once` has ended with another exit code than 0."""
+
+
 def _open(options: ClusterOptions) -> tuple[Client[Any], Batteries]:
     batteries = Batteries()
     return new_client(options, objects=[batteries]), batteries
@@ -159,17 +251,19 @@ def _open(options: ClusterOptions) -> tuple[Client[Any], Batteries]:
 
 async def _acquired(client: Client[Any], waiting: str, acquiring: Coroutine[Any, Any, Held]) -> Held:
     """The result of `acquiring`. If that takes long, print the reason."""
-
-    async def explain() -> None:
-        await asyncio.sleep(SILENT_S)
-        problem = why_unavailable(await client.statuses())
-        _print(f"{waiting}: {problem or 'held by others'}")
-
-    explaining = asyncio.create_task(explain())
+    explaining = asyncio.create_task(_explain(client, waiting))
     try:
         return await acquiring
     finally:
         explaining.cancel()
+
+
+async def _explain(client: Client[Any], waiting: str, *, is_quiet: bool = False) -> None:
+    """Print the reason for waiting after some time. is_quiet: only if it is a problem of the cluster."""
+    await asyncio.sleep(SILENT_S)
+    problem = why_unavailable(await client.statuses())
+    if problem or not is_quiet:
+        _print(f"{waiting}: {problem or 'held by others'}")
 
 
 def _print(what: str) -> None:
@@ -177,13 +271,13 @@ def _print(what: str) -> None:
     print(f"{command}: {escape(what)}", file=sys.stderr, flush=True)
 
 
-async def _run(command: Sequence[str], held: Held) -> int:
+async def _run(command: Sequence[str], held: Held, **variables: str) -> int:
     """Run the command and return its exit code as a shell does. If this is cancelled, all processes of the command end first.
 
     Raises Failed.
     """
     lost_grace_s = held.ttl_ns / 1e9 / 10
-    environ = {**os.environ, "TOTORA_TOKEN": str(held.token)}
+    environ = {**os.environ, **variables, "TOTORA_TOKEN": str(held.token)}
     async with supervised(command, environ, lost_grace_s, keep_orphans=True) as child:
         try:
             return await child.wait()

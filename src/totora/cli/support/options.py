@@ -33,6 +33,7 @@ else:
 __all__ = [
     "INDEX",
     "ParamType",
+    "Period",
     "Seconds",
     "Security",
     "Seeds",
@@ -74,6 +75,20 @@ class Seconds(ParamType[float]):
         if not 0.001 <= seconds <= SECONDS_MAX:
             self.fail(f"{value} is not between 0.001 and {SECONDS_MAX:,.0f} seconds.", param, ctx)
         return seconds
+
+
+class Period(ParamType[int]):
+    """A duration with a unit, such as `15m` or `1d`, in seconds."""
+
+    name = "period"
+
+    _UNITS_S: Final = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        count, unit = str(value)[:-1], str(value)[-1:]
+        if not is_number(count) or unit not in self._UNITS_S:
+            self.fail(f"{value!r} is not a whole number with the unit s, m, h, d or w.", param, ctx)
+        return int(count) * self._UNITS_S[unit]
 
 
 class Seeds(ParamType[range]):

@@ -1,4 +1,4 @@
-"""Runs a command for `totora lock`, `elect` or `run`, and stops all its processes when totora asks for it or dies.
+"""Runs a command for `totora lock`, `elect`, `once` or `run`, and stops all its processes when totora asks for it or dies.
 
 python supervisor.py CONTROL GRACE keep|stop hup|nohup COMMAND...
 

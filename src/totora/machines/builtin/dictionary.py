@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from ...core.skipping import unknown_position
-from ...errors import Compacted
+from ...errors import Compacted, NotYet
 from ...wire.types.value_forms import Form
 from ..containers.buckets import Buckets
 from ..containers.deadlines import Deadlines
@@ -236,6 +236,16 @@ class Dictionary(Replicated):
         if is_recent and not found:
             raise self._idle.not_yet(prefix, f"nothing changed since revision {revision}")
         return reached, found
+
+    @query
+    def changes_now(self, revision: int | None, prefix: str) -> tuple[int, int, tuple[Item, ...]]:
+        """The latest revision, and the result of `changes_since` even if nothing has changed. revision: None: the latest."""
+        try:
+            return self.revision, *self.changes_since.direct(
+                self.revision if revision is None else revision, prefix
+            )
+        except NotYet:
+            return self.revision, self.revision, ()
 
 
 def _size(item: Item) -> int:
