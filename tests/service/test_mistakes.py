@@ -21,7 +21,7 @@ import pydantic
 import pytest
 
 from support.waiting import HANG_S
-from totora import Replicated, Service, Settings, command, query
+from totora import Context, Events, Replicated, Service, Settings, command, query
 from totora.aio import mistakes
 from totora.machines import Buckets
 
@@ -112,6 +112,7 @@ WRONG = {
 }
 GIVEN = datetime(2020, 1, 1, tzinfo=UTC)
 RIGHT = {
+    "context": lambda self: (Context(self).now, Context(self).uuid(), Context(self).random.choice("ab")),
     "seed": lambda _: random.Random(7).random(),
     "given time": lambda _: (time.gmtime(0), Row(1), Struct(GIVEN), Model(at=GIVEN)),
     "logging": lambda _: log(),
@@ -124,6 +125,7 @@ ACTIONS = {name: each for name, (_, each) in WRONG.items()} | RIGHT | {"helper":
 class Seats(Replicated):
     owners: dict[str, list[str]]
     large: Buckets[int]
+    sold = Events(str)
 
     def prepare(self):
         self.clock = time.time
@@ -143,9 +145,17 @@ class Seats(Replicated):
             self.owners["A"].append("eve")
         elif how == "buckets":
             self.large["A"] = 1
+        elif how == "event":
+            self.sold.emit("A")
+        elif how == "timer":
+            Context(self).after(600, self.act, "seed")
         elif how == "undone":
             self.owners["A"] = self.owners.pop("A")
         raise LookupError(how)
+
+    @command
+    def later(self, name: str) -> None:
+        Context(self).after(600, self.act, name)
 
     @query
     def clock_time(self) -> float:
@@ -203,7 +213,15 @@ def test_functions_are_replaced_only_during_a_command(seats):
 
 
 @pytest.mark.parametrize(
-    ("how", "changed"), [("nested", "owners"), ("buckets", "large"), ("undone", None), ("first", None)]
+    ("how", "changed"),
+    [
+        ("nested", "Seats.owners"),
+        ("buckets", "Seats.large"),
+        ("event", "Seats.sold"),
+        ("timer", "the timers"),
+        ("undone", None),
+        ("first", None),
+    ],
 )
 def test_exception_after_a_change_is_reported(seats, how, changed):
     seats.add.wait("A", "ann")
@@ -214,8 +232,8 @@ def test_exception_after_a_change_is_reported(seats, how, changed):
             seats.fail.wait(how)
     assert len(caught) == bool(changed)
     for warning in caught:
-        assert f"Seats.fail changes Seats.{changed} and then raises LookupError" in str(warning.message)
-        assert warning.lineno == Seats.fail.function.__code__.co_firstlineno + 8
+        assert f"Seats.fail changes {changed} and then raises LookupError" in str(warning.message)
+        assert warning.lineno == Seats.fail.function.__code__.co_firstlineno + 12
 
 
 def test_error_filter_fails_the_block_and_not_the_command():
@@ -226,6 +244,14 @@ def test_error_filter_fails_the_block_and_not_the_command():
     ):
         results.append(seats.act.wait("uuid"))
     assert results == [1]
+
+
+def test_command_of_a_timer_is_checked():
+    service = Service(seats := Seats(), settings=Settings(request_timeout_s=HANG_S))
+    with service.testing():
+        seats.later.wait("uuid")
+        with pytest.warns(RuntimeWarning, match=r"Seats\.act calls uuid"):
+            service.advance(600)
 
 
 def test_calls_beyond_the_budget_are_not_checked(seats, monkeypatch):

@@ -92,6 +92,7 @@ class _Checks:
     def __init__(self, objects: Objects, report: Callable[[_Mistake], None]) -> None:
         self._replicas: Final = [each for each in objects.objects.values() if not is_ready_made(type(each))]
         self._owners: Final = [*self._replicas, *dict.fromkeys(objects.signature.classes)]
+        self._timers: Final = objects.timers
         self._report: Final = report
         self._reported: Final[set[tuple[str, int]]] = set()
         self._budget_s, self._refilled_s = BUDGET_S, time.monotonic()
@@ -135,7 +136,7 @@ class _Checks:
                 if not any(map(_is_exempt, stack)) and (line := _users_line(stack)):
                     note(_nondeterministic(name, source), line)
 
-        before = dict(self._state())
+        before, timers = dict(self._state()), (self._timers.last, len(self._timers.dues))
         try:
             with intercepted(listen, self._owners):
                 return run(*values)
@@ -144,6 +145,8 @@ class _Checks:
         except Exception as error:
             line = _users_line(reversed(list(walk_tb(error.__traceback__))))
             changed = [key[0] for key, after in self._state() if _differ(key[1], before.get(key), after)]
+            if (self._timers.last, len(self._timers.dues)) != timers:
+                changed.append("the timers")
             if changed and line:
                 note(_partial_change(name, changed, error), line)
             raise
@@ -151,11 +154,13 @@ class _Checks:
     def _state(self) -> Iterator[tuple[tuple[str, Attribute], bytes]]:
         """The encoded attributes of all objects, because a command may change other objects."""
         for replica in self._replicas:
-            for name, attribute in state_of(type(replica)).attributes.items():
+            state = state_of(type(replica))
+            declared = {each.attribute: each.name for each in state.declarations.values()}
+            for name, attribute in state.attributes.items():
                 with suppress(Exception):  # Snapshots report values that cannot be encoded.
                     value = getattr(replica, name)
                     encoded = encode(dict(value) if isinstance(value, Buckets) else value)
-                    yield (f"{replica.__totora__.name}.{name}", attribute), encoded
+                    yield (f"{replica.__totora__.name}.{declared.get(name, name)}", attribute), encoded
 
 
 def _differ(attribute: Attribute, before: bytes | None, after: bytes) -> bool:
