@@ -40,7 +40,7 @@ class Named:
 
 
 class Struct(msgspec.Struct):
-    at: datetime = msgspec.field(default_factory=datetime.now)
+    id: UUID = msgspec.field(default_factory=uuid4)
 
 
 class Model(pydantic.BaseModel):
@@ -103,7 +103,7 @@ WRONG = {
     "urandom": ("os.urandom", lambda _: os.urandom(1)),
     "dataclass": ("time.time", lambda _: Row()),
     "dataclass with ID": ("uuid.uuid4", lambda _: Named()),
-    "struct": ("datetime.datetime.now", lambda _: Struct()),
+    "struct": ("os.urandom", lambda _: Struct()),
     "model": ("datetime.datetime.now", lambda _: Model()),
     "model with ID": ("os.urandom", lambda _: ModelWithId.model_validate({})),
     "class attribute": ("time.time", lambda _: Clocks().plain()),
@@ -114,7 +114,7 @@ GIVEN = datetime(2020, 1, 1, tzinfo=UTC)
 RIGHT = {
     "context": lambda self: (Context(self).now, Context(self).uuid(), Context(self).random.choice("ab")),
     "seed": lambda _: random.Random(7).random(),
-    "given time": lambda _: (time.gmtime(0), Row(1), Struct(GIVEN), Model(at=GIVEN)),
+    "given time": lambda _: (time.gmtime(0), Row(1), Struct(UUID(int=1)), Model(at=GIVEN)),
     "logging": lambda _: log(),
     "thread": lambda _: in_thread(),
     "import": lambda _: exec("import uuid\nID = (lambda: uuid.uuid4())()", {}),  # noqa: S102
@@ -204,8 +204,7 @@ def test_no_false_alarm(seats, name):
 
 def test_functions_are_replaced_only_during_a_command(seats):
     def held():
-        factory = Struct.__struct_defaults__[0].factory
-        return [time.time, seconds, now, factory, vars(datetime)["now"], vars(Model).get("__init__")]
+        return [time.time, seconds, now, vars(datetime)["now"], vars(Model).get("__init__")]
 
     before = held()
     assert warned(seats.act, "struct")

@@ -247,9 +247,7 @@ def _in_class(kind: type) -> Iterator[_Place]:
             yield from _place(*_member(kind, name))
         elif type(function) is FunctionType:
             yield from _in_function(function)
-    if "__struct_defaults__" in vars(type(kind)):
-        yield from _in_struct(kind)
-    elif is_model(kind):
+    if is_model(kind):
         yield from _in_model(kind)
 
 
@@ -270,22 +268,6 @@ def _content(cell: CellType) -> object:
     with suppress(ValueError):  # The cell is empty.
         return cell.cell_contents
     return None
-
-
-def _in_struct(kind: Any) -> Iterator[_Place]:
-    """msgspec calls a default factory from C, and does not allow setting it. So this exchanges the pointer."""
-
-    def write(default: object, pointer: ctypes.c_void_p, value: object) -> None:
-        former = ctypes.py_object(getattr(default, "factory", None))
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(value))
-        pointer.value = id(value)
-        ctypes.pythonapi.Py_DecRef(former)
-
-    for default in kind.__struct_defaults__:
-        if type(default).__name__ == "Factory" and type(default).__module__ == "msgspec._core":
-            pointer = ctypes.c_void_p.from_address(id(default) + object.__basicsize__)
-            if pointer.value == id(default.factory):
-                yield from _place(partial(getattr, default, "factory"), partial(write, default, pointer))
 
 
 def _in_model(kind: Any) -> Iterator[_Place]:
