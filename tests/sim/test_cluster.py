@@ -24,6 +24,7 @@ from totora.core import election
 from totora.errors import CommandFailed, NodeStopped, OutcomeUnknown, Unavailable
 from totora.sim import FAULTS, Cluster, Divergence, ScriptError, Violation
 from totora.sim.checks.replicas import difference, plain
+from totora.sim.faults.injector import request
 from totora.sim.workloads.key_value import Append, Command, CompareAndSet, Get, KeyValue, Put
 from totora.trace.records import Record, Step
 
@@ -197,6 +198,15 @@ def test_restart_preserves_state() -> None:
         assert "was stopped" in str(cluster)
         cluster.restart().settle()
         assert cluster.running == {1, 2, 3}
+
+
+def test_resumed_node_gets_the_request_of_a_fault() -> None:
+    with Cluster(3, seed=4) as cluster:
+        leader = cluster.start().leader()
+        host = cluster.pause(leader).host(leader)
+        request(host, host.running.transfer)
+        cluster.resume(leader)
+        cluster.expect(lambda: cluster.role(leader) != "leader")
 
 
 def test_resumed_node_processes_backlog() -> None:

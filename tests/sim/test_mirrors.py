@@ -15,7 +15,6 @@ from totora.machines.containers import pages
 from totora.machines.objects import Objects
 from totora.objects import Dict
 from totora.sim import Cluster
-from totora.sim.cluster import CHAOS
 from totora.sim.world import World
 
 FRESH_S = 1.2
@@ -191,7 +190,7 @@ def test_mirror_has_every_write_that_is_older_than_its_age(seed):
         cluster.start().leader()
         world = cluster.world
         tasks = [world.loop.create_task(each) for each in (write(world), read(world), read(world, 1))]
-        cluster.chaos(30, [kind for kind in CHAOS if kind != "transfer"])
+        cluster.chaos(30)
         cluster.advance(15)
         assert [task.exception() for task in tasks if task.done()] == []
         assert min(checked[-2:]) >= max(acknowledged) - 5 > 10

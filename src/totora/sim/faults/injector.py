@@ -279,4 +279,12 @@ def check_kinds(kinds: Iterable[str]) -> None:
 
 def request(host: Host, send: Callable[[], asyncio.Future[Any]]) -> None:
     """Make a request inside the process of a node, and ignore its outcome."""
-    host.gate.enter(lambda: send().add_done_callback(lambda done: done.cancelled() or done.exception()))
+    gate = host.gate
+
+    def ask() -> None:
+        if asyncio._get_running_loop() is None:  # A script has resumed the process between two of its steps.
+            host.world.loop.call_soon(gate.enter, ask)
+        else:
+            send().add_done_callback(lambda done: done.cancelled() or done.exception())
+
+    gate.enter(ask)
