@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from ...ports import LARGE_BYTES
-from ...storage.etcd_files import refuse_etcd_directory
 from .descriptors import opened
 from .forking import keep_from_children
 
@@ -172,6 +171,8 @@ class RealDisk:
         return found.f_bavail * found.f_frsize
 
     def prepare(self) -> None:
+        from ...storage.etcd_files import refuse_etcd_directory  # Clients do not load the storage.
+
         if os.path.isdir(self._path):
             refuse_etcd_directory(self._path, self.list())
         missing = []
