@@ -8,9 +8,9 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
-from typing import Final
+from typing import Final, TypeAlias
 
 from support.ports import free_addresses
 from totora import Node, Replicated, Settings, command
@@ -20,7 +20,19 @@ __all__ = ["main"]
 
 IN_FLIGHT: Final = 1_000
 SETTINGS: Final = Settings(heartbeat_s=50, election_min_s=200, election_max_s=300, request_timeout_s=300)
-PERIODS: Final = ("SLICE_NS", "PORTION_NS", "INTERVAL_NS", "QUIET_NS", "TICK_NS", "SLOW_NS")
+PERIODS: Final = (
+    "SLICE_NS",
+    "PORTION_NS",
+    "INTERVAL_NS",
+    "QUIET_NS",
+    "TICK_NS",
+    "PROBE_NS",
+    "CHECK_NS",
+    "SLEEP_CHECK_NS",
+    "SLOW_NS",
+)
+
+_Send: TypeAlias = Callable[[str, int], Awaitable[object]]
 
 
 class Shop(Replicated):
@@ -33,9 +45,9 @@ class Shop(Replicated):
 
 
 def _extend_periods() -> None:
-    """Under Valgrind a run takes minutes. It must not get more checkpoints or shorter slices for that."""
+    """Under Valgrind a run takes minutes. It must not get more periodic work or shorter slices for that."""
     for name, module in list(sys.modules.items()):
-        for period in vars(module).keys() & PERIODS if name.startswith("totora.aio.server.") else ():
+        for period in vars(module).keys() & PERIODS if name.startswith("totora.aio.") else ():
             setattr(module, period, getattr(module, period) * 1_000)
 
 
@@ -43,12 +55,16 @@ def _instrument(switch: str) -> None:
     subprocess.run(["callgrind_control", "-i", switch, str(os.getpid())], check=True, capture_output=True)
 
 
-async def _load(send: Callable[[str, int], Awaitable[object]], commands: int) -> None:
+async def _load(senders: Mapping[int, _Send], leader: int, commands: int) -> None:
+    send = senders[leader]
+
     async def repeat(key: str) -> None:
         for number in range(commands // IN_FLIGHT):
             await send(key, number)
 
     await asyncio.gather(*(repeat(f"key {number % 100}") for number in range(IN_FLIGHT)))
+    for each in senders.values():  # Followers execute commands late unless a caller waits.
+        await each("last", 0)
 
 
 async def main(kind: str, commands: str, folder: str, *flags: str) -> None:
@@ -64,14 +80,14 @@ async def main(kind: str, commands: str, folder: str, *flags: str) -> None:
     async with AsyncExitStack() as stack:
         await asyncio.gather(*map(stack.enter_async_context, nodes))
         await senders[1]("first", 0)
-        send = senders[nodes[0].status().leader or 1]
-        await _load(send, 2 * IN_FLIGHT)
+        leader = nodes[0].status().leader or 1
+        await _load(senders, leader, 2 * IN_FLIGHT)
         gc.collect()
         gc.freeze()  # One full collection more or less would decide a short run.
         if is_counted:
             _instrument("on")
         began_s = time.process_time()
-        await _load(send, int(commands))
+        await _load(senders, leader, int(commands))
         print(time.process_time() - began_s)
         if is_counted:
             _instrument("off")
