@@ -208,6 +208,15 @@ def test_post_init_does_not_run_again_in_a_cycle(kind):
         assert (type(child), child.parent.inside, losses) == (kind, [child], [])
 
 
+def test_verification_of_single_parts_knows_the_cycle():
+    seen = []
+    hook = {"__post_init__": lambda self: seen.append(self.id)}
+    machine = Objects([pair(row_class("next", "last", "previous", namespace=hook))])
+    for part in machine.snapshot():
+        machine.verify(part)
+    assert seen == [1, 2]
+
+
 def test_cycles_that_cannot_be_saved_are_reported():
     person = Person("Ann")
     person.fixed = frozenset([person])
