@@ -113,7 +113,7 @@ def _fields(is_mapping: bool, items: list[msgspec.Raw], variant: Variant) -> dic
     info: Any = variant.info
     if is_mapping == (isinstance(info, mi.NamedTupleType) or getattr(info, "array_like", False)):
         return None
-    tag_names = [] if variant.tag is None else [getattr(variant.info, "tag_field", None)]
+    tag_names: list[str] = [] if variant.tag is None else [getattr(variant.info, "tag_field", "")]
     if is_mapping:
         fields = dict(zip(map(_DECODE, items[::2]), items[1::2], strict=True))
     else:
