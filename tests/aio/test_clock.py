@@ -1,15 +1,21 @@
 """Tests of the real clock."""
 
 import asyncio
+import sys
 import time
+
+import pytest
 
 from support.waiting import run
 from totora.aio.system import clock
 
 
-def test_time_passes_while_the_host_sleeps(monkeypatch):
+@pytest.mark.parametrize("has_name", [True, False])
+def test_time_passes_while_the_host_sleeps(monkeypatch, has_name):
     hour_ns, slept_ns, real = 3_600 * 10**9, [], time.clock_gettime_ns
-    counts_sleep = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC_RAW)
+    counts_sleep = getattr(time, "CLOCK_BOOTTIME", 7) if sys.platform == "linux" else time.CLOCK_MONOTONIC_RAW
+    if not has_name:
+        monkeypatch.delattr(time, "CLOCK_BOOTTIME", raising=False)
     monkeypatch.setattr(time, "clock_gettime_ns", lambda id: real(id) + sum(slept_ns) * (id == counts_sleep))
     monkeypatch.setattr(clock, "SLEEP_CHECK_NS", 1_000_000)
 

@@ -22,7 +22,8 @@ SLEEP_MIN_NS: Final = 100_000_000
 def _time_source() -> Callable[[], int]:
     """A monotonic clock that runs while the host sleeps, which `time.monotonic` does not on Linux and macOS."""
     if sys.platform == "linux":
-        return partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
+        # Python lacks the name if it was built with old headers, as some builds of conda-forge are.
+        return partial(time.clock_gettime_ns, getattr(time, "CLOCK_BOOTTIME", 7))
     elif sys.platform == "darwin":
         return partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC_RAW)
     else:
