@@ -2,8 +2,10 @@
 # Run the tests that depend on Python and on the dependencies (asyncio, types, files, wire format) elsewhere than in .venv:
 # on every other supported Python that is installed, and once with the lowest dependencies that pyproject.toml allows.
 # The newest of them runs the broad set of tests, and the others the small one. TESTS=... replaces both sets.
+# `tools/pythons.sh install` only creates the environments.
 set -eu
 
+action=${1-test}
 newest=3.14
 supported="$newest 3.13 3.12 3.11"
 conda_prefix=build/pythons/conda
@@ -27,16 +29,17 @@ find_python() {
 run_tests() {
     name=$1 venv=build/pythons/$1 python=$2
     shift 2
-    printf '%-9s %s\n' pythons "$("$python" --version), $*"
+    printf '%-9s %s\n' pythons "$action: $("$python" --version), $*"
     [ -x "$venv/bin/python" ] || "$python" -m venv "$venv"
     for requirements; do
         "$venv/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --require-hashes \
             --only-binary :all: --requirement "requirements/$requirements"
     done
     "$venv/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --no-build-isolation --no-index --editable .
+    [ "$action" != install ] || return 0
     "$venv/bin/totora" demo --json >build/pythons/demo.json || { cat build/pythons/demo.json; exit 1; }
     # shellcheck disable=SC2086
-    LEVEL=quick "$venv/bin/python" -m pytest -q -n 2 --dist worksteal -p no:cacheprovider ${TESTS:-$tests}
+    LEVEL=quick "$venv/bin/python" -m pytest -q -n "$workers" --dist worksteal -p no:cacheprovider ${TESTS:-$tests}
 }
 
 mkdir -p build/pythons
@@ -45,17 +48,18 @@ if [ "$own" != "$newest" ] && ! find_python "$newest" >/dev/null && command -v m
         "python=$newest" >/dev/null || echo "note: micromamba cannot install Python $newest" >&2
 fi
 
-tests=$broad
+# Many tests of the broad set wait for timeouts, so it gets as many workers as in the Makefile.
+tests=$broad workers=4
 missing=
 for version in $supported; do
     [ "$version" != "$own" ] || continue
     if python=$(find_python "$version"); then
         run_tests "$version" "$python" test.txt
-        tests=$small
+        tests=$small workers=2
     else
         missing="$missing $version"
     fi
 done
-tests=$small
+tests=$small workers=2
 run_tests lowest .venv/bin/python test.txt lowest.txt
 [ -z "$missing" ] || printf '%-9s %s\n' pythons "not installed here, so not tested:$missing"

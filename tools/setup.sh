@@ -3,7 +3,8 @@
 #   tools/setup.sh python     the environment and the pins; `python demo`: only those for `make demo`
 #   tools/setup.sh project    the project itself; needs no network
 #   tools/setup.sh bench      what `make bench` needs besides; with Go or Rust, also the programs for its comparisons
-#   tools/setup.sh etcd       .venv-etcd, and in build/: etcd, Kubernetes and other clients of its API, for tests/etcd
+#   tools/setup.sh go         build/etcd and build/etcd-clients: etcd itself, and clients of its API
+#   tools/setup.sh etcd       the same, and further clients for tests/etcd: .venv-etcd and build/kubernetes
 # PYTHON=... names the interpreter; without it the first of python3, python3.14 ... python3.11 that will do is taken.
 set -eu
 
@@ -65,12 +66,7 @@ bench)
     cargo build --quiet --release --manifest-path bench/systems/rust/Cargo.toml --target-dir build/peers ||
         echo 'note: raft-rs is not compared: it needs Rust' >&2
     ;;
-etcd)
-    # An environment of its own, because the clients need other versions of some packages than the project.
-    printf '%-9s %s\n' setup '.venv-etcd, packages of requirements/etcd.txt'
-    [ -x .venv-etcd/bin/python ] || "$venv/bin/python" -m venv .venv-etcd
-    .venv-etcd/bin/python -m pip --disable-pip-version-check install --quiet --no-deps --require-hashes \
-        --only-binary :all: --no-binary python-etcd,ydiff --requirement requirements/etcd.txt
+go)
     if command -v go >/dev/null; then
         printf '%-9s %s\n' setup 'build/etcd-clients and build/etcd, Go programs'
         build_go etcd-clients . &&
@@ -80,6 +76,14 @@ etcd)
             exit 1
         }
     fi
+    ;;
+etcd)
+    # An environment of its own, because the clients need other versions of some packages than the project.
+    printf '%-9s %s\n' setup '.venv-etcd, packages of requirements/etcd.txt'
+    [ -x .venv-etcd/bin/python ] || "$venv/bin/python" -m venv .venv-etcd
+    .venv-etcd/bin/python -m pip --disable-pip-version-check install --quiet --no-deps --require-hashes \
+        --only-binary :all: --no-binary python-etcd,ydiff --requirement requirements/etcd.txt
+    "$0" go
     if ! command -v kube-apiserver >/dev/null; then
         printf '%-9s %s\n' setup 'build/kubernetes, programs of Kubernetes'
         micromamba create --yes --quiet --prefix build/kubernetes --override-channels --channel conda-forge \
@@ -88,7 +92,7 @@ etcd)
     fi
     ;;
 *)
-    sed -n '2,7s/^# //p' "$0" >&2
+    sed -n '2,8s/^# //p' "$0" >&2
     exit 2
     ;;
 esac
