@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import select
 import signal
 import socket
@@ -18,7 +19,7 @@ from typing import IO, Any, Final, Protocol
 
 from tests.levels import level
 
-__all__ = ["Program", "processor_s", "server_s", "stop_fork_server"]
+__all__ = ["NEW_INTERPRETERS", "Program", "processor_s", "server_s", "stop_fork_server"]
 
 ROOT: Final = Path(__file__).parents[1]
 
@@ -29,8 +30,35 @@ A program with another value of such a variable gets a new interpreter. The only
 """
 
 
+class NewInterpreters:
+    """Decides which programs get a new interpreter at LEVEL=ci. It shows missing imports, and how a process ends.
+
+    Only one kind is forked: a command of totora that an earlier test of this process has run with the same options.
+    Tests with the mark `ci` fork nothing.
+    """
+
+    def __init__(self) -> None:
+        self._earlier: set[tuple[str, ...]] = set()
+        self._current: set[tuple[str, ...]] = set()
+        self._may_fork = False
+
+    def begin_test(self, *, may_fork: bool) -> None:
+        self._earlier |= self._current
+        self._may_fork = may_fork
+
+    def is_needed(self, words: Sequence[str]) -> bool:
+        names = tuple(word for word in words if re.fullmatch(r"[a-z._-]+", word))
+        self._current.add(names)
+        is_command = names[:3] == ("-m", "support.long_timeouts", "totora")
+        is_command &= {"demo", "simulate"}.isdisjoint(names)  # They start processes of their own.
+        return not (self._may_fork and is_command and names in self._earlier)
+
+
+NEW_INTERPRETERS: Final = NewInterpreters()
+
+
 class Program:
-    """A running Python program, with the interface of `subprocess.Popen`. At LEVEL=ci, each program has a new interpreter.
+    """A running Python program, with the interface of `subprocess.Popen`.
 
     words: the arguments of `python`: `-m module`, `-c code` or a file, and then the arguments of the program.
     stdin, stdout, stderr: open files or descriptors. Default: pipes.
@@ -166,7 +194,7 @@ def _start(
 ) -> _Process:
     others = {name for name, value in env.items() if value != os.environ.get(name)}
     is_new |= any(name.startswith(READ_AT_START) for name in others - {"PYTHONWARNINGS"})
-    if is_new or level() == "ci":
+    if is_new or (level() == "ci" and NEW_INTERPRETERS.is_needed(words)):
         stdin, stdout, stderr = streams
         command = [sys.executable, *words]
         return subprocess.Popen(command, stdin=stdin, stdout=stdout, stderr=stderr, env=env, cwd=cwd)
