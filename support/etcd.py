@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import ssl
 import urllib.request
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
@@ -34,6 +35,7 @@ class Cluster(ABC):
     clients: the address at which each server accepts clients.
     token: sent with each request of `post`; empty: none.
     start_s: how long a server may take to answer after its start.
+    tls: the context for these requests; None: they are not encrypted.
     """
 
     start_s = HANG_S
@@ -43,6 +45,7 @@ class Cluster(ABC):
         self.clients: dict[NodeId, Address] = dict(enumerate(addresses[:count], 1))
         self.peers: dict[NodeId, Address] = dict(enumerate(addresses[count:], 1))
         self.token = ""
+        self.tls: ssl.SSLContext | None = None
         self._folder = folder
         self._processes = Processes(folder)
 
@@ -69,6 +72,10 @@ class Cluster(ABC):
         return self._processes.pids
 
     @property
+    def scheme(self) -> str:
+        return "http" if self.tls is None else "https"
+
+    @property
     def endpoints(self) -> str:
         """The addresses of all servers, as etcd's clients expect them."""
         return ",".join(map(self.endpoint, self.clients))
@@ -92,11 +99,11 @@ class Cluster(ABC):
     def post(self, id: NodeId, path: str, body: Mapping[str, Any], timeout_s: float = REQUEST_S) -> Any:
         """Send a request to the JSON API of this server. Raises OSError."""
         request = urllib.request.Request(
-            f"http://{self.endpoint(id)}/v3/{path}",
+            f"{self.scheme}://{self.endpoint(id)}/v3/{path}",
             json.dumps(body).encode(),
             {"Content-Type": "application/json"} | ({"Authorization": self.token} if self.token else {}),
         )
-        with urllib.request.urlopen(request, timeout=timeout_s) as response:
+        with urllib.request.urlopen(request, timeout=timeout_s, context=self.tls) as response:
             return json.load(response)
 
     def log_in(self, name: str, password: str) -> str:

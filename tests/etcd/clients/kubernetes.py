@@ -8,7 +8,7 @@ import ssl
 import subprocess
 import urllib.error
 import urllib.request
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -17,9 +17,9 @@ from support.etcd import Cluster
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 
-__all__ = ["POLL_S", "Answer", "ControlPlane", "is_installed"]
+__all__ = ["POLL_S", "Answer", "ControlPlane", "find_programs", "is_installed"]
 
-NAMES: Final = ("kube-apiserver", "kube-controller-manager", "kubectl")
+NAMES: Final = ("kube-apiserver", "kube-controller-manager", "kubeadm", "kubectl")
 
 PROGRAMS: Final = Path(__file__).parents[3] / "build/kubernetes/bin"
 """Where `tools/setup.sh etcd` installs the programs. Others are found in PATH."""
@@ -29,7 +29,7 @@ TOKEN: Final = "token-of-the-test"
 CONTROLLERS: Final = "deployment,replicaset,namespace,serviceaccount,garbage-collector"
 
 
-def _programs() -> dict[str, str]:
+def find_programs() -> dict[str, str]:
     """The paths of the programs that are installed, by name."""
     paths = {name: shutil.which(name, path=str(PROGRAMS)) or shutil.which(name) for name in NAMES}
     return {name: path for name, path in paths.items() if path is not None}
@@ -37,7 +37,7 @@ def _programs() -> dict[str, str]:
 
 def is_installed() -> bool:
     """Whether all programs are there. `tools/setup.sh etcd` reports if they are not."""
-    return len(_programs()) == len(NAMES)
+    return len(find_programs()) == len(NAMES)
 
 
 class Answer(NamedTuple):
@@ -48,11 +48,14 @@ class Answer(NamedTuple):
 
 
 class ControlPlane:
-    """kube-apiserver and kube-controller-manager. No program runs the containers, so pods only exist as objects."""
+    """kube-apiserver and kube-controller-manager. No program runs the containers, so pods only exist as objects.
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    client_files: the CA, the certificate and the key for the connections to the cluster.
+    """
+
+    def __init__(self, cluster: Cluster, client_files: Sequence[Path], folder: Path) -> None:
         self._folder = folder
-        self._programs = _programs()
+        self._programs = find_programs()
         ((host, port),) = free_addresses(1).values()
         self._url = f"https://{host}:{port}"
         self._key, self._tokens = folder / "accounts.pem", folder / "tokens.csv"
@@ -62,7 +65,11 @@ class ControlPlane:
         self._configuration = folder / "kubeconfig"
         self._configuration.write_text(json.dumps(self._client_configuration()))
         self._options = [
-            f"--etcd-servers={','.join(f'http://{cluster.endpoint(id)}' for id in cluster.clients)}",
+            f"--etcd-servers={','.join(f'https://{cluster.endpoint(id)}' for id in cluster.clients)}",
+            *(
+                f"--etcd-{kind}file={file}"
+                for kind, file in zip(("ca", "cert", "key"), client_files, strict=True)
+            ),
             "--etcd-compaction-interval=5s",  # Shorter ones could end watches while there is no leader.
             f"--bind-address={host}",
             f"--advertise-address={host}",

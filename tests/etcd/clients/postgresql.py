@@ -9,8 +9,8 @@ import signal
 import subprocess
 import time
 import urllib.request
-from collections.abc import Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Generator, Iterable, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -65,13 +65,19 @@ class Database:
         """Fail the test if Patroni has ended by itself."""
         assert self._patroni is None or self._patroni.poll() is None, self._log.read_text()
 
+    def stop(self) -> None:
+        """End Patroni as systemd does. If the cluster is paused, PostgreSQL keeps running."""
+        assert self._patroni is not None
+        self._patroni.terminate()
+        self._patroni.wait(HANG_S)
+        self._patroni = None
+
     def kill(self) -> None:
         """End Patroni and PostgreSQL with SIGKILL. PostgreSQL's other processes end when its first one has ended."""
-        if self._patroni is None:
-            return
-        os.killpg(self._patroni.pid, signal.SIGKILL)
-        self._patroni.wait()
-        self._patroni = None
+        if self._patroni is not None:
+            os.killpg(self._patroni.pid, signal.SIGKILL)
+            self._patroni.wait()
+            self._patroni = None
         server = self._server()
         if server is not None:
             with suppress(ProcessLookupError):
@@ -115,6 +121,32 @@ class Databases:
         """Run a command of patronictl, and return its output. Raises CalledProcessError."""
         command = [str(ENVIRONMENT / "bin/patronictl"), "-c", str(self.all["db1"].configuration), *words]
         return subprocess.run(command, capture_output=True, text=True, timeout=HANG_S, check=True).stdout
+
+    @contextmanager
+    def without_patroni(self) -> Generator[None]:
+        """Stop Patroni during the block, as the guide describes for a move. The roles are the same afterwards."""
+        roles = self.find_roles()
+        self._set_paused(is_paused=True)
+        for database in self.all.values():
+            database.stop()
+        yield
+        for database in self.all.values():
+            database.start()
+        self.wait_for_renewal()
+        self.wait_for_roles(**roles)
+        self._set_paused(is_paused=False)
+        self.wait_for_roles(**roles)
+
+    def _set_paused(self, *, is_paused: bool) -> None:
+        """patronictl waits only for some seconds."""
+
+        def is_known() -> bool:
+            with suppress(OSError):
+                return all(self._get(name, "patroni").get("pause", False) == is_paused for name in self.all)
+            return False
+
+        self.run_patronictl("pause" if is_paused else "resume", "--wait")
+        eventually_in_thread("all instances know of the change", is_known, every_s=POLL_S)
 
     def find_roles(self) -> dict[str, str]:
         """Return the role of each instance that works, according to the first one that answers."""

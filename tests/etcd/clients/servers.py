@@ -18,7 +18,7 @@ from totora import NodeId
 __all__ = ["ENVIRONMENT", "REFERENCE", "find_program", "running_servers"]
 
 REFERENCE: Final = os.environ.get("REFERENCE_ETCD")
-"""The program of a real etcd. With this environment variable, all tests use it instead of totora, which checks the tests."""
+"""The program of a real etcd. With this environment variable, `running_servers` uses it, which checks the tests."""
 
 ENVIRONMENT: Final = Path(__file__).parents[3] / ".venv-etcd"
 """The virtual environment of the clients written in Python, which `tools/setup.sh etcd` creates."""

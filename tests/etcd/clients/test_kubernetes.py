@@ -1,7 +1,8 @@
-"""Kubernetes stores its objects in totora: they survive the loss of a server, and of kube-apiserver."""
+"""Kubernetes stores its objects in totora: they survive the loss of a server, and moves to etcd and back."""
 
 from __future__ import annotations
 
+import json
 import threading
 from contextlib import suppress
 from http.client import HTTPException
@@ -11,8 +12,8 @@ from typing import Any, Final
 import pytest
 
 from support.waiting import eventually_in_thread
+from tests.etcd.clients.kubeadm import Kubeadm
 from tests.etcd.clients.kubernetes import POLL_S, ControlPlane
-from tests.etcd.clients.servers import running_servers
 from tests.etcd.clients.writer import Writer
 
 pytestmark = pytest.mark.ci
@@ -56,9 +57,9 @@ def book(title: str) -> dict[str, Any]:
 
 
 def test_kubernetes_stores_its_objects(tmp_path: Path) -> None:
-    """Create objects of many kinds, kill the leader while objects are written, start kube-apiserver again, and delete all."""
-    with running_servers(tmp_path) as cluster:
-        control = ControlPlane(cluster, tmp_path)
+    """Create objects of many kinds, kill the leader while objects are written, move to etcd and back, and delete all."""
+    with Kubeadm(tmp_path, "totora") as cluster:
+        control = ControlPlane(cluster, cluster.client_files, tmp_path)
         with control.running(), control.controllers():
             control.kubectl("create", "namespace", "shop")
             check_custom_resources(control)
@@ -85,11 +86,22 @@ def test_kubernetes_stores_its_objects(tmp_path: Path) -> None:
             assert len(seen) == len(set(seen)), "it has seen each object once"
             check_pages(control, found)
             assert 'success="false"' not in consistent_reads(control), "the cache is as new as the store"
+            before = stored_objects(control)
         watching.join()
 
-        with control.running(), control.controllers():
-            assert names(control, MAPS) == found
-            control.kubectl("delete", "namespace", "shop")
+        cluster.move_to("etcd")
+        with control.running():
+            assert stored_objects(control) == before
+            control.kubectl("--namespace=shop", "create", "secret", "generic", "key", "--from-literal=a=b")
+            control.kubectl("--namespace=shop", "delete", "configmap", found[-1])
+            before, former = stored_objects(control), before
+            assert before != former
+
+        cluster.move_to("totora")
+        with control.running():
+            assert stored_objects(control) == before
+            with control.controllers():
+                control.kubectl("delete", "namespace", "shop")
             assert control.ask("GET", "/api/v1/namespaces/shop").status == 404
             assert names(control, MAPS) == []
 
@@ -100,6 +112,17 @@ ROOT: Final = "kube-root-ca.crt"
 
 def names(control: ControlPlane, path: str) -> list[str]:
     return [item["metadata"]["name"] for item in control.ask("GET", path).content["items"]]
+
+
+def stored_objects(control: ControlPlane) -> list[dict[str, Any]]:
+    """Objects that no controller changes, each with its UID and its resource version."""
+    kinds = "configmaps,secrets,pods,books.example.com"
+    eventually_in_thread(
+        "kubectl can discover the type", lambda: "example.com" in control.read("/apis"), every_s=POLL_S
+    )
+    found = json.loads(control.kubectl("--namespace=shop", "get", kinds, "--output=json"))["items"]
+    assert {"ConfigMap", "Pod", "Book"} <= {item["kind"] for item in found}
+    return found
 
 
 def collect(control: ControlPlane, began: str, seen: list[str]) -> None:
