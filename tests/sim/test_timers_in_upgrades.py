@@ -109,6 +109,23 @@ class Fatal(Common):
         raise MemoryError
 
 
+class Plain(Common):
+    @command
+    def note(self) -> None:
+        self.sent.append("")
+
+
+class Timed(Common):
+    @command(changed=2)
+    def note(self) -> None:
+        ctx = Context(self)
+        self.sent.append(str(ctx.now.timestamp()) if self.program_version >= 2 else "")
+
+    @migration(2)
+    def note_upgrade(self) -> None:
+        self.note.direct()
+
+
 def program(kind):
     jobs = Queue(str, "jobs")
     return [kind("Mails"), Removed(2, jobs) if kind is Second else Baseline(2) if kind is Third else jobs]
@@ -207,3 +224,19 @@ def test_skipped_timer_is_not_fired_again():
         await world.stop_all()
 
     World(4, size=1).run(scenario)
+
+
+def test_migration_after_an_idle_period_does_not_move_the_time():
+    async def scenario(world):
+        await deploy(world, Plain, 1, 2, 3)
+        await world.hosts[3].stop()
+        await deploy(world, Timed, 1, 2)
+        await world.sleep(100)
+        await deploy(world, Timed, 3)
+        async with client(world, objects := program(Timed)):
+            await objects[0].note()
+            now_s = world.hosts[1].running.clock.wall_ns() / 1e9
+            assert [-5 < float(each) - now_s < 1 for each in await objects[0].all()] == [True, True]
+        await world.stop_all()
+
+    World(5).run(scenario)

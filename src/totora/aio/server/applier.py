@@ -500,7 +500,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._know_version()
         if (version := program_of(self.time.version)) > program_of(before):
             if self.signature.has_objects:
-                with marked(batch.rules, Moment(batch, self.time.age_ns, draws=MIGRATION_DRAWS)):
+                with marked(batch.rules, Moment(batch, self.time.age_at(batch), draws=MIGRATION_DRAWS)):
                     cast("Objects", self.machine).migrate(before, self.time.version)
             self.changed_index = batch.last_index
             self._log("info", "machine_version", version=version, index=batch.first_index)

@@ -108,6 +108,10 @@ class MachineTime:
         """The age of the log at the last batch."""
         return self._log_clock.age_ns
 
+    def age_at(self, batch: Batch) -> int:
+        """The age of the log at the next batch, before `follow`."""
+        return self._log_clock.copy().advance(batch.term, batch.leader_time_ns)
+
     @property
     def term(self) -> int:
         """The term of the last batch."""
