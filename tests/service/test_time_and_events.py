@@ -196,6 +196,28 @@ def test_misuse_is_refused_and_leaves_nothing(program):
     assert next(program.alarms.changes.listen(0)).position == position
 
 
+def test_context_of_a_finished_command_is_refused():
+    contexts = []
+
+    class Keeping(Replicated):
+        @command
+        def keep(self) -> None:
+            contexts.append(Context(self))
+
+    with Service(keeping := Keeping()).testing():
+        keeping.keep.wait()
+        (ctx,) = contexts
+        for use in lambda: ctx.now, lambda: ctx.after(1, keeping.keep), lambda: ctx.cancel(1):
+            with pytest.raises(ConfigurationError, match="create a new one"):
+                use()
+
+
+def test_timers_can_be_cancelled_without_a_cluster():
+    alarms = Alarms()
+    timer, _ = alarms.set.direct("a", 5)
+    assert [alarms.cancel.direct(timer), alarms.cancel.direct(timer)] == [True, False]
+
+
 def test_commands_work_without_a_cluster():
     alarms = Alarms()
     assert alarms.set.direct("a", 5)[1] == datetime(2000, 1, 1, tzinfo=UTC)

@@ -240,3 +240,16 @@ def test_migration_after_an_idle_period_does_not_move_the_time():
         await world.stop_all()
 
     World(5).run(scenario)
+
+
+def test_unused_context_does_not_change_the_state():
+    async def scenario(world):
+        await deploy(world, Plain, 1, 2, 3)
+        await deploy(world, Timed, 1)
+        async with client(world, objects := program(Plain)):
+            await objects[0].note.using(key="k")()
+            await world.sleep(40)
+        assert logged(world, "diverged") == []
+        await world.stop_all()
+
+    World(6).run(scenario)

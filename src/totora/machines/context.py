@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, ParamSpec
+from functools import cached_property
+from typing import Any, Final, ParamSpec, cast
 from uuid import UUID
 
 from ..errors import ConfigurationError
 from .parameters import require_arguments
 from .randomness import Random
 from .replicated import Call, Replicated, moment_of
+from .running import running_here
 from .timers import TIMERS, Timers
 
 __all__ = ["Context", "delay_ns_of"]
@@ -43,10 +45,25 @@ class Context:
                 f"Context takes the replicated object, as in Context(self), not {type(replica).__name__}"
             )
         self._moment: Final = moment_of(replica, "Context")
-        group = replica.__totora__.group
-        self._group: Final = None if self._moment.is_unit_test else group
-        self._timers: Final[Timers] = Timers() if self._group is None else self._group.objects[TIMERS]
-        self._now_ns: Final = self._timers.read_time(self._moment)
+        self._own: Final = replica.__totora__
+        self._group: Final = None if self._moment.is_unit_test else self._own.group
+
+    @property
+    def _timers(self) -> Timers:
+        """Raises ConfigurationError after the command, because other replicas would not make the same change."""
+        if self._group is None:
+            self._own.test_timers = self._own.test_timers or Timers()
+            return cast(Timers, self._own.test_timers)
+        if (running := running_here()) is None or running.moment is not self._moment:
+            raise ConfigurationError(
+                "the command of this Context has ended: create a new one in each command"
+            )
+        return cast(Timers, self._group.objects[TIMERS])
+
+    @cached_property
+    def _now_ns(self) -> int:
+        """Reading the time changes the state. So a command that does not need it must not read it."""
+        return self._timers.read_time(self._moment)
 
     @property
     def now(self) -> datetime:
