@@ -17,6 +17,7 @@ from totora import (
     Events,
     InvalidRequest,
     KeyReused,
+    Node,
     OutcomeUnknown,
     Replicated,
     Service,
@@ -143,6 +144,22 @@ def test_timer_runs_without_other_commands(program):
     program.alarms.set.wait("soon", 0.05)
     program.alarms.set_at.wait("past", datetime(1900, 1, 1, tzinfo=UTC))
     assert {event.value.label for event in islice(program.alarms.changes.listen(0), 2)} == {"soon", "past"}
+
+
+def test_node_uses_its_own_timers_and_leases_if_another_was_created_later():
+    async def main():
+        alarms, locks = Alarms(), Locks()
+        first, _ = (
+            Node(1, {1: ("127.0.0.1", 1)}, bind=("127.0.0.1", 0), objects=[alarms, locks]) for _ in range(2)
+        )
+        async with first, asyncio.timeout(60):
+            await alarms.set("soon", 0.01)
+            assert (await anext(alarms.changes.listen(0))).value.label == "soon"
+            async with locks.lock("a"):
+                assert await locks.lock("a").try_acquire() is None
+            assert await locks.lock("a").try_acquire() is not None
+
+    asyncio.run(main())
 
 
 def test_advance_runs_each_repetition_and_expires_keys(program):
