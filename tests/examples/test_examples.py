@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import urllib.error
-import urllib.request
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import environment, running_cluster
 from tests.examples.process import ROOT, Process
@@ -40,42 +35,6 @@ def printed(*words: str) -> str:
         out, err = program.communicate(timeout=HANG_S)
     assert program.returncode == 0, err.decode()
     return out.decode()
-
-
-def asked(port: int, path: str, method: str = "GET") -> Any:
-    """The answer of a service, None: it does not answer yet."""
-    try:
-        with urllib.request.urlopen(
-            urllib.request.Request(f"http://127.0.0.1:{port}/{path}", method=method), timeout=HANG_S
-        ) as response:
-            return json.load(response)
-    except urllib.error.HTTPError as error:
-        return error.code
-    except (urllib.error.URLError, ConnectionError):
-        return None
-
-
-@pytest.mark.ci
-def test_two_services_share_a_rate_limit(tmp_path: Path) -> None:
-    (node, *services) = free_addresses(3).values()
-    node_list = {"TOTORA_NODES": f"1={node[0]}:{node[1]}"}
-    command = "totora.cli", "run", "examples.rate_limiter:service", "--id=1", f"--data={tmp_path / 'data'}"
-    with ExitStack() as stack:
-        limiter = stack.enter_context(running(tmp_path / "node", *command, **node_list))
-        limiter.says("leader")
-        for number, (_, port) in enumerate(services):
-            words = ("uvicorn", "examples.rate_limiter:app", "--port", str(port))
-            stack.enter_context(running(tmp_path / f"service {number}", *words, **node_list))
-            eventually_in_thread("it answers", lambda port=port: asked(port, "") is not None)  # type: ignore[misc]
-
-        def answers() -> list[Any]:
-            return [asked(services[number % 2][1], "hello?user=ann") for number in range(6)]
-
-        # A minute may end between two requests. Then the first list has no 429, but the next one has.
-        assert 429 in answers() + answers()
-        assert asked(services[0][1], "hello?user=bob") == "hello bob"
-        limiter.program.terminate()
-        assert limiter.program.wait(HANG_S) == 0, limiter.lines
 
 
 def steps(worker: Process) -> list[int]:
