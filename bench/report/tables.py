@@ -165,6 +165,28 @@ def snapshots(results: Results) -> str:
     return _table(header, [[title, case.samples(field)] for field, title in titles.items()])
 
 
+def timers(results: Results) -> str:
+    case = results["timers"]
+
+    def row(name: str, in_flight: int) -> list[object]:
+        cost, alone = (case.samples("cpu_us", beside=each, in_flight=in_flight) for each in (name, "nothing"))
+        return [name, f"{in_flight:,}", cost, "1" if name == "nothing" else cost.ratio(alone)]
+
+    rows = [row(name, count) for count in case.distinct("in_flight") for name in case.distinct("beside")]
+    writes = _table(["the node also has", "writes in flight", "processor time, µs", "relative cost"], rows)
+    titles = {
+        "timers_s": "all have run after, s",
+        "relative_time": "relative to as many commands",
+        "longest_write_ms": "longest write, ms",
+    }
+    rows = [
+        [f"{line['due']:,}", line["elections"], *(format_number(line[field]) for field in titles)]
+        for line in case.lines
+        if "due" in line
+    ]
+    return f"{writes}\n\n{_table(['timers', 'elections', *titles.values()], rows)}" if rows else writes
+
+
 def others(results: Results) -> str:
     block_s = results["handover"].samples("block_s").median
     state_mb = results["join"].samples("state_mb").median
@@ -172,6 +194,7 @@ def others(results: Results) -> str:
         (f"a leader that keeps blocking for {block_s} s hands over, s", "handover", "handover_s"),
         (f"a new node has fetched a state of {state_mb} MB, s", "join", "applied_s"),
         ("memory of a node for an idle client, KiB", "connections", "kib_each"),
+        ("processor time of a node for a client that listens, µs per second", "timers", "idle_us"),
         ("simulated seconds per processor second, with faults and checks", "simulation", "times_real"),
         *(
             (f"processor time of `{command}`, ms", "startup", command)
@@ -264,6 +287,7 @@ BLOCKS: Final[dict[str, Callable[[Results], str]]] = {
         failover,
         restart,
         snapshots,
+        timers,
         others,
         operations,
         bulk_operations,
