@@ -196,7 +196,7 @@ def _pause(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
 @node_fault("clock")
 def _clock(injector: Injector, host: Host, rng: random.Random) -> Undo:
     """A wall clock jumps by up to a day."""
-    host.clock.wall_offset_ns += int((rng.random() - 0.5) * 172_800 * S)
+    host.shift_clock(int((rng.random() - 0.5) * 172_800 * S))
     return lambda: None
 
 

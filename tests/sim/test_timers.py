@@ -1,0 +1,279 @@
+"""The time, IDs, timers, events and idempotency keys of commands, with wrong clocks, downtime, snapshots and backups."""
+
+from __future__ import annotations
+
+import random
+from datetime import datetime
+from uuid import UUID
+
+import pytest
+
+from totora import Context, Events, Replicated, Settings, command
+from totora.errors import Compacted, KeyReused
+from totora.machines.objects import Objects
+from totora.sim import FAULTS, Cluster
+from totora.sim.env.clock import EPOCH_NS, S
+from totora.sim.faults import Injector
+from totora.sim.world import World
+
+DAYS_NS = 3 * 86_400 * S
+HISTORY = 4
+
+
+class Alarms(Replicated):
+    rung: list[tuple[str, datetime]]
+    notes = Events(str, history=HISTORY)
+
+    @command
+    def now(self) -> datetime:
+        return Context(self).now
+
+    @command
+    def note(self, text: str) -> tuple[UUID, UUID]:
+        self.notes.emit(text)
+        if text == "wrong":
+            raise ValueError(str(Context(self).uuid()))
+        return Context(self).uuid(), Context(self).uuid()
+
+    @command
+    def set(self, name: str, delay_s: float) -> int:
+        return Context(self).after(delay_s, self.ring, name)
+
+    @command
+    def cancel(self, timer: int) -> bool:
+        return Context(self).cancel(timer)
+
+    @command
+    def ring(self, name: str) -> None:
+        self.rung.append((name, Context(self).now))
+        if name == "wrong":
+            raise ValueError(name)
+
+
+def started(size=3, errors_ns=None):
+    """A cluster that node 1 leads, and its object. errors_ns: the errors of the clocks, by node."""
+    cluster = Cluster(
+        size, seed=1, machine=Alarms, settings=Settings(segment_bytes=4_096, snapshot_bytes=4_096)
+    )
+    for id, error_ns in (errors_ns or {}).items():
+        cluster.host(id).clock_error_ns = error_ns
+    if cluster.start().leader() != 1:
+        cluster.transfer(1)
+    return cluster.settle(), cluster.attach(Alarms())
+
+
+def error_s(cluster, time):
+    """By how much a time is ahead of the simulated UTC."""
+    return time.timestamp() - EPOCH_NS / S - cluster.now
+
+
+def rung(cluster, id):
+    return [name for name, _ in cluster.machine(id).objects["Alarms"].rung]
+
+
+def first_time(cluster):
+    return cluster.machine(1).objects["Alarms"].rung[0][1]
+
+
+async def first_events(alarms, after, count):
+    events = alarms.notes.listen(after)
+    return [await anext(events) for _ in range(count)]
+
+
+def read_events(cluster, after, count, at):
+    """Read with a new subscription, which has no events in memory."""
+    alarms = cluster.attach(Alarms())
+    return cluster.call(lambda _: first_events(alarms, after, count), at=at)
+
+
+# -- time
+
+
+@pytest.mark.parametrize("error_ns", [DAYS_NS, -DAYS_NS], ids=["ahead", "behind"])
+def test_wrong_clock_of_the_leader_is_ignored(error_ns):
+    cluster, alarms = started(errors_ns={1: error_ns})
+    with cluster:
+        assert abs(error_s(cluster, alarms.now.wait())) < 1
+        alarms.set.wait("soon", 3)
+        cluster.always(lambda: not rung(cluster, 1), "the timer waits", during=2.5)
+        cluster.expect(lambda: rung(cluster, 1), "the timer runs", within=1)
+
+
+@pytest.mark.parametrize("id", [1, 2], ids=["leader", "follower"])
+@pytest.mark.parametrize("jump_ns", [DAYS_NS, -DAYS_NS], ids=["ahead", "behind"])
+def test_jump_of_one_clock_is_ignored(id, jump_ns):
+    cluster, alarms = started()
+    with cluster:
+        alarms.set.wait("later", 3_600)
+        cluster.host(id).shift_clock(jump_ns)
+        cluster.advance(1)
+        assert abs(error_s(cluster, alarms.now.wait())) < 1
+        assert not rung(cluster, 1)
+
+
+def test_time_follows_clocks_that_are_corrected_during_a_term():
+    cluster, alarms = started(errors_ns={2: -DAYS_NS, 3: -DAYS_NS})
+    with cluster:
+        term = cluster.status(1).term
+        alarms.set.wait("in an hour", 3_600)
+        assert error_s(cluster, alarms.now.wait()) == pytest.approx(-DAYS_NS / S, abs=1)
+        cluster.host(2).shift_clock(DAYS_NS)
+        cluster.expect(lambda: rung(cluster, 1), "the hour has passed", within=2)
+        assert abs(error_s(cluster, alarms.now.wait())) < 1
+        assert cluster.status(1).term == term
+
+
+def test_time_passes_when_all_clocks_are_set_back():
+    cluster, alarms = started()
+    with cluster:
+        before = alarms.now.wait()
+        alarms.set.wait("soon", 3)
+        for id in cluster.ids:
+            cluster.host(id).shift_clock(-DAYS_NS)
+        cluster.advance(2)
+        assert 1.9 < (alarms.now.wait() - before).total_seconds() < 2.2
+        cluster.expect(lambda: rung(cluster, 1), "the timer runs", within=2)
+
+
+def test_leader_corrects_its_time_before_its_first_command():
+    """At the start of its election, node 2 knows only two of five clocks, and both are wrong."""
+    cluster, alarms = started(5, errors_ns={1: DAYS_NS, 2: DAYS_NS})
+    with cluster:
+        for other in (3, 4, 5):
+            cluster.cut(2, other)
+        cluster.restart(2).expect(lambda: cluster.status(2).leader == 1)
+        cluster.spawn(lambda node: node.transfer(2), at=1)
+        cluster.expect(lambda: cluster.role(2) == "candidate")
+        time = cluster.spawn(lambda _: alarms.now(), at=2)
+        term = cluster.status(2).term
+        assert abs(error_s(cluster.heal(), time.result())) < 1
+        assert (cluster.leader(), cluster.status(2).term) == (2, term)
+
+
+# -- timers
+
+
+def test_timer_runs_at_its_time():
+    cluster, alarms = started()
+    with cluster:
+        before = alarms.now.wait()
+        alarms.set.wait("soon", 2.5)
+        cluster.expect(lambda: rung(cluster, 1), "the timer runs without a write", within=3)
+        assert 2.5 <= (first_time(cluster) - before).total_seconds() < 2.6
+
+
+def test_downtime_counts_for_timers():
+    cluster, alarms = started()
+    with cluster:
+        for name, delay_s in (("second", 600), ("first", 300), ("later", 7_200)):
+            alarms.set.wait(name, delay_s)
+        cluster.lose_power(*cluster.ids).advance(3_600).start()
+        cluster.expect(lambda: rung(cluster, 1), "timers run without a write", within=5)
+        assert -5 < error_s(cluster, first_time(cluster)) < 1
+        cluster.restart().settle().advance(2)
+        assert [rung(cluster, id) for id in cluster.ids] == [["first", "second"]] * 3
+
+
+def test_timer_runs_once_across_a_failover():
+    cluster, alarms = started()
+    with cluster:
+        alarms.set.wait("wrong", 1)
+        assert alarms.cancel.wait(alarms.set.wait("cancelled", 1))
+        cluster.partition({1}).advance(5)  # Both leaders append an entry for the timer.
+        assert rung(cluster, 2) == ["wrong"]
+        cluster.settle().advance(2)
+        assert [rung(cluster, id) for id in cluster.ids] == [["wrong"]] * 3
+
+
+def test_lagging_follower_gets_timers_events_and_keys_in_a_snapshot():
+    cluster, alarms = started()
+    with cluster:
+        cluster.stop(3)
+        ids = alarms.note.using(key="key").wait("first")
+        alarms.set.wait("before", 0)
+        alarms.set.wait("after", 6)
+        for _ in range(15):  # Several segments, so that snapshots remove some.
+            alarms.cancel.wait(alarms.set.wait("x" * 2_000, 1))
+        cluster.advance(3).settle().transfer(3)
+        assert any(event == "snapshot_installed" for _, _, event, _ in cluster.world.log)
+        assert cluster.call(lambda _: alarms.note.using(key="key")("first"), at=3) == ids
+        assert [event.value for event in read_events(cluster, 0, 1, at=3)] == ["first"]
+        cluster.expect(lambda: rung(cluster, 3) == ["before", "after"], "the timer runs", within=6)
+
+
+# -- events and keys
+
+
+def test_listener_continues_at_another_node():
+    cluster, alarms = started()
+    with cluster:
+        waiting = cluster.spawn(lambda _: first_events(alarms, 0, 2), at=1)
+        cluster.advance(0.1)
+        for text in "abcd":
+            alarms.note.wait(text)
+        events = waiting.result(within=1)
+        cluster.kill(1).leader()
+        events += read_events(cluster, events[-1].position, 2, at=2)
+        assert [event.value for event in events] == list("abcd")
+        for _ in range(2):  # The second listener gets the events from the memory of the subscription.
+            assert cluster.call(lambda _: first_events(alarms, events[0].position, 3), at=2) == events[1:]
+        for text in "ef":
+            alarms.note.wait(text)
+        assert read_events(cluster, events[1].position, HISTORY, at=3)[0].value == "c"
+        with pytest.raises(Compacted):
+            read_events(cluster, events[0].position, 1, at=3)
+
+
+def test_repeated_call_gets_the_first_outcome_at_any_node():
+    cluster, alarms = started()
+    with cluster:
+        calls = [cluster.spawn(lambda _: alarms.note.using(key="a")("once"), at=id) for id in cluster.ids]
+        ids = calls[0].result()
+        assert ids[0] != ids[1]
+        assert [call.result() for call in calls] == [ids] * 3
+        with pytest.raises(ValueError, match="-") as first:
+            alarms.note.using(key="b").wait("wrong")
+        cluster.restart().leader()
+        assert alarms.note.using(key="a").wait("once") == ids
+        with pytest.raises(ValueError, match=str(first.value)):
+            alarms.note.using(key="b").wait("wrong")
+        with pytest.raises(KeyReused):
+            alarms.note.using(key="a").wait("other")
+        assert [event.value for event in read_events(cluster, 0, 2, at=1)] == ["once", "wrong"]
+        with pytest.raises(AssertionError, match="not within"):
+            cluster.spawn(lambda _: first_events(alarms, 0, 3), at=1).result(within=1)
+
+
+# -- backups
+
+
+def test_restored_cluster_continues_timers_and_repeats_no_id():
+    cluster, alarms = started()
+    with cluster:
+        cluster.advance(10)
+        kept = alarms.note.using(key="key").wait("kept")
+        alarms.set.wait("kept", 5)
+        (event,) = read_events(cluster, 0, 1, at=1)
+        time = alarms.now.wait()
+        injector = Injector(cluster.world)
+        injector.copies = {}
+        FAULTS["restore"].inject(injector, random.Random(1))
+        copy = cluster.expect(lambda: injector.copies.get("restore"))
+        lost_ids, lost_timer = alarms.note.wait("lost"), alarms.set.wait("lost", 1)
+
+    async def continue_from_backup(world):
+        """The clock of this world is earlier than the backup."""
+        host, alarms = world.hosts[copy.node], Alarms()
+        host.disk = copy.disk
+        Objects([alarms]).bind(await host.start())
+        assert await alarms.now() >= time
+        assert await alarms.note.using(key="key")("kept") == kept
+        assert not {*await alarms.note("lost")} & {*kept, *lost_ids}
+        assert await alarms.set("new", 1) > lost_timer
+        for position in (event.position, event.position + 1):
+            with pytest.raises(Compacted):
+                await first_events(alarms, position, 1)
+        await world.sleep(7)
+        assert [name for name, _ in host.machine.objects["Alarms"].rung] == ["new", "kept"]
+
+    World(1, size=0, joiners=3, machine=lambda: Objects([Alarms()])).run(continue_from_backup)
