@@ -24,6 +24,7 @@ from .bugs import (
     sessions,
     snapshots,
     storage,
+    timers,
     transfers,
 )
 
@@ -42,6 +43,7 @@ AREAS: Final = {
     "dictionary": dictionary.BUGS,
     "machine_versions": machine_versions.BUGS,
     "holding": holding.BUGS,
+    "timers": timers.BUGS,
 }
 
 BUGS: Final = {bug.name: bug for bugs in AREAS.values() for bug in bugs}

@@ -14,6 +14,7 @@ from ...aio.server.timekeeping import MachineTime
 from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...errors import RaftError
+from ...machines.running import Moment
 from ...machines.signature import signature_of
 from ...ports import SnapshotMachine
 from ...trace.spec.rules import Violation, require
@@ -123,8 +124,8 @@ class NewCluster:
         time = MachineTime(machine, has_objects=signature_of(machine).has_objects)
         with marked():
             time.start(self._first.clock, lambda *_, **__: None)
-            for batch in self._batches:
-                _execute(machine, time, codec, batch)
+        for batch in self._batches:
+            _execute(machine, time, codec, batch)
         return machine
 
 
@@ -136,14 +137,16 @@ def check_no_divergence(world: World) -> None:
 
 
 def _execute(machine: Machine, time: MachineTime, codec: EntryCodec[Any], batch: Batch) -> None:
-    if batch.machine_version > time.version:
-        time.use_version(batch.machine_version)
-    time.follow(batch)
-    if skips_to(batch) == batch.last_index + 1:
-        time.skip_numbers(batch.last_index + 1)
-    for payload in batch.payloads() if batch.kind == Kind.ENTRIES else ():
-        with suppress(Exception):  # The error is the result of the command.
-            machine.apply(codec.decode(payload))
+    with marked():
+        if batch.machine_version > time.version:
+            time.use_version(batch.machine_version)
+        time.follow(batch)
+        if skips_to(batch) == batch.last_index + 1:
+            time.skip_numbers(batch.last_index + 1)
+    with marked(moment=Moment(batch, time.age_ns)):
+        for payload in batch.payloads() if batch.kind == Kind.ENTRIES else ():
+            with suppress(Exception):  # The error is the result of the command.
+                machine.apply(codec.decode(payload))
 
 
 def _meaning(batch: Batch) -> object:

@@ -1,0 +1,380 @@
+"""A simulated workload for the time, IDs, timers, events and idempotency keys of commands.
+
+Each command of the replicated object reports what it did. These actions have numbers, so the first replica that
+executes a command adds it to one sequence. Other replicas, the outcomes of calls, and the events must match it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+from functools import partial
+from typing import Any, Final, Literal, NamedTuple
+from uuid import UUID
+
+import msgspec
+from msgspec.structs import replace
+
+from ...aio.server.clock_watch import REFRESH_NS
+from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown
+from ...machines.context import Context
+from ...machines.objects import Objects
+from ...machines.replicated import Replicated, command, query
+from ...objects.events import Events
+from ...trace.history.operations import Operation
+from ...types import Entry, NodeId
+from ..checks.clocks import HostClocks
+from ..env.clock import CLOCK_ERROR, S
+from ..env.gate import Gate
+from ..env.sampling import pick
+from ..world import Host, World
+from .dictionary import SlowObjects
+
+__all__ = ["TimersWorkload"]
+
+HISTORY: Final = 24
+"""The number of events that are kept. Listeners often fall further behind."""
+
+LISTENERS: Final = 3
+DELAY_MAX_S: Final = 15.0
+
+LATE_S: Final = 10.0
+"""The maximum time in seconds by which timers and listeners are late after the faults, while the leader stays."""
+
+STAY_S: Final = 6.0
+"""The maximum time in seconds that a listener stays at one node."""
+
+POLL_S: Final = 0.1
+
+
+class Request(msgspec.Struct, frozen=True, array_like=True):
+    """The argument of a command.
+
+    name: unique to a call and its repetitions, or to a timer.
+    variant: differs between calls that use one key for other arguments.
+    delays_s: it sets a timer for each. A negative one is a time in the past.
+    cancels: the ID of a timer that it cancels; 0: none.
+    fails: whether it raises an error at its end. Its timers do the same.
+    is_chained: whether its timers set further ones.
+    """
+
+    name: str
+    variant: int = 0
+    delays_s: tuple[float, ...] = ()
+    cancels: int = 0
+    fails: bool = False
+    is_chained: bool = False
+
+
+class Action(msgspec.Struct, frozen=True, array_like=True):
+    """What a command did. It is also its result and its event.
+
+    number: counts all actions from 0.
+    timers: the IDs of the timers that it set.
+    has_cancelled: the result of `Context.cancel`.
+    """
+
+    number: int
+    by: Literal["call", "timer"]
+    request: Request
+    time: datetime
+    id: UUID
+    timers: tuple[int, ...]
+    has_cancelled: bool
+
+
+class Agenda(Replicated):
+    """An object that uses everything in `Context`. report: receives each action, and the position of its event."""
+
+    count: int
+    actions = Events(Action, history=HISTORY)
+
+    def __init__(self, report: Callable[[tuple[Action, int]], None] = lambda _: None) -> None:
+        self._report = report
+        super().__init__()
+
+    @command
+    def call(self, request: Request) -> Action:
+        return self._perform("call", request)
+
+    @command
+    def ring(self, request: Request) -> Action:
+        return self._perform("timer", request)
+
+    @query
+    def latest(self) -> tuple[int, int]:
+        """The number of actions, and the position of the last one."""
+        return self.count, self.actions.position
+
+    def _perform(self, by: Literal["call", "timer"], request: Request) -> Action:
+        ctx, timers = Context(self), list[int]()
+        further_s = (ctx.random.random(),) if request.is_chained else ()
+        for index, delay_s in enumerate(request.delays_s):
+            later = Request(_timer_name(request, index), delays_s=further_s, fails=request.fails)
+            if delay_s < 0:
+                timers.append(ctx.at(ctx.now + timedelta(seconds=delay_s), self.ring, later))
+            else:
+                timers.append(ctx.after(delay_s, self.ring, later))
+        action = Action(
+            self.count, by, request, ctx.now, ctx.uuid(), tuple(timers), ctx.cancel(request.cancels)
+        )
+        self.count += 1
+        self._report((action, self.actions.emit(action)))
+        if request.fails:
+            raise ValueError(str(action.id))
+        return action
+
+
+def _timer_name(request: Request, index: int) -> str:
+    return f"{request.name}/{index}"
+
+
+class _Timer(NamedTuple):
+    """set_ns: the simulated time at which it was set."""
+
+    id: int
+    due: datetime
+    delay_s: float
+    set_ns: int
+
+
+class _Model:
+    """The actions so far, with the timers that they have left. Each new action is checked against them."""
+
+    def __init__(self) -> None:
+        self.events: list[tuple[Action, int]] = []
+        self.by_name: dict[str, Action] = {}
+        self.pending: dict[str, _Timer] = {}
+        self.timer_names: dict[int, str] = {}
+        self._ids: set[UUID] = set()
+
+    def add(self, action: Action, position: int, now_ns: int) -> None:
+        if self.events:
+            before, before_position = self.events[-1]
+            assert action.time >= before.time, f"the time never decreases: {action} after {before}"
+            assert position == before_position + 1, f"each event has the next position: {action}"
+        assert action.id not in self._ids, f"no ID repeats: {action}"
+        self._ids.add(action.id)
+        request = action.request
+        assert request.name not in self.by_name, f"a {action.by} takes effect once: {action}"
+        if action.by == "timer":
+            timer = self.pending.pop(request.name, None)
+            assert timer is not None, f"a cancelled timer never runs: {action}"
+            assert action.time >= timer.due, f"no timer runs early: {action} for {timer}"
+        for index, (id, delay_s) in enumerate(zip(action.timers, request.delays_s, strict=True)):
+            assert id not in self.timer_names, f"no ID of a timer repeats: {action}"
+            name = self.timer_names[id] = _timer_name(request, index)
+            due = action.time + timedelta(microseconds=round(delay_s * 1e6))
+            self.pending[name] = _Timer(id, due, delay_s, now_ns)
+        was_pending = self.pending.pop(self.timer_names.get(request.cancels, ""), None) is not None
+        assert action.has_cancelled == was_pending, f"cancel tells whether the timer was pending: {action}"
+        self.events.append((action, position))
+        self.by_name[request.name] = action
+
+
+class _Listener:
+    """A reader of the events that moves between nodes.
+
+    count, position: the number of actions that it has passed, and the position of the last one.
+    turn: counts its moves. A paused node may continue an earlier turn.
+    """
+
+    count = position = turn = 0
+
+
+class TimersWorkload:
+    """Clients that together send about `rate_per_s` calls per second, and listeners."""
+
+    patience_s: float = REFRESH_NS / S + 2
+    """After this time, the leader knows the clocks of all members, even if earlier reports were delayed or lost."""
+
+    history: Sequence[Operation] = ()
+
+    def __init__(self, world: World, *, clients: int = 5, rate_per_s: float = 5.0) -> None:
+        self.world = world
+        self.counts: Counter[str] = Counter()
+        self._clients = clients
+        self._pause_s = clients / rate_per_s
+        self._model = _Model()
+        self._clocks = HostClocks(world)
+        self._keyed: list[Request] = []
+        self._handles: dict[Gate, Agenda] = {}
+        self._farewells_ns: dict[str, int] = {}
+        self._calls = self._until_ns = self._end_ns = 0
+        self._listeners = [_Listener() for _ in range(LISTENERS)]
+        self.entry_type: Any = self.machine().signature.command
+
+    def machine(self) -> Objects:
+        return SlowObjects([Agenda(self.world.abort_on_error(self._executed))])
+
+    def _executed(self, event: tuple[Action, int]) -> None:
+        if self.world.loop.is_closed():
+            return  # A restored cluster has another history.
+        action, position = event
+        if action.number < len(self._model.events):
+            first = self._model.events[action.number]
+            assert event == first, f"all replicas do the same: {event} and {first}"
+        else:
+            self._model.add(action, position, self.world.loop.now_ns)
+            self._clocks.check_not_ahead(action.time)
+            self.counts["timer"] += action.by == "timer"
+
+    # -- clients
+
+    def begin(self, seconds: float) -> None:
+        """Let the clients send calls for this many seconds. Listeners continue after the last fault."""
+        self._until_ns = self.world.loop.now_ns + round(seconds * S)
+        self._end_ns = self._until_ns + round(self.patience_s * S)
+        clients = [self._client(self.world.fork()) for _ in range(self._clients)]
+        listeners = [self._move(listener, self.world.fork()) for listener in self._listeners]
+        self._tasks = [self.world.task(one) for one in (*clients, *listeners, self._watch())]
+
+    def _enter(
+        self, host: Host, what: Callable[[Agenda], Coroutine[Any, Any, None]]
+    ) -> list[asyncio.Task[None]]:
+        """Run a coroutine inside the node's process. The list contains its task once the process runs."""
+        if host.gate not in self._handles:
+            self._handles[host.gate] = Agenda()
+            Objects([self._handles[host.gate]]).bind(host.running)
+        agenda, begun = self._handles[host.gate], list[asyncio.Task[None]]()
+        host.gate.enter(lambda: begun.append(self.world.task(what(agenda))))
+        return begun
+
+    async def _client(self, rng: random.Random) -> None:
+        """Send one call after the other, each through any node."""
+        while True:
+            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+            if self.world.loop.now_ns >= self._until_ns:
+                return
+            if (host := self.world.any_member(rng)) is not None:
+                gate, begun = host.gate, self._enter(host, partial(self._call, *self._request(rng)))
+                while not gate.crashed and not (begun and begun[0].done()):
+                    await self.world.sleep(POLL_S)
+
+    def _request(self, rng: random.Random) -> tuple[Request, str | None]:
+        """A new call or a repeated one, with its key. Most repeated calls are recent, and many still in progress."""
+        if self._keyed and rng.random() < 0.4:
+            request = self._keyed[-1 - int(rng.random() ** 4 * len(self._keyed))]
+            return replace(request, variant=int(rng.random() < 0.2)), request.name
+        self._calls += 1
+        delay_s = DELAY_MAX_S * rng.random() ** 3
+        timers = list(self._model.timer_names)[-8:]
+        request = Request(
+            str(self._calls),
+            delays_s=pick(rng, ((), (), (), (delay_s,), (delay_s,), (0.0,), (-1.0,), (delay_s,) * 4)),
+            cancels=pick(rng, timers) if timers and rng.random() < 0.4 else 0,
+            fails=rng.random() < 0.15,
+            is_chained=rng.random() < 0.15,
+        )
+        if rng.random() < 0.4:
+            return request, None
+        self._keyed.append(request)
+        return request, request.name
+
+    async def _call(self, request: Request, key: str | None, agenda: Agenda) -> None:
+        outcome: Action | str
+        try:
+            outcome = await agenda.call.using(key=key)(request)
+        except (NotAppended, OutcomeUnknown, NodeStopped) as error:
+            self.counts[type(error).__name__] += 1
+            return
+        except KeyReused:
+            first = self._model.by_name.get(request.name)
+            assert first is not None, f"an unused key is accepted: {request}"
+            assert first.request != request, f"a key is accepted with its first arguments: {request}"
+            self.counts[KeyReused.__name__] += 1
+            return
+        except ValueError as error:
+            outcome = str(error)
+        first = self._model.by_name.get(request.name)
+        assert first is not None, f"a call that has an outcome was executed: {request}"
+        assert first.request == request, f"a key is refused with other arguments: {request}"
+        expected = str(first.id) if request.fails else first
+        assert outcome == expected, f"each call gets the first outcome: {outcome} for {first}"
+        self.counts["ok"] += 1
+
+    # -- listeners
+
+    async def _move(self, listener: _Listener, rng: random.Random) -> None:
+        """Listen at one node after the other, with breaks."""
+        while self.world.loop.now_ns < self._end_ns:
+            # After the faults, use the leader: a follower may need longer than `LATE_S` to catch up.
+            leader = self.world.leader() if self.world.loop.now_ns >= self._until_ns else None
+            await self.world.sleep(0 if leader else STAY_S * rng.random() ** 3)
+            host = leader if leader and leader.up else self.world.any_member(rng)
+            if host is not None:
+                listener.turn += 1
+                begun = self._enter(host, partial(self._listen, listener, listener.turn))
+                await self.world.sleep(STAY_S * rng.random())
+                for task in begun:
+                    task.cancel()
+
+    async def _listen(self, listener: _Listener, turn: int, agenda: Agenda) -> None:
+        with suppress(NodeStopped, NotAppended):
+            while turn == listener.turn:
+                count = listener.count
+                try:
+                    async for event in agenda.actions.listen(listener.position):
+                        if turn != listener.turn:
+                            return
+                        assert [(event.value, event.position)] == self._model.events[count : count + 1], (
+                            f"a listener sees all events in order: {event} as number {count}"
+                        )
+                        count += 1
+                        listener.count, listener.position = count, event.position
+                        self.counts["event"] += 1
+                except Compacted:
+                    later = len(self._model.events) - count
+                    assert later > HISTORY, f"the latest events are kept: only {later} follow"
+                    self.counts[Compacted.__name__] += 1
+                    latest = await agenda.latest()
+                    if turn == listener.turn:
+                        listener.count, listener.position = latest
+
+    # -- after the faults
+
+    async def _watch(self) -> None:
+        """Check that timers run and events arrive without further calls, as soon as one leader stays."""
+        term, stable_ns, counts = None, 0, dict[int, int]()
+        while (now_ns := self.world.loop.now_ns) < self._end_ns:
+            self._clocks.sample()
+            leader = self.world.leader() if now_ns >= self._until_ns else None
+            if leader is None or leader.raft.current_term != term:
+                term, stable_ns = leader and leader.raft.current_term, now_ns
+                counts.clear()
+            else:
+                self._check_timers(stable_ns, now_ns - round(LATE_S * S))
+                counts[now_ns // S] = len(self._model.events)
+                count = counts.get(now_ns // S - round(LATE_S + STAY_S), 0)
+                assert all(listener.count >= count for listener in self._listeners), (
+                    "each event reaches the listeners"
+                )
+            await self.world.sleep(POLL_S)
+
+    def _check_timers(self, stable_ns: int, until_ns: int) -> None:
+        for name, timer in self._model.pending.items():
+            # Time may stand still without a leader.
+            due_ns = max(timer.set_ns, stable_ns) + max(0, timer.delay_s) * CLOCK_ERROR * S
+            assert due_ns > until_ns, f"each timer runs: {name}, {timer}"
+
+    def farewell(self, id: NodeId) -> Any:
+        name = f"farewell {len(self._farewells_ns)}"
+        self._farewells_ns[name] = self.world.loop.now_ns
+        return Agenda.call.messages["Agenda.call"](Request(name))
+
+    def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
+        """Check the time of the last commands, and the final state machines. Raises AssertionError."""
+        for name, sent_ns in self._farewells_ns.items():
+            self._clocks.check_not_behind(self._model.by_name[name].time, sent_ns, hosts)
+        for host in hosts:
+            assert isinstance(host.machine, Objects), "each node has a machine"
+            assert host.machine.timers.dues.keys() == {timer.id for timer in self._model.pending.values()}, (
+                f"each node has the pending timers: node {host.id}"
+            )
+            assert host.machine.keys.keys.keys() >= {
+                request.name for request in self._keyed if request.name in self._model.by_name
+            }, f"each node has the keys: node {host.id}"

@@ -1,0 +1,149 @@
+"""Bugs in the time, IDs, timers, events and idempotency keys of commands."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tests.mutants.bug import Bug, Mistake
+from totora.aio.server.timer_runner import TimerRunner
+from totora.machines.context import Context
+from totora.machines.events import EventLog
+from totora.machines.idempotency import Keys
+from totora.machines.randomness import Random
+from totora.machines.timers import Timers
+from totora.objects.feed import Feed
+from totora.session.clocks import Clocks
+
+__all__ = ["BUGS"]
+
+
+def _bug(name: str, breaks: str, mistake: Mistake, violates: list[str], test: str, unlikely: str = "") -> Bug:
+    return Bug(name, breaks, "design/timers.md", [mistake], violates, [test], unlikely, "timers")
+
+
+BUGS: Final = (
+    _bug(
+        "leader_trusts_the_latest_clock",
+        "The time is one that the clocks of a majority have reached.",
+        (Clocks.utc_ns, "times[: len(voters) // 2 + 1][-1]", "times[0]"),
+        ["the time is not ahead of UTC"],
+        "test_wrong_clock_of_the_leader_is_ignored",
+    ),
+    _bug(
+        "downtime_does_not_count",
+        "The time is close to UTC.",
+        (Timers.time_at, "max(utc_ns, ", "max(0, "),
+        ["the time is not behind UTC"],
+        "test_downtime_counts_for_timers",
+    ),
+    _bug(
+        "time_follows_the_clocks_back",
+        "The time never decreases.",
+        (Timers.time_at, "if not self.now_ns:", "if True:"),
+        ["the time never decreases"],
+        "test_time_passes_when_all_clocks_are_set_back",
+    ),
+    _bug(
+        "one_id_for_each_batch",
+        "No ID repeats.",
+        (Random.randbytes, "moment.draws += 1", "pass"),
+        ["no ID repeats"],
+        "test_repeated_call_gets_the_first_outcome_at_any_node",
+    ),
+    _bug(
+        "failed_timer_is_repeated",
+        "A timer runs once, even if it raises an error.",
+        (
+            Timers.fire,
+            "except Exception as error:",
+            "except Exception as error:\n        self.calls[id] = call; self._deadlines.put(id, self.now_ns + 10**9)",
+        ),
+        ["a timer takes effect once"],
+        "test_timer_runs_once_across_a_failover",
+    ),
+    _bug(
+        "cancelled_timer_runs",
+        "A cancelled timer never runs.",
+        (Context.cancel, "self._timers.cancel(timer)", "timer in self._timers.dues"),
+        ["a cancelled timer never runs"],
+        "test_timer_runs_once_across_a_failover",
+    ),
+    _bug(
+        "delay_counted_from_the_whole_second",
+        "No timer runs before its time.",
+        (Context.after, "self._now_ns + ", "self._now_ns // 10**9 * 10**9 + "),
+        ["no timer runs early"],
+        "test_timer_runs_at_its_time",
+    ),
+    _bug(
+        "timer_waits_for_a_write",
+        "A timer runs even if there are no other commands.",
+        (TimerRunner.check, "self._wait(max(WAIT_MIN_NS, min(due_ns - now_ns, WAIT_MAX_NS)))", "pass"),
+        ["each timer runs"],
+        "test_timer_runs_at_its_time",
+    ),
+    _bug(
+        "timers_of_a_snapshot_never_run",
+        "Timers continue after a snapshot is restored.",
+        (
+            Timers.prepare,
+            "Deadlines(self.dues)",
+            "Deadlines({}); self.dues.clear(); self._deadlines._ends = self.dues",
+        ),
+        ["each timer runs", "all replicas do the same", "cancel tells whether the timer was pending"],
+        "test_lagging_follower_gets_timers_events_and_keys_in_a_snapshot",
+    ),
+    _bug(
+        "late_listener_skips_events",
+        "A listener that is too late gets Compacted.",
+        (EventLog.page, "not first <= after < history.last", "after > history.last"),
+        ["a listener sees all events in order"],
+        "test_listener_continues_at_another_node",
+    ),
+    _bug(
+        "oldest_event_is_refused",
+        "A listener gets all events that the history must have.",
+        (
+            EventLog.page,
+            "after != history.dropped and not first <= after",
+            "after and not history.last - history.limit // 2 <= after",
+        ),
+        ["the latest events are kept"],
+        "test_listener_continues_at_another_node",
+    ),
+    _bug(
+        "recent_events_in_reverse",
+        "Listeners that share a subscription get the events in their order.",
+        (Feed._ask, "[::-1]", ""),
+        ["a listener sees all events in order"],
+        "test_listener_continues_at_another_node",
+    ),
+    _bug(
+        "listener_not_woken",
+        "A waiting listener gets the next event.",
+        (EventLog.append, "wake(replica, self)", "pass"),
+        ["a query that has an answer is woken"],
+        "test_listener_continues_at_another_node",
+    ),
+    _bug(
+        "key_of_a_failed_call_is_not_kept",
+        "A call with a key takes effect once, even if it raises an error.",
+        (Keys.once, "if is_local(error, moment.batch.rules, outer):", "if True:"),
+        ["a call takes effect once"],
+        "test_repeated_call_gets_the_first_outcome_at_any_node",
+    ),
+    _bug(
+        "arguments_of_a_key_not_compared",
+        "A key with other arguments is an error.",
+        (Keys._repeated, "self.keys[key][0] != fingerprint", "False"),
+        ["a key is refused with other arguments"],
+        "test_repeated_call_gets_the_first_outcome_at_any_node",
+    ),
+    _bug(
+        "repeated_call_gets_the_latest_outcome",
+        "A repeated call gets the first outcome of its key.",
+        (Keys._repeated, "self.outcomes[key]", "self.outcomes[self._kept[-1]]"),
+        ["each call gets the first outcome"],
+        "test_repeated_call_gets_the_first_outcome_at_any_node",
+    ),
+)
