@@ -10,6 +10,7 @@ import pytest
 from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
+from tests.cli.in_process import invoke
 from tests.cli.shell import totora
 from tests.etcd.recorded.requests import ranged
 from tests.etcd.snapshot_files import exported, random_store
@@ -20,6 +21,7 @@ from totora.cli.support.served_objects import served_objects
 from totora.etcd import Etcd
 from totora.etcd.store import Store
 from totora.storage.frozen import frozen
+from totora.storage.identity import IDENTITY
 
 SETTINGS = Settings(**TIMEOUTS | {"request_timeout_s": HANG_S})
 ALONE = "--id", "1", "--address", "127.0.0.1:7001"
@@ -115,6 +117,25 @@ def test_without_write_the_content_is_printed(tmp_path, file, store):
     assert "is a snapshot of etcd" in totora("backup", "--verify", file).failed()
 
 
+@pytest.mark.parametrize(
+    ("words", "written"),
+    [
+        ("", "default.etcd"),
+        ("--name m1 --initial-cluster m1=http://127.0.0.1:7001,m2=http://127.0.0.1:7002", "m1.etcd"),
+        ("--data-dir new --skip-hash-check=true --initial-memory-map-size=1024", "new"),
+        ("--data-dir=new --bump-revision=7 --mark-compacted=true", "new"),
+        ("--data-dir new --mark-compacted=false", "new"),
+        ("--data-dir new --dry-run", None),
+    ],
+)
+def test_command_line_of_etcdutl_writes_the_directory(words, written, tmp_path, file, monkeypatch):
+    """Otherwise a script would succeed, and then start members without data."""
+    monkeypatch.chdir(tmp_path)
+    done = invoke("restore", str(file), *words.split())
+    assert done.exit_code == 0, done.stderr
+    assert [path.parent.name for path in tmp_path.glob(f"*/{IDENTITY}")] == ([written] if written else [])
+
+
 def test_damaged_file_leaves_nothing(tmp_path, file):
     file.write_bytes(file.read_bytes()[:-32])
     words = "restore", file, "--data", tmp_path / "data", *ALONE, "--write"
@@ -122,6 +143,7 @@ def test_damaged_file_leaves_nothing(tmp_path, file):
     assert str(file) in refused
     assert "cut off" in refused
     assert list(tmp_path.iterdir()) == [file]
+    assert "cut off" in invoke(*map(str, words), "--skip-hash-check=false").stderr
     assert totora(*words, "--skip-hash-check").code == 0
 
 

@@ -26,7 +26,7 @@ from ...storage.restoring import restore as restore_data
 from ...storage.segment import opened
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..etcd.flags import Flags
-from ..etcd.members import founders
+from ..etcd.members import data_directory, founders
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX, json_option, parse_address, parse_nodes
@@ -103,15 +103,28 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
     _print(file, run(copying, "in order"), options.as_json)
 
 
-@click.command()
+class _RestoreCommand(click.Command):
+    """Also accepts the switches of etcdutl with a value, as in `--skip-hash-check=true`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        words: list[str] = []
+        for word in args:
+            option, equals, value = word.partition("=")
+            if not equals or option not in ("--mark-compacted", "--skip-hash-check"):
+                words.append(word)
+            elif Flags({option[2:]: value}).is_true(option[2:]):
+                words.append(option)
+        return super().parse_args(ctx, words)
+
+
+@click.command(cls=_RestoreCommand)
 @click.argument("file", type=click.Path(path_type=Path))
 @click.option(
     "--data",
     "--data-dir",
     type=click.Path(path_type=Path),
     metavar="DIRECTORY",
-    required=True,
-    help="New data directory. It must be empty or not exist.",
+    help="New data directory. It must be empty or not exist. Default without --id: <name>.etcd.",
 )
 @click.option(
     "--id",
@@ -165,18 +178,25 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
     is_flag=True,
     help="Accept a database of etcd without a valid checksum, such as a copy of member/snap/db.",
 )
-@click.option("--write", is_flag=True, help="Write the directory. Without this option, nothing is changed.")
+@click.option(
+    "--initial-memory-map-size", metavar="N", expose_value=False, help="Accepted as in etcdutl, and ignored."
+)
+@click.option(
+    "--write/--dry-run",
+    default=None,
+    help="Write the directory, or change nothing. Default: --dry-run with --id, otherwise --write, as in etcdutl.",
+)
 @json_option
 def restore(
     file: Path,
-    data: Path,
+    data: Path | None,
     node_id: NodeId | None,
     address: Address | None,
     nodes: dict[NodeId, Address] | None,
     bump_revision: int,
     mark_compacted: bool,
     skip_hash_check: bool,
-    write: bool,
+    write: bool | None,
     as_json: bool,
     **etcd_options: str | None,
 ) -> None:
@@ -187,7 +207,8 @@ def restore(
     and never mixes with the old one, even if that is still running.
 
     FILE may also come from etcdctl snapshot save, with etcd 3.4 to 3.6. Keys, revisions, history, leases, users and roles are
-    kept. With --nodes or --initial-cluster, restore the same FILE on every member, and start them all without --join.
+    kept. With --nodes or --initial-cluster, restore the same FILE on every member, and start them all without --join. Without
+    --id, this command replaces etcdutl snapshot restore: it takes the same options, and needs no --write.
 
     --json: an object with written, data, id, address, and the fields that totora backup prints. For a snapshot of etcd, these
     are file, revision, compacted, keys, leases, users, roles, auth_enabled and size_bytes instead.
@@ -195,6 +216,12 @@ def restore(
     if mark_compacted and not bump_revision:
         raise click.UsageError("--mark-compacted needs --bump-revision")
     flags = Flags({name.replace("_", "-"): value for name, value in etcd_options.items() if value})
+    if write is None:
+        write = node_id is None
+    if data is None:
+        if node_id is not None:
+            raise click.UsageError("Missing option '--data'.")
+        data = data_directory(flags)
     if _is_from_etcd(file):
         node_id, members = _members(node_id, address, nodes, flags)
         _require_new(data)
