@@ -157,6 +157,23 @@ def test_cluster_with_certificates_of_kubeadm_grows_and_restarts(members, tmp_pa
     assert "was started before with another data directory" in members.stderr("a")
 
 
+def test_commands_reach_a_member_with_the_certificate_of_a_peer(members, tmp_path):
+    authority, (client,), (peer,) = Authority(tmp_path), free_urls(1), free_urls(1, "https")
+    certificate, key = authority.issue("a", "127.0.0.1")
+    files = f"--peer-cert-file={certificate}", f"--peer-key-file={key}"
+    members.run("a", client, peer, *files, f"--peer-trusted-ca-file={authority.path}")
+    members.wait_until_ready()
+
+    def command(*words, host="127.0.0.1"):
+        tls = f"--tls-cert={certificate}", f"--tls-key={key}", f"--tls-ca={authority.path}"
+        return invoke(*words, f"--nodes=1={host}:{peer.rpartition(':')[2]}", f"--timeout={HANG_S}", *tls)
+
+    assert "give --tls-hosts" in command("status").output
+    assert "leader" in command("status", "--tls-hosts").stdout
+    assert "not accepted" in command("status", "--tls-hosts", host="localhost").output
+    assert "all checksums match" in command("backup", str(tmp_path / "backup"), "--tls-hosts").stdout
+
+
 @pytest.mark.parametrize("names_users", [True, False])
 def test_common_name_is_a_user_only_with_client_cert_auth(names_users, members, tmp_path):
     authority, (grpc, url), (peer,) = Authority(tmp_path), free_urls(2, "https"), free_urls(1)

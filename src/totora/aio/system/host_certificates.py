@@ -13,13 +13,14 @@ import ssl
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
 from .dialling import task_of
 from .resolving import is_name, look_up, name_of
-from .tls import common_name
+from .tls import adjusted_context, common_name
 
-__all__ = ["HostCheck", "host_check_of"]
+__all__ = ["HostCheck", "host_check_of", "host_contexts"]
 
 NAMES_MAX: Final = 32
 """The number of DNS names in a certificate that are resolved."""
@@ -43,6 +44,7 @@ class HostCheck:
         """Use this check, instead of that for `node-<id>`, for the connections of a node's context."""
         context.check_hostname = context.protocol == ssl.PROTOCOL_TLS_CLIENT
         context.hostname_checks_common_name = False
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # etcd also trusts an intermediate CA.
         vars(context)[_KEY] = self
 
     async def refusal(self, certificate: Mapping[str, Any], source: str | None) -> str | None:
@@ -65,6 +67,15 @@ class HostCheck:
         if source is None or not self.checks_source or await _is_for_address(hosts, source):
             return None
         return f"{shown}, which is not for its address {source}: add that address, or a name for it"
+
+
+def host_contexts(certificate: Path, key: Path, authority: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """Like `tls_contexts`, for certificates that name hosts. Raises ConfigurationError."""
+    server, client = (
+        adjusted_context(certificate, key, authority, HostCheck().apply_to, is_server=is_server)
+        for is_server in (True, False)
+    )
+    return server, client
 
 
 def host_check_of(context: ssl.SSLContext | None) -> HostCheck | None:

@@ -9,6 +9,7 @@ from typing import Any, Concatenate, ParamSpec
 import click
 import msgspec
 
+from ...environment import variable_of
 from ...types import Address, NodeId
 from .options import (
     Security,
@@ -22,6 +23,14 @@ from .options import (
 __all__ = ["ClusterOptions", "cluster_options"]
 
 P = ParamSpec("P")
+
+_hosts_option = click.option(
+    "--tls-hosts",
+    is_flag=True,
+    envvar=variable_of("--tls-hosts"),
+    show_envvar=True,
+    help="The certificates of the nodes are for their hosts, as with totora etcd.",
+)
 
 
 class ClusterOptions(msgspec.Struct, frozen=True):
@@ -72,16 +81,18 @@ def cluster_options(
             *args: Any,
             nodes: dict[NodeId, Address] | None,
             security: Security,
+            tls_hosts: bool,
             timeout: float = timeout_s,
             as_json: bool = False,
             **kwargs: Any,
         ) -> None:
+            security = msgspec.structs.replace(security, checks_hosts=tls_hosts)
             options = ClusterOptions(nodes or {}, security, timeout, as_json)
             if nodes_required:
                 options.require_nodes()
             command(options, *args, **kwargs)
 
-        decorated: Callable[..., None] = security_options(gathered)
+        decorated: Callable[..., None] = security_options(_hosts_option(gathered))
         if has_json:
             decorated = json_option(decorated)
         if timeout_help is not None:

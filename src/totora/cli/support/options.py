@@ -195,10 +195,15 @@ json_option: Final = click.option("--json", "as_json", is_flag=True, help="Print
 
 
 class Security(msgspec.Struct, frozen=True):
-    """How to connect to other nodes. files: the certificate, key and CA. None: connections are not encrypted."""
+    """How to connect to other nodes.
+
+    files: the certificate, key and CA. None: connections are not encrypted.
+    checks_hosts: the certificates of nodes are for their hosts, instead of `node-<id>`.
+    """
 
     files: tuple[Path, Path, Path] | None
     insecure_plaintext: bool
+    checks_hosts: bool = False
 
     def contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext] | None:
         """Return the TLS contexts for servers and for clients. Raises OSError, ConfigurationError."""
@@ -206,9 +211,10 @@ class Security(msgspec.Struct, frozen=True):
             return None
         for file in self.files:
             file.open("rb").close()  # The errors of the TLS library do not name the file.
+        from ...aio.system.host_certificates import host_contexts
         from ...aio.system.tls import tls_contexts
 
-        return tls_contexts(*self.files)
+        return (host_contexts if self.checks_hosts else tls_contexts)(*self.files)
 
 
 def require_encryption(addresses: Iterable[Address], security: Security, *, udp: bool = False) -> None:
