@@ -22,6 +22,7 @@ from tests.http.clients import Client1, connected
 from totora import Client, ConfigurationError, EntryTooLarge
 from totora.etcd import Etcd, EtcdError, PutRequest
 from totora.etcd.server import passwords
+from totora.etcd.server.listener import Port, serve
 from totora.etcd.store import requests
 
 DENIED = 403, 7, "etcdserver: permission denied"
@@ -271,6 +272,32 @@ def test_token_lifetime(monkeypatch):
                 assert not await may_write(member, token)
                 assert not await may_write(member, f"{name}.{number}.{expiry}0.{code}")
                 assert await may_write(member, latest)
+
+    run(scenario())
+
+
+def test_use_extends_a_token_as_in_etcd(monkeypatch):
+    clock = SimpleNamespace(now_s=10**9)
+    options = {"advertise": None, "name": None, "quota_bytes": 1 << 20, "bcrypt_cost": None}
+
+    async def scenario():
+        async with serving() as [other]:
+            ports = [Port(("127.0.0.1", 0), None)]
+            async with serve(
+                other.kv.machine, ports, token_ttl_s=100, extends_tokens=True, **options
+            ) as address:
+                monkeypatch.setattr(type(other.node.clock), "wall_ns", lambda _: clock.now_s * 10**9)
+                member = other._replace(address=address)
+                await enable(member)
+                unused = await login(member, "ann", "1234")
+                clock.now_s += 10
+                token = await login(member, "ann", "1234")
+                for _ in range(5):
+                    clock.now_s += 90
+                    assert await may_write(member, token)
+                assert not await may_write(member, unused)
+                clock.now_s += 100
+                assert not await may_write(member, token)
 
     run(scenario())
 

@@ -114,6 +114,7 @@ async def _serve(configuration: Configuration, members: InitialMembers, data: st
         name=configuration.name,
         quota_bytes=configuration.quota_bytes,
         token_ttl_s=configuration.token_ttl_s,
+        extends_tokens=True,
         bcrypt_cost=configuration.bcrypt_cost,
         retention=configuration.retention,
         on_ready=notify_ready,

@@ -41,7 +41,7 @@ SUPPORTED: Final[dict[str, tuple[str, str]]] = {
     "cipher-suites": ("NAMES", "Allowed cipher suites of TLS 1.2."),
     "tls-min-version": ("VERSION", "TLS1.2 (the default) or TLS1.3."),
     "tls-max-version": ("VERSION", "TLS1.2 or TLS1.3 (the default)."),
-    "auth-token-ttl": ("SECONDS", "Lifetime of the token of a login. Default: 300."),
+    "auth-token-ttl": ("SECONDS", "The token of a login ends if it is not used for this time. Default: 300."),
     "bcrypt-cost": ("N", "Cost of the hashes of new passwords. Default: 10."),
     "enable-grpc-gateway": ("", "With =false, serve no requests in JSON."),
     "quota-backend-bytes": ("N", "Maximum size of keys and values with their history. Default: 2 GiB."),

@@ -69,12 +69,14 @@ async def serve(
     quota_bytes: int,
     token_ttl_s: float | None,
     bcrypt_cost: int | None,
+    extends_tokens: bool = False,
     retention: Retention | None = None,
     on_ready: Callable[[], None] = lambda: None,
 ) -> AsyncGenerator[Address]:
     """Serve etcd's API until the end of the block. See `Etcd.listen` for the other arguments.
 
     ports: the first one is advertised by default, and its address is returned.
+    extends_tokens: each use of a token begins its lifetime again on this member.
     retention: compact the history regularly.
     on_ready: called once, when this member has caught up and has announced its address.
 
@@ -84,7 +86,9 @@ async def serve(
     if not isinstance(node, Node):
         raise ConfigurationError("a client cannot serve etcd's API: call listen() in a process with a node")
     urls = [_checked_url(url.strip()) for url in advertise.split(",")] if advertise else []
-    services = Services(node, store, node.clock, quota_bytes, token_ttl_s, bcrypt_cost)
+    services = Services(
+        node, store, node.clock, quota_bytes, token_ttl_s, bcrypt_cost, extends_tokens=extends_tokens
+    )
     servers: list[HttpServer] = []
     tasks: list[asyncio.Task[None]] = []
     try:

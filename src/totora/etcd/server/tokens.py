@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
@@ -34,10 +35,16 @@ class Tokens:
 
     rules: returns the rules that are in force.
     ttl_s: the lifetime of tokens; None: they last until the password changes or users are disabled.
+    extends: as in etcd, each use of a token begins its lifetime again, on this member only.
     """
 
-    def __init__(self, store: Store, clock: Clock, rules: Callable[[], int], ttl_s: float | None) -> None:
+    def __init__(
+        self, store: Store, clock: Clock, rules: Callable[[], int], ttl_s: float | None, *, extends: bool
+    ) -> None:
         self._store, self._clock, self._rules, self._ttl_s = store, clock, rules, ttl_s
+        self._extends = extends
+        self._extended_ms: OrderedDict[bytes, int] = OrderedDict()
+        """The new expiry times by digest, earliest first. Only valid tokens of the last lifetime are kept."""
 
     async def issue(self, user: User, stored: str, key: bytes) -> str:
         """A token for a user whose password was checked. Raises EtcdError if it has changed since, and RaftError.
@@ -75,13 +82,26 @@ class Tokens:
         if known is None or known.password is None:
             raise token_invalid()
         if expiry:
-            is_valid = _digest(token) in known.tokens and not self._has_expired(int(expiry[0]))
+            digest = _digest(token)
+            is_valid = digest in known.tokens and self._use(digest, int(expiry[0]))
         else:
             expected = _legacy_token(user, known.password)
             is_valid = self._rules() < ACCESS_RULES and hmac.compare_digest(token.encode(), expected.encode())
         if not is_valid:
             raise token_invalid()
         return user
+
+    def _use(self, digest: bytes, expiry_ms: int) -> bool:
+        """Note the use of a token that the store knows. False: it has expired."""
+        extended = self._extended_ms
+        if self._has_expired(max(expiry_ms, extended.get(digest, 0))):
+            return False
+        if self._extends and self._ttl_s is not None:
+            while extended and self._has_expired(next(iter(extended.values()))):
+                extended.popitem(last=False)
+            extended[digest] = self._now_ms() + int(self._ttl_s * 1_000)
+            extended.move_to_end(digest)
+        return True
 
     def _has_expired(self, expiry_ms: int) -> bool:
         """Setting a lifetime also ends the tokens that were issued without one."""
