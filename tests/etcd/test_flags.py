@@ -188,6 +188,19 @@ def test_flags_without_an_effect_are_named_once():
     assert list(flags.ignored.values()) == [["ETCD_CORS", "--snapshot-count"], ["--peer-cert-file"]]
 
 
+def test_flags_that_clients_depend_on_are_named_with_the_consequence():
+    flags = flags_of("--max-request-bytes 10485760 --max-txn-ops 129 --enable-v2")
+    translate(flags)
+    assert flags.ignored == {
+        "clients of version 2 of the API will fail": ["--enable-v2"],
+        "more than 1,572,864 bytes in a request will be refused": ["--max-request-bytes"],
+        "more than 128 operations in a transaction will be refused": ["--max-txn-ops"],
+    }
+    flags = flags_of("--max-request-bytes 1572864 --max-txn-ops 128 --enable-v2=false")
+    translate(flags)
+    assert list(flags.ignored) == ["these settings have no meaning in totora"]
+
+
 def test_values_are_translated():
     found = translate(
         flags_of(

@@ -11,6 +11,8 @@ from ...config import SECONDS_MAX, Settings
 from ...etcd.api import QUOTA_BYTES
 from ...etcd.server.compaction import Retention
 from ...etcd.server.listener import Port
+from ...etcd.server.sender import REQUEST_BYTES_MAX
+from ...etcd.store.transactions import OPERATIONS_MAX
 from ...types import Address
 from ..support.exits import Unusable
 from .flags import Flags, Url
@@ -53,7 +55,7 @@ class Configuration:
 def translate(flags: Flags) -> Configuration:
     """Check the flags, and note those without an effect in `flags.ignored`. Raises Unusable, ConfigurationError."""
     require_supported(flags)
-    flags.ignore(IGNORED, "these settings have no meaning in totora")
+    _ignore_others(flags)
     peers = peer_urls(flags)
     if not peers[0].is_encrypted:
         _ignore_tls(flags, PEER_FLAGS, "the URLs for peers begin with http, so they are not encrypted")
@@ -71,6 +73,20 @@ def translate(flags: Flags) -> Configuration:
         retention=_retention(flags),
         log_level=_LEVELS[flags.choice("log-level", *_LEVELS)],
     )
+
+
+def _ignore_others(flags: Flags) -> None:
+    """Note the ignored flags. Those that let clients do more in etcd get the consequence as their reason."""
+    noted = {"enable-v2"} if flags.is_true("enable-v2") else set[str]()
+    flags.ignore(noted, "clients of version 2 of the API will fail")
+    for name, limit, unit in (
+        ("max-request-bytes", REQUEST_BYTES_MAX, "bytes in a request"),
+        ("max-txn-ops", OPERATIONS_MAX, "operations in a transaction"),
+    ):
+        if flags.number(name, limit, 0, 1 << 64) > limit:
+            flags.ignore([name], f"more than {limit:,} {unit} will be refused")
+            noted.add(name)
+    flags.ignore(IGNORED - noted, "these settings have no meaning in totora")
 
 
 def _ignore_tls(flags: Flags, names: tuple[str, ...], why: str) -> None:
