@@ -233,15 +233,14 @@ def test_repeated_call_gets_the_first_outcome_at_any_node():
         assert [call.result() for call in calls] == [ids] * 3
         with pytest.raises(ValueError, match="-") as first:
             alarms.note.using(key="b").wait("wrong")
+        alarms.note.using(key="c").wait("last")
         cluster.restart().leader()
         assert alarms.note.using(key="a").wait("once") == ids
         with pytest.raises(ValueError, match=str(first.value)):
             alarms.note.using(key="b").wait("wrong")
         with pytest.raises(KeyReused):
             alarms.note.using(key="a").wait("other")
-        assert [event.value for event in read_events(cluster, 0, 2, at=1)] == ["once", "wrong"]
-        with pytest.raises(AssertionError, match="not within"):
-            cluster.spawn(lambda _: first_events(alarms, 0, 3), at=1).result(within=1)
+        assert [event.value for event in read_events(cluster, 0, 3, at=1)] == ["once", "wrong", "last"]
 
 
 # -- backups

@@ -203,7 +203,7 @@ class TimersWorkload:
         self._clocks = HostClocks(world)
         self._keyed: list[Request] = []
         self._handles: dict[Gate, Agenda] = {}
-        self._farewells_ns: dict[str, int] = {}
+        self._final_calls_ns: dict[str, int] = {}
         self._calls = self._until_ns = self._end_ns = 0
         self._listeners = [_Listener() for _ in range(LISTENERS)]
         self.entry_type: Any = self.machine().signature.command
@@ -362,13 +362,13 @@ class TimersWorkload:
             assert due_ns > until_ns, f"each timer runs: {name}, {timer}"
 
     def farewell(self, id: NodeId) -> Any:
-        name = f"farewell {len(self._farewells_ns)}"
-        self._farewells_ns[name] = self.world.loop.now_ns
+        name = f"farewell {len(self._final_calls_ns)}"
+        self._final_calls_ns[name] = self.world.loop.now_ns
         return Agenda.call.messages["Agenda.call"](Request(name))
 
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
         """Check the time of the last commands, and the final state machines. Raises AssertionError."""
-        for name, sent_ns in self._farewells_ns.items():
+        for name, sent_ns in self._final_calls_ns.items():
             self._clocks.check_not_behind(self._model.by_name[name].time, sent_ns, hosts)
         for host in hosts:
             assert isinstance(host.machine, Objects), "each node has a machine"
