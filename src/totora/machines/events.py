@@ -6,7 +6,8 @@ The latest events are an ordinary attribute of their object. So snapshots, schem
 from __future__ import annotations
 
 from functools import cached_property
-from typing import Any, Final, Protocol
+from types import GenericAlias
+from typing import Any, Final
 
 import msgspec
 
@@ -24,18 +25,18 @@ EVENTS: Final = "(events)"
 """The name of the `EventReader`. No class can have it."""
 
 EVENT_BYTES_MAX: Final = 64 << 10
-HISTORY_MAX: Final = 1_000_000
+HISTORY_MAX: Final = 100_000
+"""A snapshot encodes events other than models in one step, which must be much shorter than an election timeout."""
 
 
-class History(Protocol):
-    """The latest events, whose positions are consecutive.
+class History(msgspec.Struct):
+    """The positions of the latest events, which are consecutive.
 
     last: the position of the latest event; 0: there was none.
     dropped: the position of the latest event that is no longer kept; 0: all are kept.
     limit: at least so many are kept.
     """
 
-    events: list[Any]
     last: int
     dropped: int
     limit: int
@@ -47,16 +48,20 @@ class EventLog(Declaration):
     def __init__(self, event_type: Any, history: int) -> None:
         _require_limit(history)
         self._event_type: Final = event_type
-        fields: list[Any] = [("events", list[event_type]), ("last", int), ("dropped", int), ("limit", int)]
-        kind = msgspec.defstruct("History", fields, module=__name__)
-        super().__init__(kind, kind([], 0, 0, history))
+        # In a record, models could not be in a union, and a snapshot would encode all of them in one step.
+        hint = GenericAlias(tuple, (GenericAlias(list, event_type), History))
+        super().__init__(hint, ([], History(0, 0, history)))
 
     @cached_property
     def codec(self) -> EntryCodec[Any]:
         return EntryCodec(self._event_type, name="the type of the events")
 
     def history(self, replica: Replicated) -> History:
-        found: History = getattr(replica, self.attribute)
+        found: History = getattr(replica, self.attribute)[1]
+        return found
+
+    def events(self, replica: Replicated) -> list[Any]:
+        found: list[Any] = getattr(replica, self.attribute)[0]
         return found
 
     def append(self, replica: Replicated, event: object) -> int:
@@ -68,12 +73,13 @@ class EventLog(Declaration):
             raise InvalidRequest(f"{replica.__totora__.name}.{self.name}.emit: {error}") from error
         if len(encoded) > EVENT_BYTES_MAX:
             raise EntryTooLarge(len(encoded), EVENT_BYTES_MAX, "an event")
-        history.events.append(self.codec.decode(encoded))
+        events = self.events(replica)
+        events.append(self.codec.decode(encoded))
         # A restored log skips indexes. So this position is new even if the backup had no event yet.
         history.last = history.last + 1 if history.last else moment.batch.first_index
         # Removing several at once makes the cost of each event independent of the limit.
-        if len(history.events) > history.limit + history.limit // 8:
-            del history.events[: -history.limit]
+        if len(events) > history.limit + history.limit // 8:
+            del events[: -history.limit]
             history.dropped = history.last - history.limit
         wake(replica, self)
         return history.last
@@ -85,10 +91,10 @@ class EventLog(Declaration):
 
     def page(self, replica: Replicated, after: int) -> tuple[int, tuple[bytes, ...]]:
         """The position of the next event, and some encoded events from there on. Raises NotYet, Compacted."""
-        history = self.history(replica)
+        history, kept = self.history(replica), self.events(replica)
         if after == history.last:
             raise not_yet(replica, "there is no new event", key=self)
-        first = history.last + 1 - len(history.events)
+        first = history.last + 1 - len(kept)
         if after != history.dropped and not first <= after < history.last:
             raise Compacted(
                 first,
@@ -96,7 +102,7 @@ class EventLog(Declaration):
                 "or are not from this cluster: read the current state and its position, and continue from there",
             )
         start = max(after + 1, first)
-        events = map(history.events.__getitem__, range(start - first, len(history.events)))
+        events = map(kept.__getitem__, range(start - first, len(kept)))
         return start, tuple(page_of(map(self.codec.encode, events), len))
 
 
@@ -104,7 +110,7 @@ def skip_positions(replica: Replicated, next_position: int) -> None:
     """The cluster was restored from a backup. Readers may have seen events that it lacks, so none of them can continue."""
     for log in declarations_of(type(replica)).values():
         if isinstance(log, EventLog) and (history := log.history(replica)).last:
-            history.events.clear()
+            log.events(replica).clear()
             history.last = history.dropped = max(history.last + 1, next_position - 1)
 
 

@@ -42,9 +42,9 @@ def dict_pieces(value: dict[Any, Any]) -> Iterator[bytes | memoryview]:
 
 
 def model_pieces(value: Any) -> Iterator[bytes]:
-    """The encoding of nested lists and dictionaries of pydantic models, which are converted in Python."""
-    if (kind := type(value)) in (list, dict, defaultdict):
-        is_list = kind is list
+    """The encoding of nested lists, tuples and dictionaries of pydantic models, which are converted in Python."""
+    if (kind := type(value)) in (list, tuple, dict, defaultdict):
+        is_list = kind in (list, tuple)
         yield _header(len(value), is_list=is_list)
         for item in value if is_list else chain.from_iterable(value.items()):
             yield from model_pieces(item)

@@ -1,0 +1,57 @@
+"""The history of events in snapshots, and listeners in a simulated cluster."""
+
+from typing import Literal
+
+from pydantic import BaseModel
+
+from totora import Events, Replicated, command
+from totora.machines import Objects
+from totora.machines.encoding.large_dicts import STEP_BYTES
+from totora.machines.encoding.state import state_of
+from totora.sim import Cluster
+
+
+class Held(BaseModel):
+    seat: str
+    kind: Literal["held"] = "held"
+
+
+class Freed(BaseModel):
+    seat: str
+    kind: Literal["freed"] = "freed"
+
+
+def test_events_of_several_models_survive_a_restart():
+    class Seats(Replicated):
+        changes = Events(Held | Freed)
+
+        @command
+        def touch(self, seat: str) -> None:
+            self.changes.emit(Held(seat=seat))
+            self.changes.emit(Freed(seat=seat))
+
+    with Cluster(1, machine=Seats) as cluster:
+        seats = cluster.start().attach(Seats())
+        seats.touch.wait("A1")
+        restored = Objects([Seats()])
+        restored.restore(cluster.machine(1).snapshot())
+        assert restored.checksums() == cluster.machine(1).checksums()
+        cluster.restart()
+        events = seats.changes.listen(0)
+        assert [next(events).value, next(events).value] == [Held(seat="A1"), Freed(seat="A1")]
+
+
+class Holds(Replicated):
+    changes = Events(Held)
+
+    @command
+    def hold(self, seat: str) -> None:
+        self.changes.emit(Held(seat=seat))
+
+
+def test_history_of_models_is_encoded_in_steps():
+    holds = Holds()
+    for _ in range(20):
+        holds.hold.direct("a" * STEP_BYTES)
+    (attribute,) = state_of(Holds).attributes.values()
+    assert len(list(attribute.part("Holds", getattr(holds, attribute.name), sort_sets=False))) > 20
