@@ -55,3 +55,15 @@ def test_history_of_models_is_encoded_in_steps():
         holds.hold.direct("a" * STEP_BYTES)
     (attribute,) = state_of(Holds).attributes.values()
     assert len(list(attribute.part("Holds", getattr(holds, attribute.name), sort_sets=False))) > 20
+
+
+def test_listener_does_not_wait_for_the_query_of_a_killed_node():
+    with Cluster(3, machine=Holds) as cluster:
+        leader = cluster.start().leader()
+        killed, other = cluster.others(leader)
+        holds = cluster.attach(Holds())
+        cluster.spawn(lambda _: anext(holds.changes.listen(0)), at=killed)
+        cluster.advance(1).kill(killed)
+        listener = cluster.spawn(lambda _: anext(holds.changes.listen(0)), at=other)
+        cluster.advance(1).call(lambda _: holds.hold("A1"), at=leader)
+        assert listener.result().value == Held(seat="A1")

@@ -14,6 +14,7 @@ from ..machines.encoding.state import state_of
 from ..machines.events import EVENTS, EventLog, EventReader
 from ..machines.own import Caller, group_of
 from ..machines.replicated import Replicated
+from ..ports import Clock
 from .holding import until_answered
 
 __all__ = ["Feed", "feed_of"]
@@ -25,16 +26,17 @@ RECENT_BYTES_MAX: Final = 4 << 20
 Page: TypeAlias = tuple[int, Sequence[bytes]]
 """The position of an event, and the encoded events from there on."""
 
-_FEEDS: Final[WeakKeyDictionary[Caller, dict[tuple[str, str], Feed]]] = WeakKeyDictionary()
+_FEEDS: Final[WeakKeyDictionary[Caller, dict[tuple[Clock, str, str], Feed]]] = WeakKeyDictionary()
+"""In the simulator, one caller stands for all nodes. Each start of a node has its own clock."""
 
 
 def feed_of(replica: Replicated, log: EventLog) -> Feed:
     """The feed of these events. Only for the event loop of the object's node or client."""
     names = replica.__totora__.name, state_of(type(replica)).attributes[log.attribute].stored
-    feeds = _FEEDS.setdefault(replica.caller, {})
-    if names not in feeds:
-        feeds[names] = Feed(*names)
-    return feeds[names]
+    feeds, key = _FEEDS.setdefault(replica.caller, {}), (replica.caller.clock, *names)
+    if key not in feeds:
+        feeds[key] = Feed(*names)
+    return feeds[key]
 
 
 class Feed:
