@@ -407,3 +407,9 @@ def test_failed_job_is_retried_after_a_delay_until_it_is_a_dead_letter(program):
     program.service.advance(2 * HOUR)
     assert jobs.count.wait() == Jobs(0, 0, 0)
     assert [letter.deliveries for letter in jobs.dead_letters] == [3]
+
+
+def test_delays_of_a_queue_take_no_name_of_an_existing_program():
+    jobs, delays = Queue(str, "mail"), Dict(int, "mail.delays")
+    with Service(jobs, delays).testing():
+        assert (jobs.put.wait("a", delay_s=HOUR), delays.get.wait("a")) == (1, None)
