@@ -8,13 +8,11 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
-from weakref import WeakKeyDictionary
 
 from ..machines.encoding.state import state_of
 from ..machines.events import EVENTS, EventLog, EventReader
-from ..machines.own import Caller, group_of
+from ..machines.own import group_of
 from ..machines.replicated import Replicated
-from ..ports import Clock
 from .holding import until_answered
 
 __all__ = ["Feed", "feed_of"]
@@ -26,24 +24,19 @@ RECENT_BYTES_MAX: Final = 4 << 20
 Page: TypeAlias = tuple[int, Sequence[bytes]]
 """The position of an event, and the encoded events from there on."""
 
-_FEEDS: Final[WeakKeyDictionary[Caller, dict[tuple[Clock, str, str], Feed]]] = WeakKeyDictionary()
-"""In the simulator, one caller stands for all nodes. Each start of a node has its own clock."""
-
 
 def feed_of(replica: Replicated, log: EventLog) -> Feed:
     """The feed of these events. Only for the event loop of the object's node or client."""
-    names = replica.__totora__.name, state_of(type(replica)).attributes[log.attribute].stored
-    feeds, key = _FEEDS.setdefault(replica.caller, {}), (replica.caller.clock, *names)
-    if key not in feeds:
-        feeds[key] = Feed(*names)
-    return feeds[key]
+    # In the simulator, one caller stands for all nodes. Each start of a node has its own clock.
+    own, key = replica.__totora__, (replica.caller.clock, log)
+    if key not in own.feeds:
+        own.feeds[key] = Feed(own.name, state_of(type(replica)).attributes[log.attribute].stored)
+    feed: Feed = own.feeds[key]
+    return feed
 
 
 class Feed:
-    """Listeners at the same position share one query, so at most one waits at the node.
-
-    The methods take the object, because a reference to it would keep its node or client alive.
-    """
+    """Listeners at the same position share one query, so at most one waits at the node."""
 
     def __init__(self, owner: str, stream: str) -> None:
         self._names: Final = owner, stream
