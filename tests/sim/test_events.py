@@ -1,5 +1,7 @@
 """The history of events in snapshots, and listeners in a simulated cluster."""
 
+import asyncio
+from types import SimpleNamespace
 from typing import Literal
 
 from pydantic import BaseModel
@@ -8,6 +10,7 @@ from totora import Events, Replicated, command
 from totora.machines import Objects
 from totora.machines.encoding.large_dicts import STEP_BYTES
 from totora.machines.encoding.state import state_of
+from totora.objects.feed import Feed
 from totora.sim import Cluster
 
 
@@ -67,3 +70,18 @@ def test_listener_does_not_wait_for_the_query_of_a_killed_node():
         listener = cluster.spawn(lambda _: anext(holds.changes.listen(0)), at=other)
         cluster.advance(1).call(lambda _: holds.hold("A1"), at=leader)
         assert listener.result().value == Held(seat="A1")
+
+
+def test_listener_that_arrives_with_the_answer_shares_it(monkeypatch):
+    async def main():
+        answer, queries = asyncio.get_running_loop().create_future(), []
+        reader = SimpleNamespace(page=lambda *arguments: queries.append(arguments) or answer)
+        monkeypatch.setattr("totora.objects.feed._reader", lambda _: reader)
+        feed, replica = Feed("Holds", "changes"), SimpleNamespace(caller=None)
+        first = asyncio.create_task(feed.after(replica, 4))
+        await asyncio.sleep(0)
+        answer.set_result((5, [b"event"]))
+        assert await feed.after(replica, 4) == await first == (5, [b"event"])
+        assert len(queries) == 1
+
+    asyncio.run(main())

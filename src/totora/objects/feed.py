@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Awaitable, Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, cast
 
 from ..machines.encoding.state import state_of
 from ..machines.events import EVENTS, EventLog, EventReader
@@ -56,8 +56,9 @@ class Feed:
         if 0 < (count := self._last - position) <= len(self._recent) and position:
             return position + 1, list(islice(reversed(self._recent), count))[::-1]
         query = self._queries.get(position)
-        if query is None or query.done():
-            page: Awaitable[Page] = _reader(replica).page(*self._names, position)
+        # The callback of a query that has just ended may not have run yet.
+        if query is None or (query.done() and not _has_page(query)):
+            page = cast("Awaitable[Page]", _reader(replica).page(*self._names, position))
             query = self._queries[position] = asyncio.ensure_future(page)
             query.add_done_callback(partial(self._answered, position))
         return await asyncio.shield(query)
@@ -65,7 +66,7 @@ class Feed:
     def _answered(self, position: int, query: asyncio.Future[Page]) -> None:
         if self._queries.get(position) is query:
             del self._queries[position]
-        if not query.cancelled() and query.exception() is None:
+        if _has_page(query):
             self._remember(*query.result())
 
     def _remember(self, first: int, events: Sequence[bytes]) -> None:
@@ -78,6 +79,10 @@ class Feed:
             self._size_bytes += len(event)
         while len(self._recent) > RECENT_MAX or self._size_bytes > RECENT_BYTES_MAX:
             self._size_bytes -= len(self._recent.popleft())
+
+
+def _has_page(query: asyncio.Future[Page]) -> bool:
+    return not query.cancelled() and query.exception() is None
 
 
 def _reader(replica: Replicated) -> EventReader:
