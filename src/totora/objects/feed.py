@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias, cast
@@ -21,7 +21,7 @@ RECENT_MAX: Final = 4_096
 RECENT_BYTES_MAX: Final = 4 << 20
 """The latest events are kept in memory, for listeners that are a little slower than others."""
 
-Page: TypeAlias = tuple[int, Sequence[bytes]]
+Page: TypeAlias = tuple[int, tuple[bytes, ...]]
 """The position of an event, and the encoded events from there on."""
 
 
@@ -54,7 +54,7 @@ class Feed:
 
     async def _ask(self, replica: Replicated, position: int) -> Page:
         if 0 < (count := self._last - position) <= len(self._recent) and position:
-            return position + 1, list(islice(reversed(self._recent), count))[::-1]
+            return position + 1, tuple(islice(reversed(self._recent), count))[::-1]
         query = self._queries.get(position)
         # The callback of a query that has just ended may not have run yet.
         if query is None or (query.done() and not _has_page(query)):
