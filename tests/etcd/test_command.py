@@ -158,11 +158,16 @@ def test_cluster_with_certificates_of_kubeadm_grows_and_restarts(members, tmp_pa
 
 
 def test_commands_reach_a_member_with_the_certificate_of_a_peer(members, tmp_path):
+    """Its common name is also that of a user without rights."""
     authority, (client,), (peer,) = Authority(tmp_path), free_urls(1), free_urls(1, "https")
     certificate, key = authority.issue("a", "127.0.0.1")
-    files = f"--peer-cert-file={certificate}", f"--peer-key-file={key}"
+    files = f"--peer-cert-file={certificate}", f"--peer-key-file={key}", "--peer-cert-allowed-cn=a"
     members.run("a", client, peer, *files, f"--peer-trusted-ca-file={authority.path}")
     members.wait_until_ready()
+    for name in ("root", "a"):
+        post(client, "auth/user/add", {"name": name, "options": {"no_password": True}})
+    post(client, "auth/user/grant", {"user": "root", "role": "root"})
+    post(client, "auth/enable", {})
 
     def command(*words, host="127.0.0.1"):
         tls = f"--tls-cert={certificate}", f"--tls-key={key}", f"--tls-ca={authority.path}"
