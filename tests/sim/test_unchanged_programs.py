@@ -243,15 +243,43 @@ def test_which_attributes_prepare_computes(body):
     assert not capture.losses
 
 
-def test_only_the_reordered_field_is_no_longer_compared():
+def test_only_the_reordered_attribute_is_no_longer_compared():
     kind = timers("self.index.heap.sort()")
-    original, copy = kind(), kind()
+    original, restored = kind(), kind()
     for second in (3, 2, 1):
         original.add.direct(second)
-    Objects([copy]).restore(Objects([original]).snapshot())
-    assert Objects([original]).checksums().keys() - Objects([copy]).checksums().keys() == {
-        "Timers.index.heap"
-    }
+    Objects([restored]).restore(Objects([original]).snapshot())
+    missing = Objects([original]).checksums().keys() - Objects([restored]).checksums().keys()
+    assert missing == {"Timers.index", "Timers.index.heap"}
+
+
+def test_field_that_was_equal_in_all_reordered_records_raises_no_alarm():
+    @dataclass(order=True)
+    class Job:
+        due: int
+        attempts: int = 0
+
+    class Jobs(Replicated):
+        heap: list[Job]
+
+        def prepare(self):
+            self.heap.sort()
+
+        @command
+        def add(self, due: int) -> None:
+            heappush(self.heap, Job(due))
+
+        @command
+        def fail(self, due: int) -> None:
+            next(job for job in self.heap if job.due == due).attempts += 1
+
+    with Service() as service:
+        service.deploy(Jobs)
+        for due in (3, 2, 1):
+            service.ask(3, "add", due)
+        service.advance(8).call(lambda node: node.snapshot(), at=3)
+        service.stop(3).deploy(Jobs, 3).ask(3, "fail", 3)
+        assert not service.advance(8).events("diverged")
 
 
 def test_trials_of_prepare_leave_no_data():

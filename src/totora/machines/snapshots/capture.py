@@ -40,11 +40,11 @@ class Capture:
     ) -> None:
         self.objects = objects
         self._sort_sets, self._is_ordered = sort_sets, is_ordered
-        self._reordered = {name for each in objects.values() for name in each.__totora__.reordered}
         self._head: list[bytes] = []
         self._parts = deque[Iterable[bytes]]([self._head])
         self._scan = Scan()
-        self._sums: dict[Path, dict[str, int]] = {}
+        self.sums: Final[dict[Path, dict[str, int]]] = {}
+        """The checksums of each attribute, after all parts were verified."""
         self._trees: dict[Path, str] = {}
         """The attributes with cycles, each with the suffix of its checksums."""
         self._is_after_marker = False
@@ -75,7 +75,7 @@ class Capture:
         attribute = state_of(kind).stored.get(stored)
         if attribute is None or stored in getattr(kind, "__totora_uncompared__", ()):
             return
-        sums, label = self._sums.setdefault((name, stored), {}), f"{name}.{stored}"
+        sums, label = self.sums.setdefault((name, stored), {}), f"{name}.{stored}"
         label += self._trees.get((name, stored), "")
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
         for start, piece in attribute.pieces(name, value, is_tree=is_tree):
@@ -102,18 +102,13 @@ class Capture:
     @property
     def checksums(self) -> dict[str, int]:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
-        comparable = (sums for path, sums in self._sums.items() if path not in self._scan.incomparable)
-        return {
-            name: checksum
-            for sums in comparable
-            for name, checksum in sums.items()
-            if name not in self._reordered
-        }
+        comparable = (sums for path, sums in self.sums.items() if path not in self._scan.incomparable)
+        return {name: checksum for sums in comparable for name, checksum in sums.items()}
 
     @property
     def all_checksums(self) -> dict[str, int]:
-        """The same, including those that may differ between equal replicas (`Scan.incomparable`, `reordering`)."""
-        return {name: checksum for sums in self._sums.values() for name, checksum in sums.items()}
+        """The same, including those that may differ between equal replicas (`Scan.incomparable`)."""
+        return {name: checksum for sums in self.sums.values() for name, checksum in sums.items()}
 
     def _each_part(self) -> Iterator[bytes]:
         while self._parts:
@@ -125,9 +120,10 @@ class Capture:
 
     def _capture(self) -> Iterator[None]:
         for name, replica in self.objects.items():
+            discarded, reordered = discarded_by(type(replica)).names, replica.__totora__.reordered
             for attribute in state_of(type(replica)).attributes.values():
                 path, value = (name, attribute.stored), getattr(replica, attribute.name)
-                if attribute.name in discarded_by(type(replica)).names:
+                if attribute.name in discarded or attribute.stored in reordered:
                     self._scan.incomparable.add(path)
                 yield from self._capture_attribute(attribute, path, value)
 
@@ -141,7 +137,7 @@ class Capture:
         ):
             yield from self._capture_tree(attribute, path, dict(value) if is_buckets else value)
         else:
-            self._sums[path] = {".".join(path): 0}
+            self.sums[path] = {".".join(path): 0}
             yield from (self._capture_buckets if is_buckets else self._capture_value)(attribute, path, value)
 
     def _capture_tree(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:

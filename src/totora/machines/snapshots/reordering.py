@@ -1,7 +1,8 @@
 """Notices that `prepare()` has changed only the order of lists after a restore, as it does if it sorts a heap.
 
-That order then differs from the one on replicas that have not restarted. So the object no longer compares the
-checksums that depend on it, and its snapshots pass their names on.
+That order then differs from the one on replicas that have not restarted. So the object no longer compares those
+attributes, and its snapshots pass their names on. That includes fields which are still equal in all items, because a
+later command may change one of them.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ from ...errors import SnapshotFailed
 from ..own import is_ready_made
 from ..replicated import Replicated, prepare
 from .capture import Capture
-from .checksums import differing
 
 __all__ = ["REORDERED", "decode_reordered", "encode_reordered", "prepare_restored"]
 
@@ -55,5 +55,6 @@ def _parts(objects: Mapping[str, Replicated]) -> list[bytes]:
 
 
 def _differing(objects: Mapping[str, Replicated], *snapshots: list[bytes], is_ordered: bool) -> set[str]:
-    captures = (Capture(objects, is_ordered=is_ordered).verify_all(parts) for parts in snapshots)
-    return set(differing(*(each.all_checksums for each in captures)))
+    """The stored names of the attributes whose checksums differ between two snapshots."""
+    one, other = (Capture(objects, is_ordered=is_ordered).verify_all(parts).sums for parts in snapshots)
+    return {str(path[1]) for path, sums in one.items() if sums != other.get(path)}
