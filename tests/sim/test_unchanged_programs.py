@@ -3,6 +3,7 @@
 import sys
 from collections import defaultdict
 from configparser import ConfigParser
+from copy import copy
 from dataclasses import dataclass
 from heapq import heapify, heappush
 from itertools import count
@@ -155,7 +156,7 @@ class Index:
 
 def timers(body, title="same"):
     """A class with two heaps and a sum, which `prepare()` rebuilds with this code."""
-    exec(f"def prepare(self):\n {body}", scope := {"fill": fill, "heapify": heapify})  # noqa: S102
+    exec(f"def prepare(self):\n {body}", scope := {"fill": fill, "heapify": heapify, "copy": copy})  # noqa: S102
 
     class Timers(Replicated):
         TITLE = title
@@ -232,6 +233,10 @@ KEPT = [
     "del self.heap[9:]",
     "heapify(self.heap)",
     "self.old, self.heap = self.heap, []",
+    "self.heap = copy(self.heap)",
+    "if not isinstance(self.heap, list): self.heap = []",
+    "if not self.total: self.total, self.heap = 0.5, [7]",
+    "if not self.due: self.due, self.heap = {7}, [7]",
 ]
 
 
@@ -296,6 +301,20 @@ def test_trials_of_prepare_leave_no_data():
                 seen.append(error)
 
     assert (Prices().view, seen) == ({}, [])
+
+
+def test_trials_of_prepare_do_not_repeat_what_it_does_once():
+    registered = []
+
+    class Prices(Stock):
+        gauge = None
+
+        def prepare(self):
+            if self.gauge is None:
+                self.gauge = object()
+                registered.append(self.gauge)
+
+    assert [Prices().gauge] == registered
 
 
 def test_start_with_a_read_only_view_of_a_custom_mapping():

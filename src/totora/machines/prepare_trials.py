@@ -3,16 +3,20 @@
 The first object of a class calls `prepare()` once for each attribute, with a marker in place of its value. So it
 does not matter how the code reaches the attribute: through `self`, an alias or another function. The first use of
 the marker ends the call, so no invented data gets anywhere.
+
+The trials follow an ordinary call, as the call after a restore does. So code that runs only once, for example to
+add first data, is not repeated.
 """
 
 from __future__ import annotations
 
 import weakref
 from collections.abc import Set
+from copy import deepcopy
 from typing import Any, Final, NamedTuple, NoReturn
 
 from .containers.buckets import Buckets
-from .encoding.state import Attribute, state_of
+from .encoding.state import state_of
 
 __all__ = ["Discarded", "discarded_by", "try_prepare"]
 
@@ -39,10 +43,11 @@ class _Marker:
     def _read(self, *_: object) -> NoReturn:
         raise _Read
 
-    __getattr__ = __getitem__ = __iter__ = __len__ = __bool__ = __eq__ = __hash__ = __repr__ = _read
+    __getitem__ = __iter__ = __len__ = __bool__ = __eq__ = __hash__ = __repr__ = _read
 
-    def clear(self) -> NoReturn:
-        raise _Cleared
+    def __getattribute__(self, name: str) -> NoReturn:
+        """`isinstance` and `copy` also ask for an attribute."""
+        raise _Cleared if name == "clear" else _Read
 
     def __setitem__(self, key: object, *_: object) -> NoReturn:
         raise _Cleared if key == slice(None) else _Read
@@ -56,12 +61,13 @@ def discarded_by(kind: type) -> Discarded:
 
 
 def try_prepare(replica: Any) -> None:
-    """Examine the class of a new object, unless that was done. The object needs its initial state afterwards."""
+    """Examine the class of a new object that was prepared, unless that was done."""
     kind: type = type(replica)
     if kind not in _FOUND:
         attributes = state_of(kind).attributes.keys()
         names = frozenset(name for name in attributes if _is_discarded(replica, name))
         _FOUND[kind] = Discarded(names, bool(names) and _trial(replica, attributes - names).is_read)
+        replica.forget()  # A trial may have passed its values to other objects.
 
 
 def _is_discarded(replica: Any, name: str) -> bool:
@@ -74,15 +80,15 @@ class _Outcome(NamedTuple):
 
 
 def _trial(replica: Any, marked: Set[str], *, looks_filled: bool = False) -> _Outcome:
-    """Call `prepare()` with a marker in these attributes, and initial values in the others.
+    """Call `prepare()` with a marker in these attributes, and copies of their values in the others.
 
     looks_filled: empty collections count as true, so that the code after `if self.items:` runs.
     """
     before, marker = dict(vars(replica)), _Marker()
     reference = weakref.ref(marker)
     try:
-        for name, attribute in state_of(type(replica)).attributes.items():
-            setattr(replica, name, marker if name in marked else _initial(attribute, looks_filled))
+        for name in state_of(type(replica)).attributes:
+            setattr(replica, name, marker if name in marked else _copy(getattr(replica, name), looks_filled))
         del marker
         replica.prepare()
         return _Outcome(is_read=False, is_discarded=reference() is None)
@@ -95,9 +101,8 @@ def _trial(replica: Any, marked: Set[str], *, looks_filled: bool = False) -> _Ou
         vars(replica).update(before)
 
 
-def _initial(attribute: Attribute, looks_filled: bool) -> object:
-    value = attribute.begin()
+def _copy(value: object, looks_filled: bool) -> object:
     kind: type = type(value)
     if looks_filled and kind in (list, set, dict, Buckets) and not value:
         return type(kind.__name__, (kind,), {"__bool__": lambda _: True})()
-    return value
+    return deepcopy(value)
