@@ -235,6 +235,14 @@ def test_timers_can_be_cancelled_without_a_cluster():
     assert [alarms.cancel.direct(timer), alarms.cancel.direct(timer)] == [True, False]
 
 
+def test_number_of_timers_is_limited(program, monkeypatch):
+    monkeypatch.setattr("totora.machines.timers.TIMERS_MAX", 1)
+    program.jobs.put.wait("first", delay_s=HOUR)
+    with pytest.raises(OverflowError, match="timers are pending"):
+        program.jobs.put.wait("second", delay_s=HOUR)
+    assert program.jobs.count.wait() == Jobs(0, 0, 1)
+
+
 def test_commands_work_without_a_cluster():
     alarms = Alarms()
     assert alarms.set.direct("a", 5)[1] == datetime(2000, 1, 1, tzinfo=UTC)

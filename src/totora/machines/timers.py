@@ -12,7 +12,7 @@ from collections.abc import Container, Mapping
 from itertools import islice, takewhile
 from typing import Any, ClassVar, Final
 
-from ..errors import EntryTooLarge, Overloaded
+from ..errors import EntryTooLarge
 from .containers.deadlines import Deadlines
 from .own import group_of, name_of_call
 from .replicated import Replicated, command
@@ -69,11 +69,12 @@ class Timers(Replicated):
         return self.now_ns
 
     def add(self, moment: Moment, due_ns: int, call: bytes) -> int:
-        """Add a timer, and return its ID. Raises EntryTooLarge, Overloaded."""
+        """Add a timer, and return its ID. Raises EntryTooLarge, OverflowError."""
         if len(call) > CALL_BYTES_MAX:
             raise EntryTooLarge(len(call), CALL_BYTES_MAX, "the call of a timer")
         if len(self.dues) >= TIMERS_MAX:
-            raise Overloaded(TIMERS_MAX, "timers")
+            # Overloaded would tell the caller that the command had no effect.
+            raise OverflowError(f"{TIMERS_MAX:,} timers are pending already: cancel some, or let them run")
         # A restored log skips indexes, so no ID is given out twice.
         self.last = max(self.last + 1, moment.batch.first_index)
         self.calls[self.last] = call

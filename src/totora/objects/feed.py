@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, TypeAlias, cast
+from typing import Final, TypeAlias
 
 from ..machines.encoding.state import state_of
 from ..machines.events import EVENTS, EventLog, EventReader
@@ -58,7 +58,7 @@ class Feed:
         query = self._queries.get(position)
         # The callback of a query that has just ended may not have run yet.
         if query is None or (query.done() and not _has_page(query)):
-            page = cast("Awaitable[Page]", _reader(replica).page(*self._names, position))
+            page = _reader(replica).page(*self._names, position)
             query = self._queries[position] = asyncio.ensure_future(page)
             query.add_done_callback(partial(self._answered, position))
         return await asyncio.shield(query)
