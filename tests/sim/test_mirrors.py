@@ -149,6 +149,33 @@ def test_mirror_that_missed_the_history_switches_to_the_new_keys_at_once(monkeyp
     play(scenario)
 
 
+def test_mirror_loads_although_more_keys_change_meanwhile_than_the_history_keeps(monkeypatch):
+    monkeypatch.setattr(dictionary, "CHANGES_MAX", 16)
+    monkeypatch.setattr(pages, "PAGE_MAX", 8)
+
+    async def scenario(world):
+        async with connected(world) as numbers:
+            expected = dict.fromkeys(map(str, range(400)), 0)
+            await asyncio.gather(*(numbers.put(*item) for item in expected.items()))
+            mirror = numbers.mirror()
+            loading, changes = asyncio.ensure_future(mirror.refresh()), 0
+            while not loading.done():
+                changes += 1
+                key = str(changes * 37 % 400)
+                if changes % 2:
+                    expected[key] = changes
+                    await numbers.put(key, changes)
+                else:
+                    expected.pop(key, None)
+                    await numbers.delete(key)
+            await loading
+            await mirror.refresh()
+            assert changes > dictionary.CHANGES_MAX
+            assert mirror == expected
+
+    play(scenario)
+
+
 def test_unused_mirror_stops():
     async def scenario(world):
         async with connected(world) as numbers:

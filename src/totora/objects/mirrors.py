@@ -285,12 +285,16 @@ class _Follower:
         return None
 
     async def _load(self) -> _Copy:
-        """The pages are from different moments, so readers get them only with the changes since the first one."""
+        """The pages are from different moments, so readers get them only with the changes since the first one.
+
+        The changes are applied after each page, because the history may not last until the last one.
+        """
         revision, _, _ = await self._ask("changes_now", None, self._prefix)
         copy, after = _Copy({}, revision, self.clock.now_ns), None
         while page := await self._ask("page", self._prefix, after):
             self._apply(copy, page)
             after = page[-1].key
+            await self._catch_up(copy)
         await self._catch_up(copy)
         return copy
 
