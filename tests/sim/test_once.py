@@ -148,6 +148,24 @@ def test_asynchronous_job_is_no_success_in_a_thread(cluster):
     assert [once.wait(lambda run: None) for _ in range(2)] == [True, False]
 
 
+def generator(run):
+    yield
+
+
+async def asynchronous_generator(run):
+    yield
+
+
+@pytest.mark.parametrize("job", [generator, asynchronous_generator])
+def test_generator_is_no_success(cluster, job):
+    once = new_once(cluster)
+    with pytest.raises(ConfigurationError, match="generator"):
+        once.wait(job)
+    with pytest.raises(ConfigurationError, match="generator"):
+        results(start(cluster, 1, job))
+    assert once.wait(lambda run: None)
+
+
 @pytest.mark.parametrize(
     "options",
     [

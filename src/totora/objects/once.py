@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from inspect import isawaitable, iscoroutine
+from inspect import isasyncgen, isawaitable, iscoroutine, isgenerator
 from typing import Final
 
 from ..aio.api.portal import Abandonable
@@ -103,6 +103,7 @@ class Once:
     async def run(self, job: Callable[[Run], Awaitable[object]], *, timeout_s: float | None = None) -> bool:
         """Await the job, unless it has succeeded in this period. Returns whether it ran here.
 
+        job: an `async def` function. One that blocks the event loop can lose the lock without being cancelled: use `wait`.
         timeout_s: the maximum time to wait for other hosts and for the cluster. Default: one period.
 
         Raises the errors of the job, and LeaseLost if it was cancelled because the lock was lost. Raises NotYet if a run on
@@ -116,6 +117,8 @@ class Once:
             async with run.held:
                 if isawaitable(result := job(run)):
                     await result
+                else:
+                    _require_finished(result)
                 recording = asyncio.ensure_future(self._record(run))
                 await asyncio.shield(recording)
         except LeaseLost:
@@ -212,3 +215,5 @@ def _require_finished(result: object) -> None:
         if iscoroutine(result):
             result.close()
         raise ConfigurationError("the job is asynchronous: use `await once.run(job)` instead of `wait`")
+    if isgenerator(result) or isasyncgen(result):
+        raise ConfigurationError("the job is a generator, so calling it has not run it: remove its `yield`")
