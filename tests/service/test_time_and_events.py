@@ -26,7 +26,7 @@ from totora import (
 )
 from totora.machines import idempotency
 from totora.machines.events import EventLog
-from totora.objects import Dict, Jobs, Locks, Queue
+from totora.objects import Dict, Jobs, Locks, Once, Queue
 
 HOUR = 3_600
 
@@ -169,6 +169,21 @@ def test_advance_runs_each_repetition_and_expires_keys(program):
     times = [ring.at for ring in program.alarms.all.wait()]
     assert [(later - earlier) // timedelta(hours=1) for earlier, later in pairwise(times)] == [1] * 5
     assert program.prices.get.wait("offer") is None
+
+
+def test_advance_begins_the_next_period_of_a_job_until_the_test_ends():
+    locks, records, periods = Locks(), Dict(str), []
+    service = Service(locks, records)
+    once = Once("report", per_s=24 * HOUR, locks=locks, records=records)
+    with service.testing():
+        for _ in range(2):
+            assert once.wait(lambda run: periods.append(run.period))
+            service.advance(24 * HOUR)
+        service.close()
+        assert once.wait(lambda run: periods.append(run.period))
+    with service.testing():
+        assert once.wait(lambda run: periods.append(run.period))
+    assert periods[0] < periods[1] < periods[2] > periods[3]
 
 
 def test_advance_needs_a_test_cluster():

@@ -10,6 +10,7 @@ from collections.abc import Callable, Generator, Iterable, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakSet
 
@@ -20,6 +21,7 @@ from ..machines.context import delay_ns_of
 from ..machines.objects import Handle, Objects, replicas_of
 from ..machines.replicated import Replicated
 from ..machines.state_guard import guard
+from ..ports import Ports
 from ..types import Address, NodeId, format_address
 from .api.cleanups import finish_cleanups
 from .api.portal import Portal
@@ -82,7 +84,7 @@ class Service:
         self._client: _ServiceClient | None = None
         self._inherited: Final[list[_ServiceClient]] = []
         """The clients of parent processes. Their finalizers must not touch what the parents still use."""
-        self._test: tuple[ClusterConfig, Objects] | None = None
+        self._test: tuple[ClusterConfig, Objects, Callable[[], Ports]] | None = None
         self._test_node: Node[Any] | None = None
         self._replicas: Final = replicas_of(objects)
         if not self._replicas:
@@ -109,7 +111,7 @@ class Service:
 
     def advance(self, duration_s: float | timedelta) -> None:
         """Within `testing()`: let this time pass at once. It returns when the timers that are due have run, each at its
-        own time. Keys, locks and other leases expire as if all processes had been paused.
+        own time. Keys, locks and other leases expire as if all processes had been paused, and `Once` gets to later periods.
 
         Example::
 
@@ -159,8 +161,8 @@ class Service:
                 self._inherited.append(self._client)
                 self._client = None
             try:
-                config, objects = self._test or (self._configured(), Objects(self.objects))
-                self._client = _ServiceClient(config, objects, self.settings, self._portal).__enter__()
+                config, objects, ports = self._test or (self._configured(), Objects(self.objects), None)
+                self._client = _ServiceClient(config, objects, self.settings, self._portal, ports).__enter__()
             finally:
                 self._attach()
             return self._client
@@ -185,6 +187,7 @@ class Service:
         """The node executes the objects themselves: commands may use other objects by their global names."""
         from .mistakes import warning_of_mistakes
         from .node import Node  # Clients do not load the server.
+        from .server.advancing import client_ports
 
         if self._test is not None:
             raise ConfigurationError("service.testing() is active already: use one block at a time")
@@ -203,7 +206,8 @@ class Service:
         with _without_event("volatile"):
             stack.enter_context(node)
         stack.enter_context(_variable(DEV_NODES, f"1={format_address(node.address)}"))
-        self._test = ClusterConfig({1: node.address}), objects
+        ports = partial(client_ports, node._started().timers)
+        self._test = ClusterConfig({1: node.address}), objects, ports
         self._test_node = node
         stack.callback(self._end_test)
         self._connect()
@@ -241,7 +245,12 @@ class _ServiceClient(Client[Any]):
     """A client that leaves the state of its objects alone, because the node of a test may be using it."""
 
     def __init__(
-        self, config: ClusterConfig, objects: Objects, settings: Settings, portal: Callable[[], Portal]
+        self,
+        config: ClusterConfig,
+        objects: Objects,
+        settings: Settings,
+        portal: Callable[[], Portal],
+        ports: Callable[[], Ports] | None,
     ) -> None:
         files = config.tls_files()
         super().__init__(
@@ -250,6 +259,7 @@ class _ServiceClient(Client[Any]):
             tls=None if files is None else tls_contexts(*files)[1],
             insecure_plaintext=bool(config.insecure_plaintext),
             settings=settings,
+            ports=ports,
         )
         objects.attach(self, self._uses_objects, portal)
 

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from ...core.roles import Leader
 from ...errors import ConfigurationError
+from ...ports import Ports
+from ...session.clocks import Clocks
+from ..system.clock import LoopClock
+from ..system.real import real_ports
 from .timer_runner import TimerRunner
 
-__all__ = ["advance"]
+__all__ = ["advance", "client_ports"]
 
 ROUNDS_MAX: Final = 100_000
 """The number of times at which timers may run during one call."""
@@ -50,3 +56,18 @@ def _skip_to(runner: TimerRunner, time_ns: int) -> None:
     if isinstance(role, Leader) and now_ns is not None and now_ns < time_ns:
         role.epoch_ns += time_ns - now_ns
         runner.context.engine.clocks.skipped_ns += time_ns - now_ns
+
+
+def client_ports(runner: TimerRunner | None) -> Ports:
+    """The ports of a test's client. Its wall clock, from which `Once` takes the period, advances with the node's."""
+    assert runner is not None, "a service has objects"
+    return replace(real_ports(None, None), clock=_AdvancedClock(runner.context.engine.clocks))
+
+
+class _AdvancedClock(LoopClock):
+    def __init__(self, clocks: Clocks) -> None:
+        super().__init__(asyncio.get_running_loop())
+        self._clocks: Final = clocks
+
+    def wall_ns(self) -> int:
+        return super().wall_ns() + self._clocks.skipped_ns
