@@ -51,6 +51,12 @@ class ModelWithId(pydantic.BaseModel):
     id: UUID = pydantic.Field(default_factory=uuid4)
 
 
+@dataclass
+class Ring:
+    count: int = 0
+    next: "Ring | None" = None
+
+
 class Clocks:
     plain = time.time
     static = staticmethod(time.monotonic)
@@ -125,6 +131,7 @@ ACTIONS = {name: each for name, (_, each) in WRONG.items()} | RIGHT | {"helper":
 class Seats(Replicated):
     owners: dict[str, list[str]]
     large: Buckets[int]
+    rings: list[Ring]
     sold = Events(str)
 
     def prepare(self):
@@ -138,6 +145,8 @@ class Seats(Replicated):
     @command
     def add(self, seat: str, owner: str) -> None:
         self.owners.setdefault(seat, []).append(owner)
+        self.rings.append(ring := Ring())
+        ring.next = ring
 
     @command
     def fail(self, how: str) -> None:
@@ -149,6 +158,10 @@ class Seats(Replicated):
             self.sold.emit("A")
         elif how == "timer":
             Context(self).after(600, self.act, "seed")
+        elif how == "cycle":
+            self.rings[0].count += 1
+        elif how == "link":
+            self.rings[0].next = self.rings[1]
         elif how == "undone":
             self.owners["A"] = self.owners.pop("A")
         raise LookupError(how)
@@ -218,6 +231,8 @@ def test_functions_are_replaced_only_during_a_command(seats):
         ("buckets", "Seats.large"),
         ("event", "Seats.sold"),
         ("timer", "the timers"),
+        ("cycle", "Seats.rings"),
+        ("link", "Seats.rings"),
         ("undone", None),
         ("first", None),
     ],
@@ -232,7 +247,7 @@ def test_exception_after_a_change_is_reported(seats, how, changed):
     assert len(caught) == bool(changed)
     for warning in caught:
         assert f"Seats.fail changes {changed} and then raises LookupError" in str(warning.message)
-        assert warning.lineno == Seats.fail.function.__code__.co_firstlineno + 12
+        assert warning.lineno == Seats.fail.function.__code__.co_firstlineno + 16
 
 
 def test_error_filter_fails_the_block_and_not_the_command():
@@ -253,9 +268,14 @@ def test_command_of_a_timer_is_checked():
             service.advance(600)
 
 
-def test_calls_beyond_the_budget_are_not_checked(seats, monkeypatch):
+def test_only_the_first_calls_of_each_command_are_checked_beyond_the_budget(seats, monkeypatch):
     monkeypatch.setattr(mistakes, "BUDGET_S", 0)
-    assert not warned(seats.act, "uuid")
+    for _ in range(mistakes.FIRST_CALLS):
+        seats.add.wait("A", "ann")
+    assert warned(seats.act, "uuid")
+    for _ in range(mistakes.FIRST_CALLS):
+        seats.act.wait("seed")
+    assert not warned(seats.act, "module")
 
 
 def test_production_does_not_load_the_checks():

@@ -13,7 +13,7 @@ import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import wraps
-from itertools import takewhile
+from itertools import count, takewhile
 from pathlib import Path
 from traceback import walk_stack, walk_tb
 from types import FrameType
@@ -25,6 +25,8 @@ from ..machines.encoding.state import Attribute, state_of
 from ..machines.objects import Handle, Objects
 from ..machines.own import is_ready_made
 from ..machines.replicated import Replicated
+from ..machines.snapshots.cycles import SpanningTree, has_cycle
+from ..machines.steps import finish
 from ..types import NodeId
 from ..wire.types.decoding import decoder_of
 from ..wire.types.models import encode
@@ -37,6 +39,9 @@ __all__ = ["checked_objects", "warning_of_mistakes"]
 BUDGET_S: Final = 2.0
 SHARE: Final = 0.1
 """The checks may use `BUDGET_S` of processor time, and then this share of the time. Other calls are not checked."""
+
+FIRST_CALLS: Final = 3
+"""This many calls of each command are checked even so, because others may have used up the time."""
 
 LOGGING: Final = frozenset(
     ("logging", "warnings", "loguru", "structlog", "sentry_sdk", "opentelemetry", "prometheus_client")
@@ -100,9 +105,11 @@ class _Checks:
             pass  # The first search of all modules is slow. A command would be reported for that.
 
     def wrap(self, name: str, run: Callable[..., Any]) -> Callable[..., Any]:
+        calls = count(1)
+
         @wraps(run)
         def checked(*values: Any) -> Any:
-            if not self._has_budget():
+            if next(calls) > FIRST_CALLS and not self._has_budget():
                 return run(*values)
             self._budget_s += time.thread_time()
             found: list[_Mistake] = []
@@ -159,8 +166,16 @@ class _Checks:
             for name, attribute in state.attributes.items():
                 with suppress(Exception):  # Snapshots report values that cannot be encoded.
                     value = getattr(replica, name)
-                    encoded = encode(dict(value) if isinstance(value, Buckets) else value)
+                    encoded = _encoded(attribute, dict(value) if isinstance(value, Buckets) else value)
                     yield (f"{replica.__totora__.name}.{declared.get(name, name)}", attribute), encoded
+
+
+def _encoded(attribute: Attribute, value: Any) -> bytes:
+    """A value with a cycle is encoded as in a snapshot."""
+    if attribute.layout.is_recursive and finish(has_cycle([value], attribute.layout)):
+        tree = SpanningTree(attribute)
+        return encode((finish(tree.build(value, ("", attribute.stored))), tree.links))
+    return encode(value)
 
 
 def _differ(attribute: Attribute, before: bytes | None, after: bytes) -> bool:

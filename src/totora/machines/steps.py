@@ -57,7 +57,7 @@ def advance(steps: Steps[T]) -> T:
     raise Unfinished(steps)
 
 
-def finish(steps: Steps[T]) -> T:
+def finish(steps: Generator[object, None, T]) -> T:
     """Run all steps at once."""
     try:
         while True:
