@@ -187,6 +187,8 @@ COMPUTED = [
     "vars(self).update(heap=sorted(self.due))",
     "self.heap[:] = sorted(self.due)",
     "heap = self.heap; del heap[:]; heap += sorted(self.due)",
+    "if self.due: fill(self); self.first = self.heap[0]",
+    "if len(self.due) > 0: self.total = sum(each / 10 for each in sorted(self.due))",
     "it = self; it.total = sum(each / 10 for each in sorted(self.due))",
 ]
 REORDERED = [

@@ -82,7 +82,7 @@ class _Outcome(NamedTuple):
 def _trial(replica: Any, marked: Set[str], *, looks_filled: bool = False) -> _Outcome:
     """Call `prepare()` with a marker in these attributes, and copies of their values in the others.
 
-    looks_filled: empty collections count as true, so that the code after `if self.items:` runs.
+    looks_filled: empty collections have the length 1, so that the code after `if self.items:` runs.
     """
     before, marker = dict(vars(replica)), _Marker()
     reference = weakref.ref(marker)
@@ -94,8 +94,8 @@ def _trial(replica: Any, marked: Set[str], *, looks_filled: bool = False) -> _Ou
         return _Outcome(is_read=False, is_discarded=reference() is None)
     except _Cleared:
         return _Outcome(is_read=False, is_discarded=True)
-    except (_Read, Exception):  # Operations that a marker lacks raise TypeError.
-        return _Outcome(is_read=True, is_discarded=False)
+    except (_Read, Exception):  # Such as an operation that a marker lacks, or `heap[0]` of an empty list.
+        return _Outcome(is_read=True, is_discarded=reference() is None)
     finally:
         vars(replica).clear()
         vars(replica).update(before)
@@ -104,5 +104,5 @@ def _trial(replica: Any, marked: Set[str], *, looks_filled: bool = False) -> _Ou
 def _copy(value: object, looks_filled: bool) -> object:
     kind: type = type(value)
     if looks_filled and kind in (list, set, dict, Buckets) and not value:
-        return type(kind.__name__, (kind,), {"__bool__": lambda _: True})()
+        return type(kind.__name__, (kind,), {"__len__": lambda _: 1})()
     return deepcopy(value)
