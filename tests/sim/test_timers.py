@@ -50,11 +50,10 @@ class Alarms(Replicated):
             raise ValueError(name)
 
 
-def started(size=3, errors_ns=None):
+def started(size=3, errors_ns=None, transport="tcp"):
     """A cluster that node 1 leads, and its object. errors_ns: the errors of the clocks, by node."""
-    cluster = Cluster(
-        size, seed=1, machine=Alarms, settings=Settings(segment_bytes=4_096, snapshot_bytes=4_096)
-    )
+    settings = Settings(segment_bytes=4_096, snapshot_bytes=4_096, transport=transport)
+    cluster = Cluster(size, seed=1, machine=Alarms, settings=settings)
     for id, error_ns in (errors_ns or {}).items():
         cluster.host(id).clock_error_ns = error_ns
     if cluster.start().leader() != 1:
@@ -89,9 +88,10 @@ def read_events(cluster, after, count, at):
 # -- time
 
 
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
 @pytest.mark.parametrize("error_ns", [DAYS_NS, -DAYS_NS], ids=["ahead", "behind"])
-def test_wrong_clock_of_the_leader_is_ignored(error_ns):
-    cluster, alarms = started(errors_ns={1: error_ns})
+def test_wrong_clock_of_the_leader_is_ignored(error_ns, transport):
+    cluster, alarms = started(errors_ns={1: error_ns}, transport=transport)
     with cluster:
         assert abs(error_s(cluster, alarms.now.wait())) < 1
         alarms.set.wait("soon", 3)

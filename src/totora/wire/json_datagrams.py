@@ -60,6 +60,7 @@ class _Envelope(msgspec.Struct, frozen=True):
     machine_version: Number = 0
     rules: Number = 0
     commands: CommandDigests | None = None
+    wall_ns: Number = 0
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -137,6 +138,7 @@ class Datagram:
             envelope.machine_version,
             envelope.rules,
             envelope.commands,
+            wall_ns=envelope.wall_ns,
         )
 
     def message(self) -> Message | None:
@@ -205,6 +207,7 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
             hello.machine_version,
             hello.rules,
             commands,
+            hello.wall_ns,
         )
     )
     rest = memoryview(text)[1:]
