@@ -14,6 +14,7 @@ from totora import (
     InvalidRequest,
     Removed,
     Replicated,
+    Settings,
     command,
     evolved,
     migration,
@@ -191,6 +192,31 @@ def test_command_with_pending_timers_cannot_be_deleted():
         await world.stop_all()
 
     World(2, size=1).run(scenario)
+
+
+@pytest.mark.parametrize("writer", [First, Second], ids=["earlier version", "timer that has run"])
+def test_new_member_gets_no_snapshot_that_needs_deleted_code(writer):
+    async def scenario(world):
+        await deploy(world, First, 1)
+        async with client(world, objects := program(First)):
+            await objects[0].remind(20)
+            await deploy(world, writer, 1)
+            for _ in range(3):  # Several segments, so that snapshots remove some.
+                await objects[0].plan("x" * 3_000, 3_600)
+                await objects[0].plan("x" * 3_000, 3_600)
+                await world.hosts[1].running.snapshot()
+        await deploy(world, Second, 1)
+        await world.sleep(20)
+        await deploy(world, Third, 1, 2)
+        await world.hosts[1].running.members.add(2, world.addresses[2])
+        await world.until(lambda: len(world.hosts[2].machine.objects["Mails"].sent) == 3)
+        assert logged(world, "snapshot_installed")
+        count = len(logged(world, "snapshotted"))
+        await deploy(world, Third, 1, 2)
+        assert len(logged(world, "snapshotted")) == count
+        await world.stop_all()
+
+    World(7, size=1, joiners=1, settings=Settings(segment_bytes=4_096)).run(scenario)
 
 
 def test_timer_that_has_run_is_not_replayed_with_other_code():

@@ -93,6 +93,11 @@ class Checkpoints:
         return max(self._context.snapshot_index, index_of(self.newest))
 
     @property
+    def has_inherited_snapshot(self) -> bool:
+        """Whether the newest snapshot is older than the state with which this program began."""
+        return 0 < self._context.snapshot_index < self._base_index
+
+    @property
     def _label(self) -> Label:
         mismatch = self.mismatch if self._context.raft.link_peers else None
         return Label(self._context.program, self.quarantine, mismatch, self._base_index)
