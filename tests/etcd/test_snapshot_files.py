@@ -25,7 +25,7 @@ from totora.etcd.snapshots.exporting import Export
 from totora.etcd.snapshots.importing import REVISION_MAX
 from totora.etcd.snapshots.reader import Database
 from totora.etcd.store import Store
-from totora.etcd.wire import kv
+from totora.etcd.wire import auth, kv
 from totora.etcd.wire.protobuf import encode
 from totora.machines.steps import finish
 
@@ -115,6 +115,21 @@ def test_unfinished_compaction_is_completed():
     assert [(each.key, each.is_deletion) for each in store.events(4)] == [(b"b", True)]
     change(store, "compact", kv.CompactionRequest(revision=9))
     assert not store.past
+
+
+@pytest.mark.parametrize("range_end", [b"", b"\0", b"c"])
+def test_permission_without_a_key_permits_nothing(range_end):
+    """etcd 3.4.23 stores such a permission, and refuses all requests that depend on it."""
+    kind = auth.PermissionType.READWRITE
+    role = records.StoredRole("app", [auth.Permission(kind, b"", range_end), auth.Permission(kind, b"b")])
+    buckets = {
+        records.KEYS: tuple,
+        records.META: tuple,
+        records.USERS: lambda: [(b"ann", encode(records.StoredUser("ann", "hash", ["app"])))],
+        records.ROLES: lambda: [(b"app", encode(role))],
+    }
+    access = imported(file_of(buckets)).access
+    assert [key for key in (b"", b"\0", b"a", b"b", b"z") if access.reads("ann", key)] == [b"b"]
 
 
 def test_other_databases_are_refused():

@@ -156,8 +156,9 @@ def _rights(database: Database) -> Rights:
         _require_name(role.name, item)
         if not frozenset(PermissionType).issuperset(each.type for each in role.permissions):
             raise Damage(item.offset, "a role has an unknown kind of permission")
+        # Older releases of etcd store permissions without a key. They permit nothing there, but would here.
         roles[role.name] = tuple(
-            Permitted(each.key, each.range_end, int(each.type)) for each in role.permissions
+            Permitted(each.key, each.range_end, int(each.type)) for each in role.permissions if each.key
         )
     return Rights(settings.get(records.AUTH_ENABLED) == b"\1", revision, users, roles)
 
