@@ -24,6 +24,7 @@ from totora.etcd import Etcd, EtcdError, PutRequest
 from totora.etcd.server import passwords
 from totora.etcd.server.listener import Port, serve
 from totora.etcd.store import requests
+from totora.etcd.store.users import TOKENS_MAX
 
 DENIED = 403, 7, "etcdserver: permission denied"
 NO_USER = 400, 3, "etcdserver: user name is empty"
@@ -276,7 +277,8 @@ def test_token_lifetime(monkeypatch):
     run(scenario())
 
 
-def test_use_extends_a_token_as_in_etcd(monkeypatch):
+@pytest.mark.parametrize("end", ["no use", "password", "deletion", "disabling"])
+def test_use_extends_a_token_as_in_etcd(monkeypatch, end):
     clock = SimpleNamespace(now_s=10**9)
     options = {"advertise": None, "name": None, "quota_bytes": 1 << 20, "bcrypt_cost": None}
 
@@ -292,11 +294,24 @@ def test_use_extends_a_token_as_in_etcd(monkeypatch):
                 unused = await login(member, "ann", "1234")
                 clock.now_s += 10
                 token = await login(member, "ann", "1234")
-                for _ in range(5):
+                for _ in range(TOKENS_MAX + 1):
                     clock.now_s += 90
+                    await login(member, "ann", "1234")  # Another client of the same user.
                     assert await may_write(member, token)
                 assert not await may_write(member, unused)
-                clock.now_s += 100
+                ann, root = {"name": "ann", "password": "1234"}, await login(member, "root", "secret")
+                changes = {
+                    "password": [("user/changepw", ann)],
+                    "deletion": [
+                        ("user/delete", {"name": "ann"}),
+                        ("user/add", ann),
+                        ("user/grant", {"user": "ann", "role": "writer"}),
+                    ],
+                    "disabling": [("disable", {}), ("enable", {})],
+                }
+                for path, body in changes.get(end, ()):
+                    assert "header" in await asked(address, f"auth/{path}", body, root)
+                clock.now_s += 100 if end == "no use" else 0
                 assert not await may_write(member, token)
 
     run(scenario())

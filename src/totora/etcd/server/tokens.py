@@ -83,7 +83,9 @@ class Tokens:
             raise token_invalid()
         if expiry:
             digest = _digest(token)
-            is_valid = digest in known.tokens and self._use(digest, int(expiry[0]))
+            # Later logins displace an extended token from the store. Whatever ends all tokens changes `since`.
+            is_known = digest in known.tokens or (digest in self._extended_ms and user.login == known.since)
+            is_valid = is_known and self._use(digest, int(expiry[0]))
         else:
             expected = _legacy_token(user, known.password)
             is_valid = self._rules() < ACCESS_RULES and hmac.compare_digest(token.encode(), expected.encode())
@@ -92,7 +94,7 @@ class Tokens:
         return user
 
     def _use(self, digest: bytes, expiry_ms: int) -> bool:
-        """Note the use of a token that the store knows. False: it has expired."""
+        """Note the use of a token that was issued and not revoked. False: it has expired."""
         extended = self._extended_ms
         if self._has_expired(max(expiry_ms, extended.get(digest, 0))):
             return False
