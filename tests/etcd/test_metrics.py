@@ -74,6 +74,18 @@ def test_calls_are_counted_by_method_and_status():
     run(scenario())
 
 
+@pytest.mark.parametrize(("path", "method"), [("lock/lock", "Lock"), ("election/campaign", "Campaign")])
+def test_waiting_for_another_client_is_no_slow_call(path, method):
+    async def scenario():
+        async with serving() as [member]:
+            await ask(member.address, f"/v3/{path}", {"name": "YQ==", "lease": await member.kv.grant(600)})
+            value = await scrape(member.address)
+            assert value("grpc_server_handled_total", grpc_code="OK", grpc_method=method) == 1
+            assert value("grpc_server_handling_seconds_count", grpc_method=method) is None
+
+    run(scenario())
+
+
 def test_open_streams_are_started_and_not_handled():
     watches = {"grpc_service": "etcdserverpb.Watch", "grpc_type": "bidi_stream"}
     leases = {"grpc_service": "etcdserverpb.Lease", "grpc_type": "bidi_stream"}

@@ -24,6 +24,9 @@ _STREAMS: Final = {
     ("Health", "Watch"): "server_stream",
 }
 
+_WAITING: Final = frozenset(("Lock", "Campaign"))
+"""Methods that wait for other clients. Their durations would fire etcd's alert about slow requests."""
+
 _CODE_NAMES: Final[dict[int, str]] = {
     code: "OK" if code is Code.OK else code.name.title().replace("_", "") for code in Code
 }
@@ -75,9 +78,8 @@ class Calls:
             for code, count in sorted(each.handled.items())
         )
         yield Metric("grpc_server_handled", "counter", "Calls that have ended, by status.", tuple(handled))
-        durations = (
-            sample for each in methods if each.started for sample in buckets(each.durations, each.labels)
-        )
+        timed = (each for each in methods if each.started and each.labels["grpc_method"] not in _WAITING)
+        durations = (sample for each in timed for sample in buckets(each.durations, each.labels))
         yield Metric("grpc_server_handling_seconds", "histogram", "Duration of calls.", tuple(durations))
         yield counter("etcd_network_client_grpc_received_bytes", "Size of requests.", self.received_bytes)
         yield counter("etcd_network_client_grpc_sent_bytes", "Size of responses.", self.sent_bytes)
