@@ -201,7 +201,7 @@ def restore(
     **etcd_options: str | None,
 ) -> None:
     """Make a new cluster from the backup FILE. It has one node, with everything that FILE contains. FILE is checked first.
-    Without --write, only prints what would be done.
+    With --id, only prints what would be done, unless you give --write.
 
     Then start this node, start the others with --join and empty directories, and add them. The new cluster has an ID of its own,
     and never mixes with the old one, even if that is still running.
