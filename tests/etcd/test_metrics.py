@@ -175,6 +175,19 @@ def test_members_that_stop_show_in_the_metrics(tmp_path):
     run(scenario())
 
 
+def test_return_of_the_same_leader_counts_as_in_etcd():
+    async def scenario():
+        async with serving() as [member]:
+            await member.kv.put("a", "")
+            for leader in (None, None, member.node.status().id, member.node.status().id):
+                member.node._started().measures.became(leader)
+            value = await scrape(member.address)
+            assert value("etcd_server_leader_changes_seen_total") == 2
+            assert value("totora_leader_changes_total") == 1
+
+    run(scenario())
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 def test_process_metrics():
     async def scenario():

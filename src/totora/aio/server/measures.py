@@ -78,6 +78,7 @@ class Measures:
     commits: durations from the moment when a leader sends entries to others and to its own disk, until they are committed.
     lag: delays of a timer of the event loop.
     leader_changes: how often this node followed another leader than before.
+    leaders_found: the same, but also counts a leader that returns after a time without one.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -85,7 +86,8 @@ class Measures:
         self.writes, self.commits, self.lag = Histogram(), Histogram(), Histogram()
         self.events: deque[Event] = deque(maxlen=EVENTS_MAX)
         self.event_counts: Counter[str] = Counter()
-        self.leader_changes = 0
+        self.leader_changes = self.leaders_found = 0
+        self._has_leader = False
         self._leader_since_ns = clock.now_ns()
         self._leader: NodeId | None = None
         self.next_ns = 0
@@ -118,6 +120,9 @@ class Measures:
     def became(self, leader: NodeId | None) -> None:
         """The role or the leader has changed. leader: None: there is none."""
         self.commit_index = FAR_NS  # A new leader may replace the entries.
+        if leader is not None and (leader != self._leader or not self._has_leader):
+            self.leaders_found += 1
+        self._has_leader = leader is not None
         if leader is not None and leader != self._leader:
             self.leader_changes += 1
             self._leader_since_ns = self._clock.now_ns()

@@ -105,6 +105,9 @@ def _node(status: NodeStatus, measures: Measures) -> Iterator[Metric]:
     yield gauge("totora_has_leader", "Whether the node knows a leader.", status.leader is not None)
     yield gauge("totora_term", "The current term.", status.term)
     yield counter("totora_leader_changes", "Changes of the leader since the start.", measures.leader_changes)
+    yield counter(
+        "totora_leaders_found", "Changes of the leader, and returns of the same one.", measures.leaders_found
+    )
     yield gauge(
         "totora_diverged",
         "Whether the node knows of a difference between replicas.",

@@ -22,7 +22,7 @@ from .watches import Watches
 __all__ = ["member_metrics", "process_metrics"]
 
 _RENAMED: Final = {
-    "totora_leader_changes": "etcd_server_leader_changes_seen",
+    "totora_leaders_found": "etcd_server_leader_changes_seen",
     "totora_write_duration_seconds": "etcd_disk_wal_fsync_duration_seconds",
 }
 
