@@ -91,7 +91,9 @@ def test_largest_message_fits_datagram(entry_bytes: int) -> None:
         message = AppendEntries(
             NUMBER_MAX, NUMBER_MAX, NUMBER_MAX, NUMBER_MAX, NUMBER_MAX, NUMBER_MAX, batches
         )
-        hello = msgspec.structs.replace(HELLO, node_id=NUMBER_MAX, to=NUMBER_MAX, incarnation=NUMBER_MAX)
+        hello = msgspec.structs.replace(
+            HELLO, node_id=NUMBER_MAX, to=NUMBER_MAX, incarnation=NUMBER_MAX, wall_ns=NUMBER_MAX
+        )
         assert len(encode_datagram(hello, False, message)) <= DATAGRAM_BYTES_MAX
     call = Propose(
         NUMBER_MAX,

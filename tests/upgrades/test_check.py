@@ -12,8 +12,18 @@ from tests.levels import by_level
 from tests.upgrades.deployment import Deployment, history
 from tests.upgrades.edits import EDITS, Edit, method, objects_of
 from tests.upgrades.guide import documented
-from totora import ConfigurationError, Node, ReplayMismatch, check_upgrade, state_at
+from totora import (
+    ConfigurationError,
+    Context,
+    Node,
+    ReplayMismatch,
+    Replicated,
+    check_upgrade,
+    command,
+    state_at,
+)
 from totora.machines import Objects
+from totora.sim.world import World
 
 OLD, CHANGED = EDITS["change a command that returns nothing"].releases("dataclass")
 
@@ -101,6 +111,32 @@ def test_migrations_are_tried(tmp_path):
     assert "Bookings.calls is annotated as int" in check_upgrade(tmp_path, migrating("'text'")).warnings[0]
     with pytest.raises(ConfigurationError, match=r"Bookings\.fill"):
         check_upgrade(tmp_path, migrating("1 // 0"))
+
+
+class Alarms(Replicated):
+    rung: int
+
+    @command
+    def set(self) -> None:
+        Context(self).after(60, self.ring)
+
+    @command
+    def ring(self) -> None:
+        self.rung += 1
+
+
+def test_timers_that_are_due_do_not_run(tmp_path):
+    async def scenario(world):
+        await world.start_all()
+        Objects([alarms := Alarms()]).bind(world.hosts[1].running)
+        await alarms.set()
+        await world.stop_all()
+        return world.hosts[1].disk
+
+    # The simulated time is years ago.
+    saved(World(1, size=1, machine=lambda: Objects([Alarms()])).run(scenario), tmp_path)
+    check_upgrade(tmp_path, machine=(whole := Objects([alarms := Alarms()])))
+    assert (alarms.rung, len(whole.timers.dues)) == (0, 1)
 
 
 def test_state_machine_is_checked(tmp_path):

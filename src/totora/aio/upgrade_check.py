@@ -79,7 +79,7 @@ def check_upgrade(
             check_upgrade("production.backup", [Inventory()])
 
     source: a backup, or the data directory of a stopped node. It is copied to a temporary directory.
-    objects, machine, entry_type: as in `Node`. Afterwards they have the state that a restored cluster has.
+    objects, machine, entry_type: as in `Node`. Afterwards they have the state that a restored cluster has before it runs a timer.
     allow_unchecked: pass if the program starts, although the data lacks the checksums or schemas to compare.
 
     Raises ConfigurationError, which says what to declare, and StorageError, OSError.
@@ -96,6 +96,10 @@ def check_upgrade(
             settings=_SETTINGS,
             ports=lambda: _ports(copy),
         )
+        if node._applier is not None:
+            node._applier.runs_timers = (
+                False  # Otherwise the state would depend on the time and duration of the check.
+            )
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
             unchecked = _unchecked(found, node._applier)
         try:

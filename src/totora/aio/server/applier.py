@@ -160,6 +160,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.digests = Digests()
         self.must_decode = False
         """Whether members and clients have other types than this node is not sure: an entry that it cannot decode stops it."""
+        self.runs_timers = True
+        """False: as the leader, this node leaves timers pending."""
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
         self.batch_count = self.state_bytes = 0
         self.chunk: Sequence[Batch] = ()
