@@ -65,6 +65,15 @@ OTHERS = {
     *("Dict.watch", "Election.observe", "Etcd.listen", "Etcd.watch"),
     *("Held.check", "Held.end", "Held.lose", "Held.renewed"),
     *("Locks.election", "Locks.lock", "Locks.semaphore", "Marker.mark"),
+    *(
+        "Dict.mirror",
+        "Mirror.copy",
+        "Mirror.items",
+        "Mirror.values",
+        "Mirror.refresh",
+        "Once.run",
+        "Once.wait",
+    ),
 }
 
 

@@ -126,7 +126,7 @@ def delete(pattern):
 
 
 def replace_with_copy(path):
-    shutil.copytree(path.rename(path.with_name("moved")), path)
+    shutil.copytree(path.rename(path.with_name("moved")), path, ignore=shutil.ignore_patterns("*.tmp"))
 
 
 MISTAKES = {

@@ -82,7 +82,7 @@ def test_snapshot_opens_after_annotation_is_fixed(tmp_path: Path, monkeypatch: p
 
     async def scenario() -> None:
         with monkeypatch.context() as patch:
-            patch.setattr(Attribute, "pieces", lambda *_: ())
+            patch.setattr(Attribute, "pieces", lambda *_, **__: ())
             async with started(tmp_path, Account()) as (node, account):
                 await account.add(0.5)
                 await node.snapshot()

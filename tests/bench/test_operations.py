@@ -26,6 +26,17 @@ LOCAL = {
 }
 """Methods that do not use the replicated items."""
 
+COMPOSED = {
+    "Dict.mirror",
+    "Mirror.copy",
+    "Mirror.items",
+    "Mirror.values",
+    "Mirror.refresh",
+    "Once.run",
+    "Once.wait",
+}
+"""Methods that read a local copy, or consist of the measured ones."""
+
 
 def names_of(workload):
     return {operation.name for operation in workload.operations() + workload.bulk_operations()}
@@ -41,7 +52,7 @@ def test_every_public_method_has_a_case():
     measured = {
         name.split()[0] for kind in WORKLOADS.values() for name in names_of(kind(1)) if ":" not in name
     }
-    assert measured == public - LOCAL, "add the operation in bench/workloads"
+    assert measured == public - LOCAL - COMPOSED, "add the operation in bench/workloads"
 
 
 @pytest.mark.ci

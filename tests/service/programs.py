@@ -60,7 +60,10 @@ def mirror_in_children():
         waiting.eventually_in_thread("the change arrives", lambda: shop.mirror["ize"] == 2)
 
     def read_without_cluster():
-        shop.service._test = import_module("totora.environment").ClusterConfig(silent), shop.service._test[1]
+        shop.service._test = (
+            import_module("totora.environment").ClusterConfig(silent),
+            *shop.service._test[1:],
+        )
         assert shop.mirror["ize"] == 2
         assert 0 < shop.mirror.age_s < math.inf
 

@@ -21,6 +21,8 @@ from totora.etcd.snapshots import writer
 from totora.etcd.wire.gateway_json import plain
 from totora.etcd.wire.kv import CompactionRequest
 
+pytestmark = pytest.mark.ci
+
 PATHS = {
     "put": "kv/put",
     "txn": "kv/txn",

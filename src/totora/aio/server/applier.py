@@ -280,7 +280,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._suspended += 1
         self.calls.drop_results()
         self.upcoming.clear()
-        self._unfinished = self._answering = self._run.moment = None
+        self._unfinished = self._answering = None
         self._payloads = iter(())
 
     def restore(self, pieces: Iterator[bytes]) -> None:
@@ -337,7 +337,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return
         self._first_index, self._outcomes = index + 1, []
         self.command_index = self.changed_index = self.replayed_index = 0
-        self.restored_index, self._is_in_batch = index, False
+        self.restored_index, self._is_in_batch, self._run.moment = index, False, None
         self.digests.restart()
         self.time.begin()
         self._know_version()
