@@ -1,5 +1,6 @@
 """Tests that checkpoints and comparisons do not harm programs that work without them."""
 
+import logging
 import sys
 from collections import defaultdict
 from configparser import ConfigParser
@@ -317,6 +318,49 @@ def test_trials_of_prepare_do_not_repeat_what_it_does_once():
                 registered.append(self.gauge)
 
     assert [Prices().gauge] == registered
+
+
+def test_trials_of_prepare_end_a_loop_that_empties_a_list():
+    rounds = count()
+
+    class Names(Stock):
+        legacy: list[str]
+        title: str
+
+        def prepare(self):
+            while self.legacy and next(rounds) < 1_000:
+                self.counts.update(dict.fromkeys(self.legacy[:100], 1))
+                del self.legacy[:100]
+
+    assert Names().counts == {}
+    assert next(rounds) < 1_000
+
+
+def test_trials_of_prepare_do_not_end_the_process():
+    class Checked(Stock):
+        size: int
+        title: str
+
+        def prepare(self):
+            if len(self.counts) != self.size:
+                sys.exit("the state is damaged")
+
+    assert Checked().size == 0
+
+
+@pytest.mark.parametrize("text", ["%d of %d", "%.1f of %d"])
+def test_trials_of_prepare_cause_no_logging_error(text, capsys):
+    log = logging.Logger("shop")  # noqa: LOG001 - without the handlers of pytest
+    log.addHandler(logging.StreamHandler())
+
+    class Logged(Stock):
+        size: int
+
+        def prepare(self):
+            log.info(text, self.size, 10)
+
+    Logged()
+    assert "Logging error" not in capsys.readouterr().err
 
 
 def test_start_with_a_read_only_view_of_a_custom_mapping():

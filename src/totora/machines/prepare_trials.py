@@ -2,7 +2,7 @@
 
 The first object of a class calls `prepare()` once for each attribute, with a marker in place of its value. So it
 does not matter how the code reaches the attribute: through `self`, an alias or another function. The first use of
-the marker ends the call, so no invented data gets anywhere.
+the marker ends the call, so no invented items get anywhere.
 
 The trials follow an ordinary call, as the call after a restore does. So code that runs only once, for example to
 add first data, is not repeated.
@@ -13,6 +13,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Set
 from copy import deepcopy
+from itertools import repeat
 from typing import Any, Final, NamedTuple, NoReturn
 
 from .containers.buckets import Buckets
@@ -30,6 +31,9 @@ class Discarded(NamedTuple):
 
 _FOUND: Final[dict[type, Discarded]] = {}
 
+_FILLED_READS: Final = 16
+"""How often an empty collection looks filled in one trial. Without a limit, `while self.items:` would not end."""
+
 
 class _Read(BaseException):
     """`prepare()` has used a marker. Its `except Exception` must not catch this."""
@@ -43,7 +47,7 @@ class _Marker:
     def _read(self, *_: object) -> NoReturn:
         raise _Read
 
-    __getitem__ = __iter__ = __len__ = __bool__ = __eq__ = __hash__ = __repr__ = _read
+    __getitem__ = __iter__ = __len__ = __bool__ = __eq__ = __hash__ = __repr__ = __index__ = _read
 
     def __getattribute__(self, name: str) -> NoReturn:
         """`isinstance` and `copy` also ask for an attribute."""
@@ -94,7 +98,7 @@ def _trial(replica: Any, marked: Set[str], *, looks_filled: bool = False) -> _Ou
         return _Outcome(is_read=False, is_discarded=reference() is None)
     except _Cleared:
         return _Outcome(is_read=False, is_discarded=True)
-    except (_Read, Exception):  # Such as an operation that a marker lacks, or `heap[0]` of an empty list.
+    except (_Read, Exception, SystemExit):  # Such as `heap[0]` of an empty list, or a failed check.
         return _Outcome(is_read=True, is_discarded=reference() is None)
     finally:
         vars(replica).clear()
@@ -104,5 +108,6 @@ def _trial(replica: Any, marked: Set[str], *, looks_filled: bool = False) -> _Ou
 def _copy(value: object, looks_filled: bool) -> object:
     kind: type = type(value)
     if looks_filled and kind in (list, set, dict, Buckets) and not value:
-        return type(kind.__name__, (kind,), {"__len__": lambda _: 1})()
+        lengths = repeat(1, _FILLED_READS)
+        return type(kind.__name__, (kind,), {"__len__": lambda _: next(lengths, 0)})()
     return deepcopy(value)
