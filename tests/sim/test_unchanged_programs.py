@@ -363,6 +363,17 @@ def test_trials_of_prepare_cause_no_logging_error(text, capsys):
     assert "Logging error" not in capsys.readouterr().err
 
 
+def test_trials_of_prepare_keep_the_data_that_it_adds_once():
+    class Loaded(Stock):
+        is_loaded = False
+
+        def prepare(self):
+            if not self.is_loaded:
+                self.counts["pear"], self.is_loaded = 3, True
+
+    assert Loaded().counts == Loaded().counts == {"pear": 3}
+
+
 def test_start_with_a_read_only_view_of_a_custom_mapping():
     settings = MappingProxyType(ConfigParser({"step": "2"})["DEFAULT"])
 

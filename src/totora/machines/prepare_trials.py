@@ -71,7 +71,23 @@ def try_prepare(replica: Any) -> None:
         attributes = state_of(kind).attributes.keys()
         names = frozenset(name for name in attributes if _is_discarded(replica, name))
         _FOUND[kind] = Discarded(names, bool(names) and _trial(replica, attributes - names).is_read)
-        replica.forget()  # A trial may have passed its values to other objects.
+        _prepare_again(replica)
+
+
+def _prepare_again(replica: Any) -> None:
+    """Reset the object, because a trial may have passed its values to other objects. Data that only the first call of
+    `prepare()` adds is kept.
+    """
+    first, filled = dict(vars(replica)), _filled(replica)
+    replica.forget()
+    if filled - _filled(replica):
+        vars(replica).update(first)
+
+
+def _filled(replica: Any) -> set[str]:
+    """The attributes that do not have their initial value."""
+    attributes = state_of(type(replica)).attributes
+    return {name for name, each in attributes.items() if not each.is_at_beginning(getattr(replica, name))}
 
 
 def _is_discarded(replica: Any, name: str) -> bool:
