@@ -212,9 +212,9 @@ def test_rebuilt_index_raises_no_alarm(body):
     with Service() as service:
         with_timers(service, body)
         # The second restore finds the order that the first has made.
-        for title in "same", "same", "edited":
+        for second, title in enumerate(["same", "same", "edited"], start=4):
             service.call(lambda node: node.snapshot(), at=3)
-            assert service.stop(3).deploy(timers(body, title), 3).ask(3, "add", 4 + len(title)) == 1
+            assert service.stop(3).deploy(timers(body, title), 3).ask(3, "add", second) == 1
             assert not service.advance(8).events("diverged")
         assert not service.events("not_restorable")
 
@@ -229,6 +229,14 @@ def test_edited_program_restores_a_computed_index(body):
 def test_edit_that_reorders_a_list_is_refused():
     with Service() as service, pytest.raises(ConfigurationError, match=r"Timers\.heap.*need not rebuild"):
         with_timers(service, "pass").stop(3).deploy(timers("self.heap.sort()", "edited"), 3)
+
+
+def test_edit_that_drops_items_of_a_reordered_list_is_refused():
+    with Service() as service:
+        with_timers(service, "self.heap.sort()").call(lambda node: node.snapshot(), at=3)
+        service.stop(3).deploy(timers("self.heap.sort()"), 3).ask(3, "add", 4)
+        with pytest.raises(ConfigurationError, match=r"Timers\.heap"):
+            service.stop(3).deploy(timers("self.heap = sorted(self.heap)[:2]", "edited"), 3)
 
 
 KEPT = [

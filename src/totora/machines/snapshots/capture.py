@@ -47,6 +47,8 @@ class Capture:
         """The checksums of each attribute, after all parts were verified."""
         self._trees: dict[Path, str] = {}
         """The attributes with cycles, each with the suffix of its checksums."""
+        self._reordered: set[Path] = set()
+        """The attributes whose order differs between replicas (`reordering`). It does not count in their checksums."""
         self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
@@ -78,9 +80,10 @@ class Capture:
         sums, label = self.sums.setdefault((name, stored), {}), f"{name}.{stored}"
         label += self._trees.get((name, stored), "")
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
+        is_ordered = self._is_ordered and (name, stored) not in self._reordered
         for start, piece in attribute.pieces(name, value, is_tree=is_tree):
             if not by_bytes:
-                add_checksums(sums, label, attribute.layout, piece, start if self._is_ordered else None)
+                add_checksums(sums, label, attribute.layout, piece, start if is_ordered else None)
         if by_bytes:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 
@@ -102,13 +105,21 @@ class Capture:
     @property
     def checksums(self) -> dict[str, int]:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
-        comparable = (sums for path, sums in self.sums.items() if path not in self._scan.incomparable)
-        return {name: checksum for sums in comparable for name, checksum in sums.items()}
+        return self._checksums_without(self._scan.incomparable | self._reordered)
+
+    @property
+    def saved_checksums(self) -> dict[str, int]:
+        """The same for the footer. They include reordered attributes, whose items an edit must not change."""
+        return self._checksums_without(self._scan.incomparable)
 
     @property
     def all_checksums(self) -> dict[str, int]:
         """The same, including those that may differ between equal replicas (`Scan.incomparable`)."""
-        return {name: checksum for sums in self.sums.values() for name, checksum in sums.items()}
+        return self._checksums_without(set())
+
+    def _checksums_without(self, paths: set[Path]) -> dict[str, int]:
+        kept = (sums for path, sums in self.sums.items() if path not in paths)
+        return {name: checksum for sums in kept for name, checksum in sums.items()}
 
     def _each_part(self) -> Iterator[bytes]:
         while self._parts:
@@ -123,8 +134,10 @@ class Capture:
             discarded, reordered = discarded_by(type(replica)).names, replica.__totora__.reordered
             for attribute in state_of(type(replica)).attributes.values():
                 path, value = (name, attribute.stored), getattr(replica, attribute.name)
-                if attribute.name in discarded or attribute.stored in reordered:
+                if attribute.name in discarded:
                     self._scan.incomparable.add(path)
+                if attribute.stored in reordered:
+                    self._reordered.add(path)
                 yield from self._capture_attribute(attribute, path, value)
 
     def _capture_attribute(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:

@@ -29,7 +29,7 @@ _DECODE: Final = msgspec.json.Decoder(tuple[int, dict[str, int]]).decode
 def footer_of(capture: Capture, program: int) -> list[bytes]:
     """The footer after all parts were verified, if there are objects of the user. program: its fingerprint."""
     owners = [name for name, each in capture.objects.items() if not is_ready_made(type(each))]
-    text = msgspec.json.encode((program, capture.checksums), order="sorted").decode()
+    text = msgspec.json.encode((program, capture.saved_checksums), order="sorted").decode()
     return [msgspec.msgpack.encode((owner, _PREFIX + text, None)) for owner in owners[:1]]
 
 
