@@ -269,6 +269,29 @@ def test_only_the_reordered_attribute_is_no_longer_compared():
     assert missing == {"Timers.index", "Timers.index.heap"}
 
 
+def test_restore_decodes_only_the_reordered_attribute_again():
+    decoded = []
+
+    @dataclass
+    class Row:
+        def __post_init__(self):
+            decoded.append(self)
+
+    class Rows(timers("self.heap.sort()")):
+        rows: list[Row]
+
+    def restore(heap):
+        original, restored = Rows(), Rows()
+        original.rows, original.heap = [Row()], heap
+        parts = list(Objects([original]).snapshot())
+        decoded.clear()
+        Objects([restored]).restore(iter(parts))
+        return restored.__totora__.reordered, len(decoded)
+
+    _, usual = restore([1, 2])
+    assert restore([2, 1]) == ({"heap"}, usual)
+
+
 def test_field_that_was_equal_in_all_reordered_records_raises_no_alarm():
     @dataclass(order=True)
     class Job:

@@ -9,14 +9,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from itertools import pairwise
 from typing import Final
 
 import msgspec
 
 from ...errors import SnapshotFailed
+from ..encoding.state import PART
 from ..own import is_ready_made
 from ..replicated import Replicated, prepare
 from .capture import Capture
+from .cycles import MARKER
 
 __all__ = ["REORDERED", "decode_reordered", "encode_reordered", "prepare_restored"]
 
@@ -42,6 +45,8 @@ def prepare_restored(name: str, replica: Replicated) -> None:
     before = _parts(objects) if has_own else []
     prepare(replica)
     if before and (after := _parts(objects)) != before:
+        names = {PART.decode(part)[1] for part in (set(before) ^ set(after)) - {MARKER}}
+        before, after = _only(names, before), _only(names, after)
         with suppress(SnapshotFailed):
             changed = _differing(objects, before, after, is_ordered=True)
             replica.__totora__.reordered |= changed - _differing(objects, before, after, is_ordered=False)
@@ -52,6 +57,15 @@ def _parts(objects: Mapping[str, Replicated]) -> list[bytes]:
         return list(Capture(objects).parts())
     except SnapshotFailed:  # The next checkpoint reports a state that cannot be saved.
         return []
+
+
+def _only(names: set[str], parts: list[bytes]) -> list[bytes]:
+    """The parts of the attributes with these stored names. A marker belongs to the next part."""
+    return [
+        part
+        for part, following in pairwise([*parts, b""])
+        if PART.decode(following if part == MARKER else part)[1] in names
+    ]
 
 
 def _differing(objects: Mapping[str, Replicated], *snapshots: list[bytes], is_ordered: bool) -> set[str]:
