@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import sys
 import time
+from collections.abc import Sequence
 from typing import Final
 
 from bench.harness.folders import ROOT
@@ -38,24 +39,30 @@ CASES: Final = {
 """The arguments of each benchmark in a real run and in a trial run."""
 
 
-def run(is_trial: bool, limit_s: float) -> None:
+def run(is_trial: bool, limit_s: float, only: Sequence[str] = ()) -> None:
+    """only: run these benchmarks, and keep the stored results of the others. Default: all."""
     deadline_s = time.monotonic() + limit_s
-    results = new_results(is_trial)
-    for name, (real, trial) in CASES.items():
+    current = new_results(is_trial)
+    results = Results.load(RESULTS) if only else current
+    for name in only or CASES:
+        real, trial = CASES[name]
         arguments = ["-m", f"bench.{name}", *(trial if is_trial else real).split()]
         results.cases[name] = case = run_case(arguments, min(CASE_MAX_S, deadline_s - time.monotonic()))
+        case.commit = current.commit if only else ""
         results.save(RESULTS)
         print(f"{name:<14}{case.seconds:>5} s  {'; '.join(case.errors) or 'done'}", flush=True)
 
 
 def main() -> int:
     parser = argument_parser(__doc__)
-    parser.add_argument("--trial", action="store_true", help="use tiny sizes, to check that everything runs")
+    sizes = parser.add_mutually_exclusive_group()
+    sizes.add_argument("--only", nargs="+", choices=CASES, default=(), help="keep the results of the others")
+    sizes.add_argument("--trial", action="store_true", help="use tiny sizes, to check that everything runs")
     parser.add_argument("--minutes", type=float, default=math.inf, help="stop measuring after this time")
     parser.add_argument("--pages", action="store_true", help="only generate the pages from the result file")
     options = parser.parse_args()
     if not options.pages:
-        run(options.trial, options.minutes * 60)
+        run(options.trial, options.minutes * 60, options.only)
     results = Results.load(RESULTS)
     for path, text in pages.generate(results).items():
         path.write_text(text)

@@ -58,12 +58,16 @@ class Samples(tuple[float, ...]):
 
 
 class Case(msgspec.Struct):
-    """The output of one benchmark. lines: the JSON objects that it printed."""
+    """The output of one benchmark. lines: the JSON objects that it printed.
+
+    commit: the one that it measured; empty: that of the whole run.
+    """
 
     command: str = ""
     seconds: int = 0
     errors: list[str] = msgspec.field(default_factory=list)
     lines: list[dict[str, Any]] = msgspec.field(default_factory=list)
+    commit: str = ""
 
     def select(self, **where: object) -> list[dict[str, Any]]:
         return [line for line in self.lines if where.items() <= line.items()]

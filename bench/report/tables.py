@@ -82,11 +82,16 @@ def machine(results: Results) -> str:
         for name, case in results.cases.items()
         if case.errors
     )
+    later = "".join(
+        f" `bench.{name}` measured commit {case.commit}."
+        for name, case in results.cases.items()
+        if case.commit
+    )
     return _paragraph(
         results,
         f"Commit {results.commit} was measured on {results.date}, on {results.hardware}, with "
         f"{', '.join(results.software)}. A round trip on loopback and one `fdatasync`, the minimum for "
-        f"a durable write, took {results['compare'].samples('floor_us')} µs.{failures}",
+        f"a durable write, took {results['compare'].samples('floor_us')} µs.{later}{failures}",
     )
 
 
