@@ -20,9 +20,13 @@ from totora import (
     migration,
     query,
 )
+from totora.aio.remote.backup import back_up
 from totora.machines import Objects
 from totora.objects import Queue
+from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import Gate, World
+from totora.storage.backup import BackupWriter, open_backup
+from totora.storage.restoring import plan, restore
 
 
 @dataclass
@@ -100,6 +104,22 @@ class Second(Third):
         self.plan.direct("upgraded", 0)
 
 
+class SecondWithoutTimer(Second):
+    @migration(2)
+    def announce(self) -> None:
+        self.sent.append("upgraded")
+
+
+class Unmarked(Third):
+    count: int
+
+    @command(added={"copies": 2})
+    def send(self, mail: Mail, copies: int = 1) -> None:
+        self.count += 1
+        self.sent += [mail.body] * copies
+        self.news.emit(mail)
+
+
 class Fatal(Common):
     @command
     def plan(self) -> None:
@@ -129,7 +149,9 @@ class Timed(Common):
 
 def program(kind):
     jobs = Queue(str, "jobs")
-    return [kind("Mails"), Removed(2, jobs) if kind is Second else Baseline(2) if kind is Third else jobs]
+    if issubclass(kind, Second):
+        return [kind("Mails"), Removed(2, jobs)]
+    return [kind("Mails"), Baseline(2) if issubclass(kind, Third) else jobs]
 
 
 async def deploy(world, kind, *ids):
@@ -207,7 +229,9 @@ def test_new_member_gets_no_snapshot_that_needs_deleted_code(writer):
                 await world.hosts[1].running.snapshot()
         await deploy(world, Second, 1)
         await world.sleep(20)
-        await deploy(world, Third, 1, 2)
+        await deploy(world, Third, 2)
+        await world.hosts[1].stop()
+        await world.hosts[1].start()
         await world.hosts[1].running.members.add(2, world.addresses[2])
         await world.until(lambda: len(world.hosts[2].machine.objects["Mails"].sent) == 3)
         assert logged(world, "snapshot_installed")
@@ -217,6 +241,45 @@ def test_new_member_gets_no_snapshot_that_needs_deleted_code(writer):
         await world.stop_all()
 
     World(7, size=1, joiners=1, settings=Settings(segment_bytes=4_096)).run(scenario)
+
+
+def test_backup_does_not_depend_on_a_snapshot_that_needs_deleted_code():
+    async def scenario(world):
+        await deploy(world, First, 1)
+        async with client(world, objects := program(First)):
+            await objects[0].plan("mail", 3_600)
+        await world.hosts[1].running.snapshot()
+        await deploy(world, SecondWithoutTimer, 1)
+        await deploy(world, Third, 1)
+        folder, disk, ports = MemoryDisk(), MemoryDisk(), world.hosts[1]._ports(Gate())
+        await back_up([world.addresses[1]], ports, lambda it: BackupWriter(folder, "backup", it), 30)
+        await world.stop_all()
+        with open_backup(folder, "backup") as backup:
+            restore(backup, plan(backup, 1), disk, world.fork(), world.settings.segment_bytes, 10**18)
+        world.hosts[1].disk = disk
+        await deploy(world, Third, 1)
+        assert world.hosts[1].machine.objects["Mails"].sent == ["upgraded"]
+        await world.stop_all()
+
+    World(9, size=1).run(scenario)
+
+
+def test_release_with_a_baseline_can_be_taken_back():
+    async def scenario(world):
+        await deploy(world, Third, 1, 2, 3)
+        async with client(world, objects := program(Third)):
+            await objects[0].plan("before", 0)
+            await world.hosts[1].running.snapshot()
+            await objects[0].plan("after", 0)
+            await world.hosts[1].stop()
+            await objects[0].plan("meanwhile", 0)
+            await deploy(world, Unmarked, 1)
+            assert world.hosts[1].machine.objects["Mails"].count
+            await deploy(world, Third, 1)
+            assert world.hosts[1].machine.objects["Mails"].sent == ["before", "after", "meanwhile"]
+        await world.stop_all()
+
+    World(8).run(scenario)
 
 
 def test_timer_that_has_run_is_not_replayed_with_other_code():

@@ -92,10 +92,13 @@ class Checkpoints:
         """The last entry whose effect is saved."""
         return max(self._context.snapshot_index, index_of(self.newest))
 
-    @property
-    def has_inherited_snapshot(self) -> bool:
-        """Whether the newest snapshot is older than the state with which this program began."""
-        return 0 < self._context.snapshot_index < self._base_index
+    def is_outdated(self, snapshot: Snapshot) -> bool:
+        """Whether this snapshot may need code from before the `Baseline`, and a new one can replace it."""
+        signature = self._applier.signature
+        is_inherited = snapshot.last_included_index < self._base_index and not self.is_pinned(snapshot)
+        # Until the upgrade is complete, a removed attribute prevents snapshots.
+        is_upgraded = program_of(self._applier.time.version) == program_of(signature.version)
+        return signature.baseline > 1 and is_inherited and is_upgraded
 
     @property
     def _label(self) -> Label:

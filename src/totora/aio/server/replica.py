@@ -10,12 +10,10 @@ from typing import Final
 from ...core.batch import Batch
 from ...core.messages import Message, StateReport
 from ...core.summary import Snapshot
-from ...core.version_numbers import program_of
 from ...errors import NodeStopped, RaftError
 from ...ports import Timer
 from ...types import LogIndex, NodeId
 from ..system.program import LIBRARY_ONLY
-from ..system.rate_limit import RateLimiter
 from .checkpoints import Checkpoints
 from .context import Context
 from .divergence import Auditor
@@ -32,9 +30,6 @@ BUSY_TICK_NS: Final = 50_000_000
 DRAIN_NS: Final = 3_000_000_000
 """The limit for each wait of a stopping node: for its last note, for the commit index, and for its state machine."""
 
-RENEW_NS: Final = 600_000_000_000
-"""If a snapshot from before the `Baseline` could not be replaced, the node tries again after this time."""
-
 
 class Replica:
     """The protection of the state of one node. It is the `ApplyObserver` of the applier."""
@@ -49,7 +44,6 @@ class Replica:
         self.checkpoints.may_save = self.auditor.may_save
         self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
         self._timer: Timer | None = None
-        self._renewals = RateLimiter(RENEW_NS)
         self._is_expedited = self._is_stopped = False
 
     # -- the start
@@ -141,29 +135,11 @@ class Replica:
     def _tick(self) -> None:
         self.auditor.tick()
         self.checkpoints.tick()
-        self._renew_snapshot()
         self._writer.tick()
         if self.context.raft.role_name == "leader":
             self._writer.request_mark(self.auditor.unconfirmed_index)
         self._write_note()
         self._arm()
-
-    def _renew_snapshot(self) -> None:
-        """Replace a snapshot that may need code from before the `Baseline`, because new members could not restore it."""
-        context, applier, signature = self.context, self._applier, self._applier.signature
-        if signature.baseline == 1 or not self.checkpoints.has_inherited_snapshot:
-            return
-        # Until the upgrade is complete, a removed attribute prevents snapshots.
-        is_upgraded = program_of(applier.time.version) == program_of(signature.version)
-        is_current = applier.time.term == context.raft.current_term and not self.auditor.is_busy
-        now = context.clock.now_ns()
-        if (
-            is_upgraded
-            and is_current
-            and not self.auditor.is_wrong
-            and self._renewals.allows("snapshot", now)
-        ):
-            context.engine.snapshot(now + RENEW_NS, lambda _: None)
 
     def checkpoint_for_backup(self, resolve: Callable[[Snapshot | None], None]) -> None:
         """Provide the committed state, so that a later program can restore the backup. None: the log suffices.
@@ -173,7 +149,7 @@ class Replica:
         context, raft = self.context, self.context.raft
         is_needed = (
             context.program != LIBRARY_ONLY and raft.log.summary.last_user_index > context.snapshot_index
-        )
+        ) or (raft.snapshot is not None and self.checkpoints.is_outdated(raft.snapshot))
         if is_needed and raft.log.summary.rules >= CHECKED_RULES:
             self.checkpoints.request(raft.commit_index, resolve)
         else:

@@ -122,10 +122,19 @@ class Snapshots:
     # -- for peers
 
     def read_chunk(self, peer: NodeId, call: RequestChunk) -> None:
+        """An outdated snapshot is replaced only when a peer needs it, because the previous program may not read the new one."""
+
         def done(data: bytes | None, _: BaseException | None) -> None:
             self._guard(self._engine.snapshots.chunk_read, peer, call, data)
 
-        self._read(call.snapshot, call.offset, call.size_bytes, done)
+        def replace() -> None:
+            self._guard(self._engine.snapshot_lost, call.snapshot)
+            done(None, None)
+
+        if self._replica is not None and self._replica.checkpoints.is_outdated(call.snapshot):
+            self._replica.context.clock.call_soon(replace)
+        else:
+            self._read(call.snapshot, call.offset, call.size_bytes, done)
 
     def _read(
         self,
