@@ -176,6 +176,26 @@ def test_mirror_loads_although_more_keys_change_meanwhile_than_the_history_keeps
     play(scenario)
 
 
+def test_distant_mirror_loads_while_keys_are_added_at_the_end():
+    async def scenario(world):
+        for host in world.hosts.values():
+            world.network.set_distance("elsewhere", host.name, 20_000_000)
+        Objects([writer := Dict(int)]).bind(world.hosts[1].running)
+        await writer.put("000", 0)
+        async with connected(world) as numbers:
+            mirror = numbers.mirror()
+            loading, count = asyncio.ensure_future(mirror.refresh()), 1
+            while not loading.done() and count < 300:
+                await writer.put(f"{count:03}", count)
+                await world.sleep(0.01)
+                count += 1
+            assert loading.done()
+            await mirror.refresh()
+            assert list(mirror.values()) == list(range(count))
+
+    play(scenario)
+
+
 def test_unused_mirror_stops():
     async def scenario(world):
         async with connected(world) as numbers:

@@ -287,16 +287,18 @@ class _Follower:
     async def _load(self) -> _Copy:
         """The pages are from different moments, so readers get them only with the changes since the first one.
 
-        The changes are applied after each page, because the history may not last until the last one.
+        The changes are applied after each page, because the history may not last until the last one. They also bring the
+        keys that are added behind the last page. Asking until a page is empty would not end while that goes on.
         """
         revision, _, _ = await self._ask("changes_now", None, self._prefix)
         copy, after = _Copy({}, revision, self.clock.now_ns), None
-        while page := await self._ask("page", self._prefix, after):
+        while True:
+            page, is_last = await self._ask("page_with_end", self._prefix, after)
             self._apply(copy, page)
-            after = page[-1].key
             await self._catch_up(copy)
-        await self._catch_up(copy)
-        return copy
+            if is_last:
+                return copy
+            after = page[-1].key
 
     async def _catch_up(self, copy: _Copy) -> None:
         """Apply the changes up to the revision at the first question. Later ones may never end."""

@@ -213,6 +213,13 @@ class Dictionary(Replicated):
         return tuple(page_of((self.items[key] for key in found), _size))
 
     @query
+    def page_with_end(self, prefix: str, after: str | None) -> tuple[tuple[Item, ...], bool]:
+        """The result of `page`, and whether it is the last one at this moment."""
+        page = self.page.direct(prefix, after)
+        following = next(iter(self._keys.after(page[-1].key)), None) if page else None
+        return page, following is None or not following.startswith(prefix)
+
+    @query
     def changes_since(self, revision: int, prefix: str = "") -> tuple[int, tuple[Item, ...]]:
         """The next changes after `revision` whose keys begin with `prefix`, and the revision from which to continue.
 
