@@ -22,7 +22,7 @@ from totora import (
 )
 from totora.aio.remote.backup import back_up
 from totora.machines import Objects
-from totora.objects import Queue
+from totora.objects import Dict, Queue
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.world import Gate, World
 from totora.storage.backup import BackupWriter, open_backup
@@ -104,6 +104,10 @@ class Second(Third):
         self.plan.direct("upgraded", 0)
 
 
+class SecondWithBaseline(Second):
+    """The code of version 1 is deleted only by the next release."""
+
+
 class SecondWithoutTimer(Second):
     @migration(2)
     def announce(self) -> None:
@@ -149,12 +153,18 @@ class Timed(Common):
 
 def program(kind):
     jobs = Queue(str, "jobs")
-    if issubclass(kind, Second):
+    if issubclass(kind, Second) and kind is not SecondWithBaseline:
         return [kind("Mails"), Removed(2, jobs)]
     return [kind("Mails"), Baseline(2) if issubclass(kind, Third) else jobs]
 
 
-async def deploy(world, kind, *ids):
+def ready_made(release):
+    """Three releases with the same fingerprint, because they have no code of their own."""
+    jobs = Queue(str, "jobs")
+    return [Dict(str, "notes"), jobs if release == 1 else Removed(2, jobs) if release == 2 else Baseline(2)]
+
+
+async def deploy(world, kind, *ids, program=program):
     world.machine = lambda: Objects(program(kind))
     for id in ids:
         if world.hosts[id].up:
@@ -166,6 +176,15 @@ async def deploy(world, kind, *ids):
 def client(world, objects):
     nodes = {id: world.addresses[id] for id in world.nodes}
     return Client(nodes, objects=objects, ports=lambda: world.hosts[1]._ports(Gate()))
+
+
+async def back_up_and_restore(world):
+    folder, disk, ports = MemoryDisk(), MemoryDisk(), world.hosts[1]._ports(Gate())
+    await back_up([world.addresses[1]], ports, lambda it: BackupWriter(folder, "backup", it), 30)
+    await world.stop_all()
+    with open_backup(folder, "backup") as backup:
+        restore(backup, plan(backup, 1), disk, world.fork(), world.settings.segment_bytes, 10**18)
+    world.hosts[1].disk = disk
 
 
 def logged(world, name):
@@ -216,18 +235,25 @@ def test_command_with_pending_timers_cannot_be_deleted():
     World(2, size=1).run(scenario)
 
 
-@pytest.mark.parametrize("writer", [First, Second], ids=["earlier version", "timer that has run"])
+@pytest.mark.parametrize(
+    "writer",
+    [First, Second, SecondWithBaseline],
+    ids=["earlier version", "timer that has run", "same baseline"],
+)
 def test_new_member_gets_no_snapshot_that_needs_deleted_code(writer):
     async def scenario(world):
         await deploy(world, First, 1)
         async with client(world, objects := program(First)):
             await objects[0].remind(20)
-            await deploy(world, writer, 1)
+        if writer is SecondWithBaseline:
+            await deploy(world, Second, 1)
+        await deploy(world, writer, 1)
+        async with client(world, objects := program(writer)):
             for _ in range(3):  # Several segments, so that snapshots remove some.
                 await objects[0].plan("x" * 3_000, 3_600)
                 await objects[0].plan("x" * 3_000, 3_600)
                 await world.hosts[1].running.snapshot()
-        await deploy(world, Second, 1)
+        await deploy(world, Second if writer is First else writer, 1)
         await world.sleep(20)
         await deploy(world, Third, 2)
         await world.hosts[1].stop()
@@ -251,17 +277,73 @@ def test_backup_does_not_depend_on_a_snapshot_that_needs_deleted_code():
         await world.hosts[1].running.snapshot()
         await deploy(world, SecondWithoutTimer, 1)
         await deploy(world, Third, 1)
-        folder, disk, ports = MemoryDisk(), MemoryDisk(), world.hosts[1]._ports(Gate())
-        await back_up([world.addresses[1]], ports, lambda it: BackupWriter(folder, "backup", it), 30)
-        await world.stop_all()
-        with open_backup(folder, "backup") as backup:
-            restore(backup, plan(backup, 1), disk, world.fork(), world.settings.segment_bytes, 10**18)
-        world.hosts[1].disk = disk
+        await back_up_and_restore(world)
         await deploy(world, Third, 1)
         assert world.hosts[1].machine.objects["Mails"].sent == ["upgraded"]
         await world.stop_all()
 
     World(9, size=1).run(scenario)
+
+
+async def remove_queue(world, *, takes_snapshots):
+    await deploy(world, 1, 1, program=ready_made)
+    async with client(world, objects := ready_made(1)):
+        for key in "abcdef":
+            await objects[0].put(key, "x" * 3_000)
+            if takes_snapshots:
+                await world.hosts[1].running.snapshot()
+    await deploy(world, 2, 1, program=ready_made)
+
+
+def test_new_member_joins_after_a_baseline_that_changes_no_class():
+    async def scenario(world):
+        await remove_queue(world, takes_snapshots=True)
+        await deploy(world, 3, 1, program=ready_made)
+        async with client(world, objects := ready_made(3)):
+            await objects[0].put("g", "")
+        await deploy(world, 3, 1, 2, program=ready_made)
+        await world.hosts[1].running.members.add(2, world.addresses[2])
+        await world.until(lambda: len(world.hosts[2].machine.objects["notes"].items) == 7)
+        assert logged(world, "snapshot_installed")
+        await world.stop_all()
+
+    World(10, size=1, joiners=1, settings=Settings(segment_bytes=4_096)).run(scenario)
+
+
+@pytest.mark.parametrize(("release", "takes_snapshots"), [(2, True), (3, True), (3, False)])
+def test_backup_of_ready_made_objects_is_restored_with_a_baseline(release, takes_snapshots):
+    async def scenario(world):
+        await remove_queue(world, takes_snapshots=takes_snapshots)
+        await deploy(world, release, 1, program=ready_made)
+        await back_up_and_restore(world)
+        await deploy(world, 3, 1, program=ready_made)
+        assert len(world.hosts[1].machine.objects["notes"].items) == 6
+        await world.stop_all()
+
+    World(11, size=1).run(scenario)
+
+
+def test_release_with_the_same_baseline_keeps_the_snapshot_for_a_lagging_member():
+    async def scenario(world):
+        await deploy(world, Third, 1, 2, 3)
+        async with client(world, objects := program(Third)):
+            await world.hosts[3].stop()
+            for _ in range(6):
+                await objects[0].plan("x" * 3_000, 3_600)
+                await world.hosts[1].running.snapshot()
+            await objects[0].plan("before", 0)
+            await deploy(world, Unmarked, 1)
+            if (leader := await world.elected()).id != 1:
+                await leader.running.transfer_leadership(1)
+            await objects[0].plan("after", 0)
+            await world.sleep(1)
+        await deploy(world, Third, 3)
+        await world.until(lambda: world.hosts[3].machine.objects["Mails"].sent == ["before", "after"])
+        assert logged(world, "snapshot_installed")
+        await deploy(world, Third, 1)
+        await world.stop_all()
+
+    World(12, settings=Settings(segment_bytes=4_096)).run(scenario)
 
 
 def test_release_with_a_baseline_can_be_taken_back():

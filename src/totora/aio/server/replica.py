@@ -10,6 +10,7 @@ from typing import Final
 from ...core.batch import Batch
 from ...core.messages import Message, StateReport
 from ...core.summary import Snapshot
+from ...core.version_numbers import program_of
 from ...errors import NodeStopped, RaftError
 from ...ports import Timer
 from ...types import LogIndex, NodeId
@@ -147,9 +148,10 @@ class Replica:
         Earlier releases cannot read a backup with a checkpoint, so there is none while one of them is a member.
         """
         context, raft = self.context, self.context.raft
-        is_needed = (
+        # After an upgrade, the snapshot and the log may need code that a release with a `Baseline` deletes.
+        is_needed = program_of(self._applier.time.version) > 1 or (
             context.program != LIBRARY_ONLY and raft.log.summary.last_user_index > context.snapshot_index
-        ) or (raft.snapshot is not None and self.checkpoints.is_outdated(raft.snapshot))
+        )
         if is_needed and raft.log.summary.rules >= CHECKED_RULES:
             self.checkpoints.request(raft.commit_index, resolve)
         else:
