@@ -57,10 +57,9 @@ def test_metrics_count_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
             assert after["totora_log_last_index"] == status.last_index
             assert (after["totora_roleleader"], after["totora_rolefollower"]) == (1, 0)
             assert (after["totora_has_leader"], after["totora_term"]) == (1, status.term)
-            written = (
-                after["totora_write_duration_seconds_count"] - before["totora_write_duration_seconds_count"]
-            )
-            assert written > 0
+            # The followers may commit all entries before the leader's own write ends.
+            written = "totora_write_duration_seconds_count"
+            await eventually("a write is measured", lambda: values(monitor)[written] > before[written])
             assert after["totora_commit_duration_seconds_count"] > 0
             assert after["totora_commit_duration_seconds_sum"] > 0
             assert after["totora_snapshots_total"] == 0
