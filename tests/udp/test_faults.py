@@ -48,7 +48,9 @@ class Appends:
 
 
 def has(node: Node[str], index: int) -> bool:
-    return node.status().commit_index >= index
+    """A follower may know that an entry is committed before it is on its own disk."""
+    status = node.status()
+    return min(status.commit_index, status.durable_index) >= index
 
 
 @pytest.mark.parametrize(
