@@ -192,12 +192,12 @@ def test_restore_drops_the_remaining_steps(method):
         async with node_of(pair := Pair()) as node:
             await pair.add()
             machine = node._applier
-            index, pieces = machine.applied_index, [each.data for each in machine.capture().pieces()]
+            index, pieces = machine.applied_index, [each.data for each in machine.state.capture().pieces()]
             pair.left = pair.right = 100
             call = await block(pair, getattr(pair, method))
             machine.suspend()
             BLOCKED.clear()
-            machine.restore(iter(pieces))
+            machine.state.restore(iter(pieces))
             machine.restored(index)
             assert (await call, await pair.get()) == ((2, (2, 2)) if method == "add" else ((1, 1), (1, 1)))
 

@@ -56,7 +56,7 @@ def write_first_state(
     codec = codec_of(None, objects.signature)
     applier: AnyApplier = Applier(objects, codec, objects.signature)
     applier.time.use_version(summary.machine_version)
-    state = applier.capture()
+    state = applier.state.capture()
 
     def pieces() -> Iterator[bytes]:
         for piece in state.pieces():

@@ -172,7 +172,7 @@ def _restores_exactly(found: Frozen, applier: Applier[Any, Any, Any, Any]) -> bo
     if (snapshot := found.recovered.snapshot) is not None:
         states.setdefault(snapshot.last_included_index, partial(found.parts, snapshot))
     try:
-        return not states or applier.restores_exactly(states[max(states)])
+        return not states or applier.state.restores_exactly(states[max(states)])
     except Exception:  # The start reports the errors of the state machine.
         return False
 

@@ -12,14 +12,14 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import chain, dropwhile, islice, takewhile, zip_longest
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol, TypeAlias, TypeVar, cast
 
 from ...config import Settings
 from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...core.version_numbers import joined, library_version, program_of
-from ...core.versions import KIND_RULES, known_here, require_known
+from ...core.versions import KIND_RULES
 from ...errors import (
     CommandFailed,
     ConfigurationError,
@@ -35,7 +35,6 @@ from ...errors import (
 from ...machines.local_failures import is_local
 from ...machines.running import RUNNING, Moment, marked_steps
 from ...machines.signature import Signature
-from ...machines.snapshots.footer import check_restored
 from ...machines.steps import Steps, Unfinished, advance
 from ...machines.stored_calls import name_of_command
 from ...machines.timers import skip_timer
@@ -47,10 +46,10 @@ from ..api.backend import Deliver
 from ..api.execution import Execution, marked
 from ..system.program import fingerprint_of
 from ..system.rate_limit import RateLimiter
-from .calls import Calls, KeptResults
+from .calls import Calls
+from .machine_state import MachineState
 from .notes import CHECKED_RULES, Digests
 from .parked import Query
-from .parts import CustomCapture, StateParts, parts_of
 from .reading import LogReader
 from .timekeeping import MachineTime
 
@@ -79,9 +78,6 @@ entry (docs/performance.md)."""
 
 CHUNK_BYTES: Final = 256 << 10
 """Batches are taken from memory in pieces of this size."""
-
-_BETWEEN: Final = b""
-"""The part of a snapshot between the kept results and the parts of the state machine. The first part of all is the time."""
 
 WARN_EVERY_NS: Final = 60_000_000_000
 
@@ -122,8 +118,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     replayed_index: the last command that it has executed although it is older than this start.
     restored_index: the entry after which it has begun.
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
-    state_bytes: the size of the state in the last snapshot.
-    not_restored: the attributes and fields that differed from their saved values after the last restore.
+    state: saves and restores it.
     refusal: why calls are refused; None: they are not.
     on_slow: gets the name and the duration of a slow command or query.
     """
@@ -156,16 +151,15 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._queries: EntryCodec[Any] | None = None
         self.calls = Calls(lambda name: self._warn("wake_missed", object=name))
         self.time = MachineTime(machine, has_objects=signature.has_objects)
-        self._kept = KeptResults()
+        self.state: Final = MachineState(machine, codec, signature, self.time, self.program)
         self.digests = Digests()
         self.must_decode = False
         """Whether members and clients have other types than this node is not sure: an entry that it cannot decode stops it."""
         self.runs_timers = True
         """False: as the leader, this node leaves timers pending."""
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
-        self.batch_count = self.state_bytes = 0
+        self.batch_count = 0
         self.chunk: Sequence[Batch] = ()
-        self.not_restored: list[str] = []
         self.refusal: str | None = None
         self.listener: ApplyObserver | None = None
         self._is_replaying = True
@@ -244,16 +238,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """Another applier for the same state machine, for use before this one starts."""
         return Applier(self.machine, self._codec, self.signature, self._settings)
 
-    def require_restorable(self, log: Callable[..., None], *, is_new: bool) -> None:
-        """Warn about state that a snapshot may not restore.
-
-        is_new: the directory has no entries. Then this raises ConfigurationError instead.
-        """
-        for problem in self.signature.problems:
-            if is_new:
-                raise ConfigurationError(problem)
-            log("warning", "not_restorable", cause=problem)
-
     def at(self, index: LogIndex, begin: Callable[[], None]) -> None:
         """Call `begin` between two batches, as soon as the entries up to `index` are executed."""
         self._due.append((index, begin))
@@ -267,14 +251,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._pauses -= 1
         self.wake()
 
-    def capture(self, results_after: LogIndex = 0) -> StateParts:
-        """Begin a snapshot of the current state. Raises the errors of the state machine."""
-        machine = self.machine
-        assert isinstance(machine, SnapshotMachine), "the state machine supports snapshots"
-        capture = cast("Objects", machine).capture() if self.signature.has_objects else CustomCapture(machine)
-        head = chain((self.time.part(),), self._kept.parts(results_after), (_BETWEEN,))
-        return StateParts(head, capture, self.program)
-
     def suspend(self) -> None:
         """Execute and answer nothing until `restored`, because another thread uses the state machine."""
         self._suspended += 1
@@ -282,53 +258,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.upcoming.clear()
         self._unfinished = self._answering = None
         self._payloads = iter(())
-
-    def restore(self, pieces: Iterator[bytes]) -> None:
-        """Replace the state. Not on the event loop."""
-        machine = self.machine
-        if not isinstance(machine, SnapshotMachine):
-            raise ConfigurationError(
-                "there is a snapshot, and this machine has no restore(): start the node with the one that wrote it"
-            )
-        self._restore_machine(machine, self.restore_head(pieces))
-
-    def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
-        """Restore the time and the kept results. Returns the parts of the state machine."""
-        parts = parts_of(pieces)
-        time = next(parts, None)
-        if time is None:
-            raise ConfigurationError(
-                "there is a snapshot of a log without a state machine: start the node without one"
-            )
-        self.time.restore(time)
-        require_known(self.time.version, known_here(program_of(self.signature.version)))
-        self._codec.types.require_executable("the snapshot", self.time.version)
-        kept = KeptResults()
-        kept.restore(takewhile(_BETWEEN.__ne__, parts))
-        if self.signature.has_objects and self._codec.stored is not None:
-            cast("Objects", self.machine).assume(self._codec.stored)
-        self._kept = kept
-        return parts
-
-    def _restore_machine(self, machine: SnapshotMachine[Any, Any, Any, Any], parts: Iterator[bytes]) -> None:
-        self.state_bytes, last = 0, deque[bytes](maxlen=1)
-
-        def count(part: bytes) -> bytes:
-            self.state_bytes += len(part)
-            last.append(part)
-            return part
-
-        with marked():
-            machine.restore(map(count, parts))
-        if self.signature.has_objects and last:
-            self.not_restored = check_restored(cast("Objects", machine).objects, last[0], self.program)
-
-    def restores_exactly(self, read: Callable[[], Iterator[bytes]]) -> bool:
-        """Restore a custom state machine before its start, and return whether it saves the same parts again."""
-        self.restore(read())
-        self.time.use_version(self.time.version)
-        saved = islice(dropwhile(_BETWEEN.__ne__, parts_of(read())), 1, None)
-        return all(one == other for one, other in zip_longest(saved, self.capture().capture.parts()))
 
     def restored(self, index: LogIndex) -> None:
         """The state contains the entries up to `index`."""
@@ -624,7 +553,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             )
         except MemoryError as error:
             self._fail_locally(first_index, f"the results up to entry {self.command_index}", error)
-        self._kept.add(first_index, results)
+        self.state.kept.add(first_index, results)
         self.digests.applied(first_index, digests)
         if self._run.has_omitted_result:
             self._run.has_omitted_result = False
@@ -698,7 +627,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._expedite(index)
 
     def _remembered(self, index: LogIndex, count: int) -> Sequence[object] | RaftError:
-        found = self._kept.find(index, count, self.signature.packages)
+        found = self.state.kept.find(index, count, self.signature.packages)
         return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found
 
     def decode_query(self, query: bytes) -> Any:

@@ -137,7 +137,7 @@ class Checkpoints:
         return self._scaled(INTERVAL_NS)
 
     def _scaled(self, limit: int) -> int:
-        return max(limit, limit * self._applier.state_bytes // UNIT_BYTES)
+        return max(limit, limit * self._applier.state.size_bytes // UNIT_BYTES)
 
     @property
     def has_changes(self) -> bool:

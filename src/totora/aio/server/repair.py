@@ -31,9 +31,9 @@ OFFERS_MAX: Final = 16
 
 def restore_difference(applier: AnyApplier) -> str | None:
     """A sentence about values that the last restore has changed. None: there are none."""
-    if not applier.not_restored:
+    if not applier.state.not_restored:
         return None
-    name = applier.not_restored[0]
+    name = applier.state.not_restored[0]
     return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
 
 
@@ -131,14 +131,14 @@ class Repair:
         """Returns why the fallback was restored instead; None: it was not."""
         files, copies = self._checkpoints.files, self._copies
         try:
-            self._applier.restore(state_of(files.parts(checkpoint)))
+            self._applier.state.restore(state_of(files.parts(checkpoint)))
             if (difference := restore_difference(self._applier)) is not None:
                 raise ConfigurationError(difference)
         except Exception as error:
             files.keep_only(set(files.found()) - {checkpoint})
             if fallback is None:
                 raise
-            self._applier.restore(state_of(copies.parts(fallback)))
+            self._applier.state.restore(state_of(copies.parts(fallback)))
             return str(error) or type(error).__name__
         files.keep_only([checkpoint])
         return None

@@ -36,11 +36,11 @@ async def replay(
     temporary, replayed = applier.duplicate(), None
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
         if plan.read_base is not None:
-            await on_worker(ports.keeper, partial(temporary.restore, plan.read_base()))
+            await on_worker(ports.keeper, partial(temporary.state.restore, plan.read_base()))
         await _execute(plan, temporary, opened, ports)
         replayed = await _parts(temporary, ports)
-    saved = await on_worker(ports.keeper, lambda: list(applier.restore_head(plan.read_checkpoint())))
-    applier.state_bytes = sum(map(len, saved))
+    saved = await on_worker(ports.keeper, lambda: list(applier.state.restore_head(plan.read_checkpoint())))
+    applier.state.size_bytes = sum(map(len, saved))
     has_objects = applier.signature.has_objects
     if replayed == (saved[:-1] if has_objects else saved):  # The last part of objects is their footer.
         return
@@ -51,7 +51,7 @@ async def replay(
             await _restore(plan, applier, replayed, ports, log)
     if has_objects:
         objects = cast("Objects", applier.machine).objects
-        applier.not_restored = await on_worker(ports.keeper, partial(changed_since, objects, saved[-1]))
+        applier.state.not_restored = await on_worker(ports.keeper, partial(changed_since, objects, saved[-1]))
 
 
 async def _restore(
@@ -59,7 +59,7 @@ async def _restore(
 ) -> None:
     """Restore the checkpoint. A failure is only logged if it has left the replayed state intact."""
     try:
-        await on_worker(ports.keeper, partial(applier.restore, plan.read_checkpoint()))
+        await on_worker(ports.keeper, partial(applier.state.restore, plan.read_checkpoint()))
     except Exception as error:
         if replayed is None or replayed != await _parts(applier, ports):
             raise
@@ -94,7 +94,7 @@ async def _execute(plan: Replay, applier: AnyApplier, opened: Opened, ports: Por
 
 
 async def _parts(applier: AnyApplier, ports: Ports) -> list[bytes]:
-    capture = applier.capture().capture
+    capture = applier.state.capture().capture
     if isinstance(capture, Capture):
         return await on_worker(ports.keeper, lambda: list(capture.parts()))
     return list(capture.parts())  # A custom `snapshot()` always runs on the event loop.
@@ -107,7 +107,7 @@ def _agree(applier: AnyApplier, replayed: list[bytes], saved: list[bytes]) -> bo
 
 def _checksums(applier: AnyApplier, parts: Iterable[bytes]) -> dict[str, int] | None:
     """None: the parts cannot be decoded."""
-    capture = applier.capture().capture
+    capture = applier.state.capture().capture
     try:
         for part in parts:
             capture.verify(part)

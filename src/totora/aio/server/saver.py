@@ -160,7 +160,7 @@ class StateSaver:
     def _capture(self, job: SaveJob) -> None:
         assert self._applier is not None, "only a state machine is captured"
         if job.state is None:
-            job.state = self._applier.capture(job.results_after)
+            job.state = self._applier.state.capture(job.results_after)
         if not job.state.capture.step():
             if job.must_be_compatible and job.state.capture.needs_new_release:
                 raise SnapshotFailed(
@@ -209,7 +209,7 @@ class StateSaver:
     def _finished(self, job: SaveJob, snapshot: Snapshot | None, error: BaseException | None) -> None:
         job.snapshot = snapshot
         if self._job is job and job.state is not None and self._applier is not None:
-            job.checksums, self._applier.state_bytes = job.state.capture.checksums, job.state.size_bytes
+            job.checksums, self._applier.state.size_bytes = job.state.capture.checksums, job.state.size_bytes
             former, self.loss = self.loss, next(iter(job.state.capture.losses), None)
             if former is None and self.loss is not None:
                 self._log("warning", "not_restorable", cause=self.loss)
@@ -225,7 +225,7 @@ class StateSaver:
                 error.why if isinstance(error, SnapshotFailed) else str(error) or type(error).__name__
             )
         if job.state is not None and self._applier is not None:  # A failed attempt counts for the budget too.
-            self._applier.state_bytes = max(self._applier.state_bytes, job.state.size_bytes)
+            self._applier.state.size_bytes = max(self._applier.state.size_bytes, job.state.size_bytes)
         if job.snapshot is None:
             self._worker.submit(job.abandon, ignore)
         job.done(job)

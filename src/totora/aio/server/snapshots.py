@@ -277,7 +277,7 @@ class Snapshots:
                 else:
                     self._guard(machine.restored, index)
 
-            self._worker.submit(lambda: machine.restore(self._files.parts(snapshot)), done)
+            self._worker.submit(lambda: machine.state.restore(self._files.parts(snapshot)), done)
         self._prune()
 
     # -- the end
