@@ -1,12 +1,9 @@
 """Tests that checkpoints and comparisons do not harm programs that work without them."""
 
-import logging
 import sys
 from collections import defaultdict
 from configparser import ConfigParser
-from copy import copy
 from dataclasses import dataclass
-from heapq import heapify, heappush
 from itertools import count
 from random import Random
 from types import MappingProxyType, ModuleType
@@ -15,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.sim.bookings import Service, release
-from totora import ConfigurationError, RepairFailed, Replicated, command, query
+from totora import RepairFailed, Replicated, command, query
 from totora.core import versions
 from totora.machines.objects import Objects
 from totora.machines.snapshots.unsaved import CALLS
@@ -146,265 +143,6 @@ def test_error_module_does_not_cause_divergence():
         assert not service.advance(8).events("diverged")
 
 
-def fill(timers):
-    timers.heap = sorted(timers.due)
-
-
-@dataclass
-class Index:
-    heap: list[int]
-
-
-def timers(body, title="same"):
-    """A class with two heaps and a sum, which `prepare()` rebuilds with this code."""
-    exec(f"def prepare(self):\n {body}", scope := {"fill": fill, "heapify": heapify, "copy": copy})  # noqa: S102
-
-    class Timers(Replicated):
-        TITLE = title
-        due: set[int]
-        heap: list[int]
-        index: Index = Index([])
-        total: float
-        prepare = scope["prepare"]
-        sorted_due = property(lambda self: sorted(self.due))
-        sorted_heap = property(lambda self: sorted(self.heap))
-
-        @command
-        def add(self, second: int) -> int:
-            self.due.add(second)
-            heappush(self.heap, second)
-            heappush(self.index.heap, second)
-            self.total += second / 10
-            return self.heap[0]
-
-    return Timers
-
-
-COMPUTED = [
-    "self.heap = sorted(self.due)",
-    "fill(self)",
-    "heap = self.heap; heap.clear(); heap.extend(self.sorted_due)",
-    "if self.due: fill(self)",
-    "vars(self).update(heap=sorted(self.due))",
-    "self.heap[:] = sorted(self.due)",
-    "heap = self.heap; del heap[:]; heap += sorted(self.due)",
-    "if self.due: fill(self); self.first = self.heap[0]",
-    "if len(self.due) > 0: self.total = sum(each / 10 for each in sorted(self.due))",
-    "it = self; it.total = sum(each / 10 for each in sorted(self.due))",
-]
-REORDERED = [
-    "self.heap.sort()",
-    "self.heap = self.sorted_heap",
-    "if len(self.due) > 1: fill(self)",
-    "self.index.heap = sorted(self.due)",
-]
-
-
-def with_timers(service, body):
-    service.deploy(timers(body))
-    for second in (3, 2, 1):
-        service.ask(3, "add", second)
-    return service.advance(8)
-
-
-@pytest.mark.parametrize("body", COMPUTED[1:3] + COMPUTED[-1:] + REORDERED)
-def test_rebuilt_index_raises_no_alarm(body):
-    with Service() as service:
-        with_timers(service, body)
-        # The second restore finds the order that the first has made.
-        for second, title in enumerate(["same", "same", "edited"], start=4):
-            service.call(lambda node: node.snapshot(), at=3)
-            assert service.stop(3).deploy(timers(body, title), 3).ask(3, "add", second) == 1
-            assert not service.advance(8).events("diverged")
-        assert not service.events("not_restorable")
-
-
-@pytest.mark.parametrize("body", COMPUTED[1:3])
-def test_edited_program_restores_a_computed_index(body):
-    with Service() as service:
-        assert with_timers(service, body).stop(3).deploy(timers(body, "edited"), 3).ask(3, "add", 4) == 1
-        assert not service.advance(8).events("diverged")
-
-
-def test_edit_that_reorders_a_list_is_refused():
-    with Service() as service, pytest.raises(ConfigurationError, match=r"Timers\.heap.*need not rebuild"):
-        with_timers(service, "pass").stop(3).deploy(timers("self.heap.sort()", "edited"), 3)
-
-
-def test_edit_that_drops_items_of_a_reordered_list_is_refused():
-    with Service() as service:
-        with_timers(service, "self.heap.sort()").call(lambda node: node.snapshot(), at=3)
-        service.stop(3).deploy(timers("self.heap.sort()"), 3).ask(3, "add", 4)
-        with pytest.raises(ConfigurationError, match=r"Timers\.heap"):
-            service.stop(3).deploy(timers("self.heap = sorted(self.heap)[:2]", "edited"), 3)
-
-
-KEPT = [
-    "self.heap = self.heap[:]",
-    "del self.heap[9:]",
-    "heapify(self.heap)",
-    "self.old, self.heap = self.heap, []",
-    "self.heap = copy(self.heap)",
-    "if not isinstance(self.heap, list): self.heap = []",
-    "if not self.total: self.total, self.heap = 0.5, [7]",
-    "if not self.due: self.due, self.heap = {7}, [7]",
-]
-
-
-@pytest.mark.parametrize("body", COMPUTED + REORDERED + KEPT)
-def test_which_attributes_prepare_computes(body):
-    (original := timers(body)()).add.direct(1)
-    capture = Objects([original]).capture().verify_all()
-    assert len(capture.all_checksums.keys() - capture.checksums.keys()) == (body in COMPUTED)
-    assert not capture.losses
-
-
-def test_only_the_reordered_attribute_is_no_longer_compared():
-    kind = timers("self.index.heap.sort()")
-    original, restored = kind(), kind()
-    for second in (3, 2, 1):
-        original.add.direct(second)
-    Objects([restored]).restore(Objects([original]).snapshot())
-    missing = Objects([original]).checksums().keys() - Objects([restored]).checksums().keys()
-    assert missing == {"Timers.index", "Timers.index.heap"}
-
-
-def test_restore_decodes_only_the_reordered_attribute_again():
-    decoded = []
-
-    @dataclass
-    class Row:
-        def __post_init__(self):
-            decoded.append(self)
-
-    class Rows(timers("self.heap.sort()")):
-        rows: list[Row]
-
-    def restore(heap):
-        original, restored = Rows(), Rows()
-        original.rows, original.heap = [Row()], heap
-        parts = list(Objects([original]).snapshot())
-        decoded.clear()
-        Objects([restored]).restore(iter(parts))
-        return restored.__totora__.reordered, len(decoded)
-
-    _, usual = restore([1, 2])
-    assert restore([2, 1]) == ({"heap"}, usual)
-
-
-def test_field_that_was_equal_in_all_reordered_records_raises_no_alarm():
-    @dataclass(order=True)
-    class Job:
-        due: int
-        attempts: int = 0
-
-    class Jobs(Replicated):
-        heap: list[Job]
-
-        def prepare(self):
-            self.heap.sort()
-
-        @command
-        def add(self, due: int) -> None:
-            heappush(self.heap, Job(due))
-
-        @command
-        def fail(self, due: int) -> None:
-            next(job for job in self.heap if job.due == due).attempts += 1
-
-    with Service() as service:
-        service.deploy(Jobs)
-        for due in (3, 2, 1):
-            service.ask(3, "add", due)
-        service.advance(8).call(lambda node: node.snapshot(), at=3)
-        service.stop(3).deploy(Jobs, 3).ask(3, "fail", 3)
-        assert not service.advance(8).events("diverged")
-
-
-def test_trials_of_prepare_leave_no_data():
-    seen = []
-
-    class Prices(Replicated):
-        prices: dict[str, int]
-
-        def prepare(self):
-            self.view = self.prices
-            try:
-                seen.extend(self.prices)
-            except Exception as error:
-                seen.append(error)
-
-    assert (Prices().view, seen) == ({}, [])
-
-
-def test_trials_of_prepare_do_not_repeat_what_it_does_once():
-    registered = []
-
-    class Prices(Stock):
-        gauge = None
-
-        def prepare(self):
-            if self.gauge is None:
-                self.gauge = object()
-                registered.append(self.gauge)
-
-    assert [Prices().gauge] == registered
-
-
-def test_trials_of_prepare_end_a_loop_that_empties_a_list():
-    rounds = count()
-
-    class Names(Stock):
-        legacy: list[str]
-        title: str
-
-        def prepare(self):
-            while self.legacy and next(rounds) < 1_000:
-                self.counts.update(dict.fromkeys(self.legacy[:100], 1))
-                del self.legacy[:100]
-
-    assert Names().counts == {}
-    assert next(rounds) < 1_000
-
-
-def test_trials_of_prepare_do_not_end_the_process():
-    class Checked(Stock):
-        size: int
-        title: str
-
-        def prepare(self):
-            if len(self.counts) != self.size:
-                sys.exit("the state is damaged")
-
-    assert Checked().size == 0
-
-
-@pytest.mark.parametrize("text", ["%d of %d", "%.1f of %d"])
-def test_trials_of_prepare_cause_no_logging_error(text, capsys):
-    log = logging.Logger("shop")  # noqa: LOG001 - without the handlers of pytest
-    log.addHandler(logging.StreamHandler())
-
-    class Logged(Stock):
-        size: int
-
-        def prepare(self):
-            log.info(text, self.size, 10)
-
-    Logged()
-    assert "Logging error" not in capsys.readouterr().err
-
-
-def test_trials_of_prepare_keep_the_data_that_it_adds_once():
-    class Loaded(Stock):
-        is_loaded = False
-
-        def prepare(self):
-            if not self.is_loaded:
-                self.counts["pear"], self.is_loaded = 3, True
-
-    assert Loaded().counts == Loaded().counts == {"pear": 3}
-
-
 def test_start_with_a_read_only_view_of_a_custom_mapping():
     settings = MappingProxyType(ConfigParser({"step": "2"})["DEFAULT"])
 
@@ -426,7 +164,6 @@ def test_restart_keeps_data_that_prepare_initializes():
     with Service(1) as service:
         service.deploy(Initialized).ask(1, "add", "pear")
         assert service.stop(1).deploy(Initialized).ask(1, "left", "pear") == 1
-        assert "prepare() resets it" in service.events("not_restorable")[0]["cause"]
 
 
 def test_restart_with_a_failing_prepare():
@@ -647,60 +384,66 @@ def with_limit(action, limit):
     return Bookings
 
 
-@pytest.mark.parametrize("action", ["raise", "clamp", "drop"])
-def test_restart_reports_a_state_that_it_cannot_restore(action):
+@pytest.mark.parametrize("action", ["raise", "drop"])
+def test_restart_keeps_what_the_program_now_rejects(action):
     with Service(1) as service:
         service.deploy(with_limit(action, 10)).ask(1, "book", 8)
-        assert service.stop(1).deploy(with_limit(action, 5)).advance(8).seats() != [[8]]
-        assert "Bookings.bookings" in service.host(1).running.status().diverged
-        assert service.stop(1).deploy(with_limit(action, 10)).seats() == [[8]]
+        assert service.stop(1).deploy(with_limit(action, 5)).advance(8).seats() == [[8]]
         assert service.host(1).running.status().diverged is None
 
 
-@pytest.mark.parametrize(("action", "has_snapshot"), [("raise", False), ("clamp", False), ("drop", True)])
+def test_restart_reports_a_state_that_it_cannot_restore():
+    with Service(1) as service:
+        service.deploy(with_limit("clamp", 10)).ask(1, "book", 8)
+        assert service.stop(1).deploy(with_limit("clamp", 5)).advance(8).seats() != [[8]]
+        assert "Bookings.bookings" in service.host(1).running.status().diverged
+        assert service.stop(1).deploy(with_limit("clamp", 10)).seats() == [[8]]
+        assert service.host(1).running.status().diverged is None
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
 @pytest.mark.parametrize(("ids", "quarantined"), [([3], [3]), ([2, 3], [])])
-def test_state_that_was_not_restored_has_no_vote(action, has_snapshot, ids, quarantined):
+def test_state_that_was_not_restored_has_no_vote(has_snapshot, ids, quarantined):
     with Service() as service:
-        service.deploy(with_limit(action, 10)).ask(1, "book", 8)
+        service.deploy(with_limit("clamp", 10)).ask(1, "book", 8)
         service.advance(8)
         for id in ids if has_snapshot else ():
             service.call(lambda node: node.snapshot(), at=id)
         for _ in range(2):  # The second start has only the stored report.
             for id in ids:
                 service.stop(id)
-            service.deploy(with_limit(action, 5), *ids).advance(8)
+            service.deploy(with_limit("clamp", 5), *ids).advance(8)
             statuses = {id: service.host(id).running.status() for id in service.ids}
             assert [id for id, status in statuses.items() if status.diverged] == ids
             assert [id for id, status in statuses.items() if status.quarantined] == quarantined
         for id in ids:
-            service.stop(id).deploy(with_limit(action, 10), id).advance(3)
+            service.stop(id).deploy(with_limit("clamp", 10), id).advance(3)
         assert service.seats() == [[8]] * 3
 
 
-@pytest.mark.parametrize("action", ["raise", "drop"])
-def test_failed_restore_undoes_the_repair(action):
+def test_failed_restore_undoes_the_repair():
     async def repair(node):
         with pytest.raises(RepairFailed, match=r"Bookings\.bookings"):
             await node.repair()
 
     with Service() as service:
-        service.deploy(with_limit(action, 10), 1, 2).deploy(with_limit(action, 5), 3).advance(3)
+        service.deploy(with_limit("clamp", 10), 1, 2).deploy(with_limit("clamp", 5), 3).advance(3)
         for seats in 1, 8:
             service.ask(1, "book", seats)
-        service.advance(8).stop(3).deploy(with_limit(action, 5), 3).advance(3).call(repair, at=3)
-        assert service.objects[3].all.direct() == [1]
-        assert service.stop(3).deploy(with_limit(action, 5), 3).host(3).running.status().quarantined
+        service.advance(8).stop(3).deploy(with_limit("clamp", 5), 3).advance(3).call(repair, at=3)
+        assert service.objects[3].all.direct() == [1, 5]
+        assert service.stop(3).deploy(with_limit("clamp", 5), 3).host(3).running.status().quarantined
 
 
 def test_installed_snapshot_is_compared():
     with Service() as service:
-        service.deploy(with_limit("drop", 10)).advance(3).stop(3)
+        service.deploy(with_limit("clamp", 10)).advance(3).stop(3)
         for _ in range(2):
             service.ask(1, "book", 8)
             service.advance(8)
             for id in 1, 2:
                 service.call(lambda node: node.snapshot(), at=id)
-        assert service.deploy(with_limit("drop", 5), 3).advance(8).events("snapshot_installed")
+        assert service.deploy(with_limit("clamp", 5), 3).advance(8).events("snapshot_installed")
         assert "cannot be restored" in service.host(3).running.status().diverged
 
 

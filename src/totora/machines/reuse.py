@@ -8,6 +8,7 @@ from ..errors import ConfigurationError, SnapshotFailed
 from .replicated import Replicated
 from .snapshots.capture import Capture
 from .snapshots.contents import is_used, restore
+from .snapshots.preparing import describe_prepare
 
 __all__ = ["begin", "require_free"]
 
@@ -28,7 +29,8 @@ def begin(replica: Replicated) -> None:
     own = replica.__totora__
     if own.beginning is None:
         try:
-            own.beginning = list(Capture({own.name: replica}).parts()) if is_used(replica) else []
+            capture = describe_prepare(Capture({own.name: replica}))
+            own.beginning = list(capture.parts()) if is_used(replica) else []
         except SnapshotFailed as error:
             own.beginning = error
         return
@@ -38,7 +40,7 @@ def begin(replica: Replicated) -> None:
             f"{own.name} was used before and cannot be reset: create a new object; the reason is an attribute that no snapshot "
             f"contains: {what}"
         )
-    own.log_age_ns, own.reordered = 0, set()
+    own.log_age_ns, own.uncompared, own.undone = 0, set(), []
     if own.beginning:
         restore({own.name: replica}, iter(own.beginning), own.version)
     else:

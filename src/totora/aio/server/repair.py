@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 from ...core.summary import Snapshot
 from ...errors import ConfigurationError, RaftError, RepairFailed
+from ...machines.objects import Objects
+from ...machines.snapshots.footer import undone
 from ...storage.checkpoints import CheckpointFiles, Label, state_of
 from ...storage.snapshots import SnapshotWriter
 from ...types import LogIndex, NodeId, RepairStatus
@@ -21,7 +23,7 @@ from .context import Context
 from .restoring import index_of
 from .saver import SaveJob
 
-__all__ = ["Repair", "restore_difference"]
+__all__ = ["Repair", "restore_difference", "restore_warnings"]
 
 COPIES_MAX: Final = 3
 """The number of replaced states that are kept."""
@@ -35,6 +37,16 @@ def restore_difference(applier: AnyApplier) -> str | None:
         return None
     name = applier.state.not_restored[0]
     return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
+
+
+def restore_warnings(applier: AnyApplier) -> list[str]:
+    """A sentence for each change by `prepare()` whose consequences the last restore could not undo."""
+    objects = cast("Objects", applier.machine).objects if applier.signature.has_objects else {}
+    return [
+        f"prepare() changes {name}. The stored value was put back, but attributes that prepare() computes from it "
+        "may be wrong: remove that change"
+        for name in undone(objects)
+    ]
 
 
 class Repair:

@@ -21,7 +21,7 @@ from .divergence import Auditor
 from .note_writer import NoteWriter
 from .notes import CHECKED_RULES, note_in
 from .opening import Opened
-from .repair import restore_difference
+from .repair import restore_difference, restore_warnings
 
 __all__ = ["Replica"]
 
@@ -92,6 +92,8 @@ class Replica:
         self.expedite()
 
     def restored(self) -> None:
+        for warning in restore_warnings(self._applier):
+            self.context.log("warning", "not_restorable", cause=warning)
         if (difference := restore_difference(self._applier)) is not None:
             self.auditor.contradicted(self._applier.restored_index, difference, is_fatal=False)
             self.expedite()

@@ -18,7 +18,6 @@ from ..containers.buckets import Buckets
 from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
-from ..prepare_trials import discarded_by
 from ..replicated import Replicated
 from .checksums import add_checksums
 from .corrections import Path, encode_corrections
@@ -47,12 +46,14 @@ class Capture:
         """The checksums of each attribute, after all parts were verified."""
         self._trees: dict[Path, str] = {}
         """The attributes with cycles, each with the suffix of its checksums."""
-        self._reordered: set[Path] = set()
-        """The attributes whose order differs between replicas (`reordering`). It does not count in their checksums."""
+        self._uncompared: set[Path] = set()
+        """The attributes that differ between replicas (`preparing`). The order of lists does not count in their checksums."""
         self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
         """A sentence for each kind of value that a restart would change. Complete after the last part."""
+        self.incomparable: Final = self._scan.incomparable
+        """The attributes whose decoded values may differ between equal replicas. Complete after the last part."""
 
     def prepend(self, part: bytes) -> None:
         """Put a part that is no state before all others. `verify` skips it."""
@@ -80,7 +81,7 @@ class Capture:
         sums, label = self.sums.setdefault((name, stored), {}), f"{name}.{stored}"
         label += self._trees.get((name, stored), "")
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
-        is_ordered = self._is_ordered and (name, stored) not in self._reordered
+        is_ordered = self._is_ordered and (name, stored) not in self._uncompared
         for start, piece in attribute.pieces(name, value, is_tree=is_tree):
             if not by_bytes:
                 add_checksums(sums, label, attribute.layout, piece, start if is_ordered else None)
@@ -105,12 +106,12 @@ class Capture:
     @property
     def checksums(self) -> dict[str, int]:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
-        return self._checksums_without(self._scan.incomparable | self._reordered)
+        return self._checksums_without(self.incomparable | self._uncompared)
 
     @property
     def saved_checksums(self) -> dict[str, int]:
-        """The same for the footer. They include reordered attributes, whose items an edit must not change."""
-        return self._checksums_without(self._scan.incomparable)
+        """The same for the footer. They include uncompared attributes, whose items an edit must not change."""
+        return self._checksums_without(self.incomparable)
 
     @property
     def all_checksums(self) -> dict[str, int]:
@@ -131,13 +132,10 @@ class Capture:
 
     def _capture(self) -> Iterator[None]:
         for name, replica in self.objects.items():
-            discarded, reordered = discarded_by(type(replica)).names, replica.__totora__.reordered
             for attribute in state_of(type(replica)).attributes.values():
                 path, value = (name, attribute.stored), getattr(replica, attribute.name)
-                if attribute.name in discarded:
-                    self._scan.incomparable.add(path)
-                if attribute.stored in reordered:
-                    self._reordered.add(path)
+                if attribute.stored in replica.__totora__.uncompared:
+                    self._uncompared.add(path)
                 yield from self._capture_attribute(attribute, path, value)
 
     def _capture_attribute(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:

@@ -20,10 +20,10 @@ from ..replicated import Replicated
 from .capture import Capture
 from .corrections import PREFIX, Correction, Path, correct, decode_corrections
 from .cycles import MARKER
-from .reordering import REORDERED, decode_reordered, encode_reordered, prepare_restored
+from .preparing import PREPARED, Prepared, decode_prepared, describe_prepare, prepare_restored
 from .unsaved import require_saved
 
-__all__ = ["attribute_gone", "capture", "is_used", "removals", "restore"]
+__all__ = ["attribute_gone", "capture", "is_used", "removals", "restore", "used_attributes"]
 
 _WRITER: Final = ""
 """The attribute name of the part with the program version of the writer. Only snapshots of a later program than the version in
@@ -46,8 +46,13 @@ def removals(objects: Mapping[str, Replicated]) -> list[int]:
 
 def is_used(replica: Replicated) -> bool:
     """Whether the state differs from the initial state of the class."""
-    attributes = state_of(type(replica)).attributes.values()
-    return not all(attribute.is_at_beginning(getattr(replica, attribute.name)) for attribute in attributes)
+    return any(used_attributes(replica))
+
+
+def used_attributes(replica: Replicated) -> Iterator[str]:
+    """The attributes that differ from their initial values."""
+    attributes = state_of(type(replica)).attributes.items()
+    return (name for name, attribute in attributes if not attribute.is_at_beginning(getattr(replica, name)))
 
 
 def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sort_sets: bool) -> Capture:
@@ -72,10 +77,7 @@ def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sor
     }
     for replica in known.values():
         require_saved(replica)
-    taken = Capture(known, sort_sets=sort_sets)
-    for name, replica in known.items():
-        if replica.__totora__.reordered:
-            taken.prepend(encode_reordered(name, replica))
+    taken = describe_prepare(Capture(known, sort_sets=sort_sets))
     if program_of(newest) > program:
         taken.prepend(_ENCODE((next(iter(known)), _WRITER, program_of(newest))))
     return taken
@@ -89,8 +91,8 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
     """
     for replica in objects.values():
         replica.forget()
-        replica.__totora__.reordered = set()
     writer = 0
+    prepared: dict[str, Prepared] = {}
     corrections: list[Correction] = []
     first_parts: dict[Path, Any] = {}
     trees = Builder(is_tree=True)
@@ -113,13 +115,14 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
             first_parts.setdefault(path, decoded)
         elif stored.startswith(PREFIX):
             corrections += decode_corrections(stored)
-        elif stored.startswith(REORDERED):
-            objects[name].__totora__.reordered = decode_reordered(stored)
+        elif stored.startswith(PREPARED):
+            prepared[name] = decode_prepared(stored)
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
     correct(objects, corrections, first_parts, trees.unfilled)
     for name, replica in objects.items():
-        prepare_restored(name, replica)
+        restored = {stored for owner, stored in first_parts if owner == name}
+        prepare_restored(name, replica, restored, prepared.get(name))
 
 
 def attribute_gone(kind: str, stored: str, version: int) -> ConfigurationError:

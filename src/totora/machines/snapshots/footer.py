@@ -18,7 +18,7 @@ from ..replicated import Replicated
 from .capture import Capture
 from .checksums import differing
 
-__all__ = ["changed_since", "check_restored", "footer_of"]
+__all__ = ["changed_since", "check_restored", "footer_of", "undone"]
 
 _PREFIX: Final = "="
 """The footer is stored like `corrections`, so that earlier releases ignore it."""
@@ -64,13 +64,18 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
         raise ConfigurationError(
             f"this program cannot save the state that it has restored: {error.why}"
         ) from error
-    if names := differing(saved, capture.all_checksums):
+    if names := differing(saved, capture.all_checksums) or undone(objects):
         raise ConfigurationError(
             f"this program changes the stored values of {names[0]} when it restores them: change them in a "
             "@migration, not in __post_init__ or prepare(). If it is an index, prepare() need not "
             "rebuild it, because the snapshot contains it"
         )
     return []
+
+
+def undone(objects: Mapping[str, Replicated]) -> list[str]:
+    """The attributes whose change by `prepare()` was undone, although it may have computed others from the changed value."""
+    return [f"{name}.{stored}" for name, each in objects.items() for stored in each.__totora__.undone]
 
 
 def _runs_code(kind: type[Replicated]) -> bool:

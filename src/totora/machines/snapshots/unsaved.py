@@ -28,7 +28,6 @@ import msgspec
 
 from ...errors import SnapshotFailed
 from ..encoding.state import state_of
-from ..prepare_trials import discarded_by
 from ..replicated import Call, Method, Replicated, methods_of
 from ..running import running_here
 
@@ -46,7 +45,6 @@ _NOT_SAVED: Final = (
     "no snapshot contains it: keep its data in an annotated attribute, or assign it in prepare() if a "
     "restart may reset it"
 )
-_RESET: Final = "prepare() resets it: remove that statement, or the annotation if a restart may reset it"
 
 K = TypeVar("K")
 
@@ -127,9 +125,6 @@ class Watched:
         self._known = _known(self._kind)
         self._package = self._kind.__module__.partition(".")[0]
         self._used = _used_by_commands(self._kind)
-        discarded = discarded_by(self._kind)
-        self._reset = frozenset[str]() if discarded.are_computed else discarded.names
-        """The annotated attributes that `prepare()` assigns, although they do not follow from others."""
         self._first: dict[str, int | None] | None = None
         """The checksums before the first command."""
 
@@ -138,14 +133,14 @@ class Watched:
         if self._first is None:
             return []
         return [
-            f"{self._kind.__name__}.{name} has changed, and {_RESET if name in self._reset else _NOT_SAVED}"
+            f"{self._kind.__name__}.{name} has changed, and {_NOT_SAVED}"
             for name, checksum in self._checksums().items()
             if checksum is not None and self._first.get(name) not in (None, checksum)
         ]
 
     def _checksums(self) -> dict[str, int | None]:
         """The checksums of the attributes that commands can change, and that a restart does not restore."""
-        restored = (self._known | self._replica.__totora__.derived) - self._reset
+        restored = self._known | self._replica.__totora__.derived
         names = sorted(self._used.keys() - restored)
         values = {
             name: getattr_static(self._replica, name, None) for name in names if not self._is_cached(name)
