@@ -92,6 +92,8 @@ def test_random_batch_round_trip(
     ]
     assert [bytes(payload) for payload in parsed.payloads()] == payloads
     assert list(parsed.each_payload()) == parsed.payloads()
+    offset, lengths = parsed.payload_layout()
+    assert (parsed.data[offset:], lengths) == (b"".join(payloads), tuple(map(len, payloads)))
 
 
 def test_bit_flips_are_detected() -> None:
@@ -158,6 +160,8 @@ def test_lengths_that_do_not_add_up_are_refused(body: bytes, count: int) -> None
     batch = Batch.build(Kind.ENTRIES, 1, 1, count, body)
     with pytest.raises(ProtocolError, match="bytes"):
         list(batch.each_payload())
+    with pytest.raises(ProtocolError, match="bytes"):
+        batch.payload_layout()
 
 
 @given(st.lists(st.binary(max_size=20), min_size=1))

@@ -71,10 +71,14 @@ def join_payloads(payloads: Sequence[bytes]) -> bytes:
 
 def split_payloads(body: memoryview, count: int) -> list[memoryview]:
     """Return the entries in the body of a batch. Raises ProtocolError if the lengths do not match the body."""
+    return _cut(body, 4 * count, _lengths_in(body, count))
+
+
+def _lengths_in(body: memoryview, count: int) -> tuple[int, ...]:
     _check_count(body, count)
     lengths = struct.unpack_from(f"<{count}I", body)
     _check_end(body, 4 * count + sum(lengths))
-    return _cut(body, 4 * count, lengths)
+    return lengths
 
 
 def _cut(body: memoryview, at: int, lengths: Sequence[int]) -> list[memoryview]:
@@ -215,6 +219,10 @@ class Batch:
     def payloads(self) -> list[memoryview]:
         """Return the encoded entries, without copying them."""
         return split_payloads(memoryview(self.data)[HEADER_BYTES:], self.count)
+
+    def payload_layout(self) -> tuple[int, tuple[int, ...]]:
+        """Return the offset of the first entry in `data`, and the length of each. They follow without gaps."""
+        return HEADER_BYTES + 4 * self.count, _lengths_in(memoryview(self.data)[HEADER_BYTES:], self.count)
 
     def payloads_between(self, start: LogIndex, end: LogIndex) -> list[memoryview]:
         """Return the encoded entries with indexes from `start` to `end`, both included. Other entries are not read."""

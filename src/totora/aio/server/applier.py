@@ -12,6 +12,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
+from io import BytesIO
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol, TypeAlias, TypeVar, cast
 
@@ -71,6 +72,9 @@ SLOW_NS: Final = 100_000_000
 WHOLE_MAX: Final = SLICE_STEPS_MAX
 """A batch with more entries is decoded in several steps."""
 
+COPIED_BYTES_MAX: Final = 1_024
+"""Up to this average size, a copy of an entry costs less than a `memoryview`, which the garbage collector tracks."""
+
 PORTION: Final = 2_048
 PORTION_NS: Final = 20_000_000
 """If no caller waits for them, entries are applied in groups of this size, or after this time, because that costs less for each
@@ -85,6 +89,8 @@ MIGRATION_DRAWS: Final = 1 << 64
 """Migrations get other random numbers than the commands of the same batch."""
 
 T = TypeVar("T")
+
+_Payload: TypeAlias = bytes | memoryview
 
 
 class ApplyObserver(Protocol):
@@ -167,7 +173,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._is_held = self._is_in_batch = False
         self._commit_index: LogIndex = 0
         self.upcoming: deque[Batch] = deque()
-        self._payloads: Iterator[memoryview] = iter(())
+        self._payloads: Iterator[_Payload] = iter(())
         self._first_index: LogIndex = 1
         """Of the current batch, or of the next one; its entries with an outcome are applied."""
         self._outcomes: list[object] = []
@@ -397,7 +403,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _begin_commands(self, batch: Batch) -> Steps[None]:
         yield from self._enter(batch)
         self._run.moment = Moment(batch, self.time.age_ns)
-        self._payloads = iter(batch.payloads()) if batch.count <= self._whole_count else batch.each_payload()
+        self._payloads = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
         self._is_in_batch = True
         if self._is_replaying and self.listener is not None:
             self._is_replaying = self.listener.is_old(batch)
@@ -449,7 +455,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._commands = self._codec.of_version(version)
         self._codec.in_force(version)
 
-    def _apply(self, payloads: Iterable[memoryview]) -> None:
+    def _apply(self, payloads: Iterable[_Payload]) -> None:
         """The work for each entry. Everything that can be done once for a batch is done elsewhere."""
         read, apply = (
             self._commands.read,
@@ -478,7 +484,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 del RUNNING[run]
 
     def _finish_command(
-        self, payload: memoryview, steps: Steps[object], outer: BaseException | None
+        self, payload: _Payload, steps: Steps[object], outer: BaseException | None
     ) -> Steps[None]:
         began_ns = self._clock.now_ns()
         try:
@@ -500,7 +506,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             raise RuntimeError("the command was not executed, because it is in Settings.skip_entries")
         return self._start_command(command)
 
-    def name_of(self, payload: memoryview) -> str:
+    def name_of(self, payload: _Payload) -> str:
         """The name of a command, without its arguments."""
         try:
             return name_of_command(self._codec.decode(payload))
@@ -522,7 +528,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         error.add_note(note)
         raise error
 
-    def _failed(self, payload: memoryview, error: BaseException, outer: BaseException | None) -> RaftError:
+    def _failed(self, payload: _Payload, error: BaseException, outer: BaseException | None) -> RaftError:
         """The outcome of a command that has raised an error. outer: see `is_local`."""
         index = self.applied_index + 1
         if not isinstance(error, Exception) or is_local(error, self._rules, outer):
@@ -710,3 +716,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
 
 AnyApplier: TypeAlias = Applier[Any, Any, Any, Any]
+
+
+def _payloads_of(batch: Batch) -> Iterator[_Payload]:
+    """The entries of a batch: copies if they are short, and otherwise views."""
+    if batch.size_bytes > batch.count * COPIED_BYTES_MAX:
+        return iter(batch.payloads())
+    offset, lengths = batch.payload_layout()
+    stream = BytesIO(batch.data)  # It shares the bytes.
+    stream.seek(offset)
+    return map(stream.read, lengths)
