@@ -36,8 +36,6 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
     mismatch: how the replay that led to the state differed from the log's notes; None: it did not.
     base_index: the program has executed all entries after this one itself.
     is_complete: the file is known to restore all data of the program.
-    baseline: a fingerprint of the program's `Baseline` and of the types of its commands; 0: it has no `Baseline`.
-    baseline_index: a state before this entry may need code that the program has deleted.
     """
 
     program: int
@@ -45,8 +43,6 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
     mismatch: str | None = None
     base_index: LogIndex = 0
     is_complete: bool = False
-    baseline: int = 0
-    baseline_index: LogIndex = 0
 
 
 class Labelled(NamedTuple):

@@ -104,8 +104,8 @@ class ApplyObserver(Protocol):
         """The next batch has commands that are older than this start of the node."""
         ...
 
-    def cannot_execute(self, index: LogIndex) -> None:
-        """The program no longer has the code for the version of this entry."""
+    def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
+        """The version of this batch needs deleted code, or its migration has failed. May raise the error."""
         ...
 
     def restored(self) -> None:
@@ -433,21 +433,23 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if batch.machine_version > before:
             self.time.use_version(joined(before, batch.machine_version))
         self._rules = batch.rules
-        self._check_baseline(batch)
         self._know_version()
+        try:
+            self._migrate(batch, before)
+        except ConfigurationError as error:
+            if self.listener is None:  # No member can supply the state.
+                raise
+            self.listener.cannot_execute(batch, error)
+        self.calls.parked.wake_all()
+
+    def _migrate(self, batch: Batch, before: int) -> None:
+        self._codec.types.require_executable(f"entry {batch.first_index:,}", self.time.version)
         if (version := program_of(self.time.version)) > program_of(before):
             if self.signature.has_objects:
                 with marked(batch.rules, Moment(batch, self.time.age_at(batch), draws=MIGRATION_DRAWS)):
                     cast("Objects", self.machine).migrate(before, self.time.version)
             self.changed_index = batch.last_index
             self._log("info", "machine_version", version=version, index=batch.first_index)
-        self.calls.parked.wake_all()
-
-    def _check_baseline(self, batch: Batch) -> None:
-        if self.listener is None:  # No member can supply the state.
-            self._codec.types.require_executable(f"entry {batch.first_index:,}", self.time.version)
-        elif program_of(self.time.version) < self.signature.baseline:
-            self.listener.cannot_execute(batch.first_index)
 
     def _know_version(self) -> None:
         """Commands of later versions are not valid yet, as on members that do not know them. Callers here get an error."""

@@ -6,13 +6,11 @@ rises, at a clean stop, and for a backup or a repair. It removes nothing from th
 
 from __future__ import annotations
 
-import zlib
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
-import msgspec
 from msgspec.structs import replace
 
 from ...core.summary import Snapshot
@@ -20,7 +18,6 @@ from ...core.version_numbers import program_of
 from ...machines.objects import Objects
 from ...storage.checkpoints import Label
 from ...types import FAR_NS, LogIndex
-from ...wire.types.entry_types import EntryTypes
 from ..system.completeness import Completeness
 from ..system.program import LIBRARY_ONLY
 from ..system.rate_limit import RateLimiter
@@ -53,14 +50,6 @@ PIN_NS: Final = 60_000_000_000
 WARN_EVERY_NS: Final = 600_000_000_000
 
 
-def _baseline_of(types: EntryTypes) -> int:
-    """See `Label`. The commands count because timers store calls, whose code a later release may delete."""
-    if types.baseline == 1:
-        return 0
-    commands = {name: each for name, each in sorted(types.commands.items()) if not each.is_builtin}
-    return zlib.crc32(msgspec.msgpack.encode((types.baseline, commands))) | 1 << 31
-
-
 class Checkpoints:
     """The checkpoints of one node.
 
@@ -78,9 +67,7 @@ class Checkpoints:
         self.mismatch = label.mismatch if context.raft.link_peers else None
         is_inherited = label.program != context.program
         self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
-        self._baseline = _baseline_of(opened.types.program)
-        has_new_baseline = label.baseline != self._baseline
-        self._baseline_index = index_of(opened.checkpoint) if has_new_baseline else label.baseline_index
+        self._outdated_index = opened.origin.outdated_index
         self._saved_label: Label | None = self._label
         self.newest = opened.checkpoint
         self._former = opened.origin.former_checkpoints
@@ -107,24 +94,16 @@ class Checkpoints:
         return max(self._context.snapshot_index, index_of(self.newest))
 
     def is_outdated(self, snapshot: Snapshot) -> bool:
-        """Whether this snapshot may need code from before the `Baseline`, and a new one can replace it."""
-        signature = self._applier.signature
-        is_inherited = snapshot.last_included_index < self._baseline_index and not self.is_pinned(snapshot)
+        """Whether this program may be unable to restore this snapshot, and a new one can replace it."""
+        is_inherited = snapshot.last_included_index <= self._outdated_index and not self.is_pinned(snapshot)
         # Until the upgrade is complete, a removed attribute prevents snapshots.
-        is_upgraded = program_of(self._applier.time.version) == program_of(signature.version)
-        return signature.baseline > 1 and is_inherited and is_upgraded
+        is_upgraded = program_of(self._applier.time.version) == program_of(self._applier.signature.version)
+        return is_inherited and is_upgraded
 
     @property
     def _label(self) -> Label:
         mismatch = self.mismatch if self._context.raft.link_peers else None
-        return Label(
-            self._context.program,
-            self.quarantine,
-            mismatch,
-            self._base_index,
-            baseline=self._baseline,
-            baseline_index=self._baseline_index,
-        )
+        return Label(self._context.program, self.quarantine, mismatch, self._base_index)
 
     def _is_complete(self) -> bool:
         """Whether a checkpoint is known to restore all data. That of a custom state machine is not."""
@@ -266,5 +245,5 @@ class Checkpoints:
         """The checkpoint of another member has replaced all of this node."""
         self.newest, self._former, self._lossy_index = checkpoint, (), 0
         self.quarantine = self.mismatch = None
-        self._base_index = self._baseline_index = checkpoint.last_included_index
+        self._base_index = checkpoint.last_included_index
         self._saved_label = self._label

@@ -17,6 +17,7 @@ from ...core.versions import known_here, require_known
 from ...errors import ConfigurationError
 from ...machines.signature import Signature
 from ...machines.snapshots.footer import check_restored
+from ...machines.snapshots.stored_types import may_refuse
 from ...ports import SnapshotMachine, StateMachine
 from ...types import LogIndex
 from ...wire.entries import EntryCodec
@@ -121,5 +122,15 @@ class MachineState:
         """Restore a custom state machine before its start, and return whether it saves the same parts again."""
         self.restore(read())
         self._time.use_version(self._time.version)
-        saved = islice(dropwhile(_BETWEEN.__ne__, parts_of(read())), 1, None)
+        saved = _machine_parts(read())
         return all(one == other for one, other in zip_longest(saved, self.capture().capture.parts()))
+
+    def may_refuse(self, pieces: Iterator[bytes]) -> bool:
+        """Whether a snapshot may need code or types that this program lacks. Only its beginning is read."""
+        return self._signature.has_objects and may_refuse(
+            next(_machine_parts(pieces), None), self._codec.types.catalog, self._codec.stored
+        )
+
+
+def _machine_parts(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    return islice(dropwhile(_BETWEEN.__ne__, parts_of(pieces)), 1, None)

@@ -11,7 +11,7 @@ from ...core.batch import Batch
 from ...core.messages import Message, StateReport
 from ...core.summary import Snapshot
 from ...core.version_numbers import program_of
-from ...errors import NodeStopped, RaftError
+from ...errors import ConfigurationError, NodeStopped, RaftError
 from ...ports import Timer
 from ...types import LogIndex, NodeId
 from ..system.program import LIBRARY_ONLY
@@ -86,9 +86,10 @@ class Replica:
         self.auditor.replaying()
         self.expedite()
 
-    def cannot_execute(self, index: LogIndex) -> None:
-        difference = f"entry {index:,} needs code from before the Baseline of this program"
-        self.auditor.contradicted(index, difference, is_fatal=True)
+    def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
+        if not (self.is_old(batch) or self.auditor.is_verifying):  # It fails on all members.
+            raise error
+        self.auditor.cannot_execute(batch.first_index, error)
         self.expedite()
 
     def restored(self) -> None:
@@ -147,15 +148,23 @@ class Replica:
     def checkpoint_for_backup(self, resolve: Callable[[Snapshot | None], None]) -> None:
         """Provide the committed state, so that a later program can restore the backup. None: the log suffices.
 
+        If it cannot be saved, for example while the removal of an attribute waits, this is the last checkpoint.
         Earlier releases cannot read a backup with a checkpoint, so there is none while one of them is a member.
         """
         context, raft = self.context, self.context.raft
+
+        def taken(checkpoint: Snapshot | None) -> None:
+            if checkpoint is None:
+                self.checkpoints.request_stored(resolve)
+            else:
+                resolve(checkpoint)
+
         # After an upgrade, the snapshot and the log may need code that a release with a `Baseline` deletes.
         is_needed = program_of(self._applier.time.version) > 1 or (
             context.program != LIBRARY_ONLY and raft.log.summary.last_user_index > context.snapshot_index
         )
         if is_needed and raft.log.summary.rules >= CHECKED_RULES:
-            self.checkpoints.request(raft.commit_index, resolve)
+            self.checkpoints.request(raft.commit_index, taken)
         else:
             resolve(None)
 

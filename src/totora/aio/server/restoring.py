@@ -23,11 +23,13 @@ class Restore(NamedTuple):
 
     restore: takes the parts of a snapshot, which was verified before.
     program: the fingerprint of its program. has_snapshots: it can read checkpoints.
+    may_refuse: whether `restore` may refuse these parts, because another program has written them.
     """
 
     restore: Callable[[Iterator[bytes]], None]
     program: int
     has_snapshots: bool = False
+    may_refuse: Callable[[Iterator[bytes]], bool] = lambda parts: False
 
 
 class Replay(NamedTuple):
@@ -45,12 +47,14 @@ class Origin(NamedTuple):
     checkpoint: the one that was restored; None: the snapshot was, if there is one.
     label: of that checkpoint, or else of the newest. former_checkpoints: the last ones of other programs.
     replay: nothing is restored yet, because this must lead to the checkpoint.
+    outdated_index: of the snapshot, if this program may be unable to restore it; otherwise 0.
     """
 
     checkpoint: Snapshot | None = None
     label: Label | None = None
     former_checkpoints: tuple[Snapshot, ...] = ()
     replay: Replay | None = None
+    outdated_index: LogIndex = 0
 
 
 def index_of(saved: Snapshot | None) -> LogIndex:
@@ -81,6 +85,12 @@ class Restorer:
 
     def restore_newest(self, usable: list[Labelled]) -> Origin:
         """usable: the checkpoints, newest first. Raises the errors of the state machine."""
+        origin, snapshot = self._restore_newest(usable), self._snapshot
+        if origin.checkpoint and snapshot and self._machine.may_refuse(self._snapshots.parts(snapshot)):
+            return origin._replace(outdated_index=snapshot.last_included_index)
+        return origin
+
+    def _restore_newest(self, usable: list[Labelled]) -> Origin:
         if not usable:
             return Origin(self._restore(None))
         newest, last_of = usable[0], dict[int, Labelled]()

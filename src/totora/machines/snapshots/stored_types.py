@@ -22,7 +22,7 @@ from ..own import is_ready_made
 from ..replicated import Replicated
 from .contents import attribute_gone
 
-__all__ = ["checked", "schema_part", "types_of"]
+__all__ = ["checked", "may_refuse", "schema_part", "types_of"]
 
 _PREFIX: Final = "$"
 """The catalog is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
@@ -76,6 +76,20 @@ def checked(
             yield _ENCODE((name, stored, msgspec.Raw(adapter.adapt(bytes(value)))))
         elif name not in objects or not _is_discarded(objects[name], stored, value, former, own):
             yield part
+
+
+def may_refuse(first_part: bytes | None, own: Catalog, assumed: Catalog | None) -> bool:
+    """Whether this program may be unable to restore a snapshot. Its schemas decide, not its values.
+
+    assumed: as in `checked`.
+    """
+    former, version = Catalog(objects=(assumed or own).objects), 1
+    if first_part is not None and (stored := PART.decode(first_part)[1]).startswith(_PREFIX):
+        try:
+            former, version = _compatible_catalog(stored, own)
+        except ConfigurationError:
+            return True
+    return version < own.baseline or not own.includes(former)
 
 
 def _is_discarded(

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError
-from .compatibility import Use
+from .compatibility import SchemaComparison, Use
 from .schema import Schema
 
 __all__ = ["Catalog", "Command", "ObjectTypes", "ValueType"]
@@ -73,6 +73,16 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     migrations: tuple[int, ...] = ()
     initial: dict[str, bytes] = msgspec.field(default_factory=dict)
 
+    def includes(self, former: ObjectTypes) -> bool:
+        """Whether these attributes can have all values that the former ones can."""
+        if not former.attributes.keys() <= self.attributes.keys():
+            return False
+        comparisons = (
+            SchemaComparison(schema, self.attributes[name], Use.STATE)
+            for name, schema in former.attributes.items()
+        )
+        return not any(each.conflict or each.dropped or each.lost or each.rounded for each in comparisons)
+
     def after(self, former: ObjectTypes) -> ObjectTypes:
         """These types, with what must be remembered of the former ones.
 
@@ -105,6 +115,14 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
             name.rpartition(".")[0] for name, each in self.commands.items() if includes(version, each.since)
         }
         return {name: each for name, each in self.objects.items() if name in added or not each.values}
+
+    def includes(self, former: Catalog) -> bool:
+        """Whether this program has all objects and attributes of another one, and the commands that its timers may call."""
+        commands = {(name, each.since) for name, each in self.commands.items()}
+        return all((name, each.since) in commands for name, each in former.commands.items()) and all(
+            name in self.objects and self.objects[name].includes(each)
+            for name, each in former.objects.items()
+        )
 
     def after(self, former: Catalog | None, version: int) -> Catalog:
         """The catalog to store when this program follows another one. version: the one in force."""

@@ -1,0 +1,170 @@
+"""New members and backups, while the log or the snapshot is older than what the program can use."""
+
+import pytest
+
+from tests.sim.test_timers_in_upgrades import back_up_and_restore, client, deploy, logged
+from totora import Baseline, ConfigurationError, Replicated, Settings, command, migration
+from totora.sim.world import World
+
+
+class First(Replicated):
+    prices: dict[str, int]
+
+    @command
+    def put(self, sku: str, price: int) -> None:
+        self.prices[sku] = price
+
+
+class Second(First):
+    cents: dict[str, int]
+
+    @command(changed=2)
+    def put(self, sku: str, price: int) -> None:
+        if self.program_version < 2:
+            self.prices[sku] = price
+        else:
+            self.cents[sku] = 100 * price
+
+    @migration(2)
+    def to_cents(self) -> None:
+        self.cents = {"fee": 1} | {sku: 100 * price for sku, price in self.prices.items()}
+
+
+class SecondWithBaseline(Second):
+    pass
+
+
+class Third(Replicated, removed={"prices": 3}):
+    cents: dict[str, int]
+
+    @command
+    def put(self, sku: str, price: int) -> None:
+        self.cents[sku] = 100 * price
+
+    @migration(3)
+    def raise_fee(self) -> None:
+        self.cents["fee"] += 1
+
+
+class Broken(Third):
+    @migration(3)
+    def raise_fee(self) -> None:
+        self.cents.clear()
+        raise KeyError("fee")
+
+
+class Pad(Replicated):
+    text: str
+
+    @command
+    def write(self, text: str) -> None:
+        self.text = text
+
+
+class WithNumbers(Pad):
+    todo: list[int]
+
+    @command
+    def write(self, text: str) -> None:
+        self.text, self.todo = text, [1] if len(text) > 1 else []
+
+
+class WithTexts(Pad):
+    todo: list[str]
+
+
+def program(kind):
+    return [kind("Shop"), Baseline(2)] if issubclass(kind, Third | SecondWithBaseline) else [kind("Shop")]
+
+
+def shop(world, id):
+    return world.hosts[id].machine.objects["Shop"]
+
+
+async def use(world, *kinds):
+    for kind in kinds:
+        await deploy(world, kind, *world.nodes, program=program)
+        async with client(world, objects := program(kind)):
+            await objects[0].put(kind.__name__, 1)
+
+
+async def add_member(world, kind):
+    await deploy(world, kind, 2, program=program)
+    await world.hosts[1].running.members.add(2, world.addresses[2])
+
+
+@pytest.mark.parametrize("kinds", [(First, Second, Third), (Second, Third)], ids=["version 1", "version 2"])
+def test_new_member_joins_although_a_migration_needs_a_deleted_one(kinds):
+    async def scenario(world):
+        await use(world, *kinds)
+        await add_member(world, Third)
+        await world.until(lambda: logged(world, "repaired"))
+        assert (shop(world, 2).cents, shop(world, 2).program_version) == (shop(world, 1).cents, 3)
+        await world.stop_all()
+
+    World(1, size=1, joiners=1).run(scenario)
+
+
+def test_migration_that_fails_at_each_start_changes_no_data():
+    async def scenario(world):
+        await use(world, Second)
+        for host in world.hosts.values():
+            host._log = lambda *event: world.log.append(event)  # Otherwise a node that stops ends the run.
+        for _ in range(2):
+            world.log.clear()
+            await deploy(world, Broken, 1, 2, 3, program=program)
+            await world.until(lambda: sum(host.up for host in world.hosts.values()) < 2)
+            causes = [fields["cause"] for *_, event, fields in world.log if event == "failed"]
+            assert {"Shop.raise_fee to version 3 raised KeyError" in each for each in causes} == {True}
+        await deploy(world, Third, 1, 2, 3, program=program)
+        assert [shop(world, id).cents for id in world.nodes] == [{"fee": 2, "Second": 100}] * 3
+        await world.stop_all()
+
+    World(2).run(scenario)
+
+
+def test_only_member_does_not_execute_a_log_from_before_its_baseline():
+    async def scenario(world):
+        await use(world, First, Second, SecondWithBaseline)
+        host = world.hosts[1]
+        await world.sleep(10)
+        await host.stop()
+        for name in host.disk.list():
+            if name.endswith(".checkpoint"):
+                host.disk.remove(name)
+        with pytest.raises(ConfigurationError, match=r"entry 1 is at version 1 .* Baseline\(2\)"):
+            await host.start()
+
+    World(3, size=1).run(scenario)
+
+
+@pytest.mark.parametrize("kind", [WithTexts, Pad], ids=["another type", "removed"])
+def test_new_member_joins_after_an_edit_of_an_attribute_that_is_empty_by_now(kind):
+    async def scenario(world):
+        await deploy(world, WithNumbers, 1, program=program)
+        async with client(world, objects := program(WithNumbers)):
+            for _ in range(5):  # Several segments, so that snapshots remove some.
+                await objects[0].write("x" * 3_000)
+                await world.hosts[1].running.snapshot()
+            await objects[0].write("y")
+        await deploy(world, kind, 1, program=program)
+        await add_member(world, kind)
+        await world.until(lambda: shop(world, 2).text == "y")
+        assert logged(world, "snapshot_installed")
+        await world.stop_all()
+
+    World(4, size=1, joiners=1, settings=Settings(segment_bytes=4_096)).run(scenario)
+
+
+def test_backup_of_a_node_that_waits_to_remove_an_attribute_can_be_restored():
+    async def scenario(world):
+        await use(world, First, Second)
+        await deploy(world, Third, 1, program=program)
+        async with client(world, objects := program(Second)):
+            await objects[0].put("last", 2)
+        await back_up_and_restore(world)
+        await deploy(world, Third, 1, program=program)
+        assert shop(world, 1).cents == {"fee": 2, "First": 100, "Second": 100, "last": 200}
+        await world.stop_all()
+
+    World(5).run(scenario)
