@@ -334,7 +334,7 @@ def test_release_with_the_same_baseline_keeps_the_snapshot_for_a_lagging_member(
             await objects[0].plan("before", 0)
             await deploy(world, Unmarked, 1)
             if (leader := await world.elected()).id != 1:
-                await leader.running.transfer_leadership(1)
+                await leader.running.transfer(1)
             await objects[0].plan("after", 0)
             await world.sleep(1)
         await deploy(world, Third, 3)
