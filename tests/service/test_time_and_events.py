@@ -258,6 +258,18 @@ def test_number_of_timers_is_limited(program, monkeypatch):
     assert program.jobs.count.wait() == Jobs(0, 0, 1)
 
 
+def test_size_of_all_timers_is_limited(program, monkeypatch):
+    monkeypatch.setattr("totora.machines.timers.CALLS_BYTES_MAX", 2_500, raising=False)
+    timer, _ = program.alarms.set.wait("a" * 1_000, HOUR)
+    program.alarms.set.wait("b" * 1_000, 60)
+    with pytest.raises(OverflowError, match="2,500 bytes"):
+        program.alarms.set.wait("c" * 1_000, HOUR)
+    program.alarms.cancel.wait(timer)
+    program.service.advance(60)
+    for name in "cd":
+        program.alarms.set.wait(name * 1_000, HOUR)
+
+
 def test_commands_work_without_a_cluster():
     alarms = Alarms()
     assert alarms.set.direct("a", 5)[1] == datetime(2000, 1, 1, tzinfo=UTC)

@@ -4,12 +4,14 @@ import asyncio
 from types import SimpleNamespace
 from typing import Literal
 
+import pytest
 from pydantic import BaseModel
 
-from totora import Events, Replicated, command
+from totora import Compacted, Events, Replicated, command
 from totora.machines import Objects
 from totora.machines.encoding.large_dicts import STEP_BYTES
 from totora.machines.encoding.state import state_of
+from totora.machines.snapshots.checksums import differing
 from totora.objects.feed import Feed
 from totora.sim import Cluster
 
@@ -58,6 +60,40 @@ def test_history_of_models_is_encoded_in_steps():
         holds.hold.direct("a" * STEP_BYTES)
     (attribute,) = state_of(Holds).attributes.values()
     assert len(list(attribute.part("Holds", getattr(holds, attribute.name), sort_sets=False))) > 20
+
+
+def test_history_is_limited_in_bytes(monkeypatch):
+    monkeypatch.setattr("totora.machines.events.HISTORY_BYTES_MAX", 16_000, raising=False)
+    with Cluster(1, machine=Holds) as cluster:
+        holds = cluster.start().attach(Holds())
+        for count in range(1, 60):
+            holds.hold.wait("a" * 1_000)
+            kept = Holds.changes.events(cluster.machine(1).objects["Holds"])
+            assert min(count, 15) <= len(kept) <= 18
+            if count == 30:
+                cluster.restart()
+        with pytest.raises(Compacted) as refused:
+            next(holds.changes.listen(0))
+        events = holds.changes.listen(refused.value.first_index - 1)
+        assert [next(events).value for _ in kept] == kept
+
+
+def checksums(history, seats):
+    class Kept(Holds):
+        changes = Events(Held, history=history)
+
+    objects = Objects([kept := Kept("Holds")])
+    Kept.changes.history(kept).last = 1  # Without a cluster, each object begins at another position.
+    for seat in seats:
+        kept.hold.direct(seat)
+    return objects.checksums()
+
+
+def test_replicas_compare_events_but_not_how_many_they_keep():
+    assert not differing(checksums(2, "abcdef"), checksums(100, "abcdef"))
+    assert differing(checksums(2, "abcdef"), checksums(100, "abcde"))
+    assert differing(checksums(100, "abcdef"), checksums(100, "Abcdef"))
+    assert differing(checksums(2, "abcdef"), checksums(2, "abcdEf"))
 
 
 def test_listener_does_not_wait_for_the_query_of_a_killed_node():

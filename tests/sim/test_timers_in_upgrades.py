@@ -78,6 +78,10 @@ class Edited(First):
         raise KeyError
 
 
+class ShortHistory(First):
+    changes = Events(OldMail, history=2)
+
+
 class Third(Common, renamed={"news": "changes"}):
     news = Events(Mail)
 
@@ -376,6 +380,29 @@ def test_timer_that_has_run_is_not_replayed_with_other_code():
         await world.stop_all()
 
     World(3, size=1).run(scenario)
+
+
+@pytest.mark.parametrize("wait_s", [0, 20], ids=["without a checkpoint", "with a checkpoint"])
+@pytest.mark.parametrize(("before", "after"), [(First, ShortHistory), (ShortHistory, First)])
+def test_history_of_events_changes_across_a_crash(before, after, wait_s):
+    async def scenario(world):
+        await deploy(world, before, 1, 2, 3)
+        async with client(world, objects := program(before)):
+            for id in world.hosts:
+                for _ in range(4):
+                    await objects[0].send(OldMail(UUID(int=id), "mail"))
+                await world.sleep(wait_s)
+                world.hosts[id].kill()
+                await deploy(world, after, id)
+            for _ in range(4):
+                await objects[0].send(OldMail(UUID(int=0), "mail"))
+        await world.sleep(20)
+        assert logged(world, "diverged") == []
+        for host in world.hosts.values():
+            assert (len(after.changes.events(host.machine.objects["Mails"])) == 2) == (after is ShortHistory)
+        await world.stop_all()
+
+    World(13).run(scenario)
 
 
 def test_skipped_timer_is_not_fired_again():

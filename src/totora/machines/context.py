@@ -86,7 +86,8 @@ class Context:
 
         command: of this object or another one of the node. Its arguments are copied now.
 
-        Raises the errors of a call with wrong arguments, EntryTooLarge, and OverflowError if there are too many timers.
+        Raises the errors of a call with wrong arguments, EntryTooLarge, and OverflowError if the timers are
+        too many or too large together.
         """
         return self._add(self._now_ns + delay_ns_of(delay_s), command, args, kwargs)
 

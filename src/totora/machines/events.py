@@ -1,10 +1,12 @@
 """The events of users' objects on a node. `totora.Events` is the interface (docs/design/timers.md).
 
-The latest events are an ordinary attribute of their object. So snapshots, schemas and checksums cover them.
+The latest events are an ordinary attribute of their object. So snapshots and schemas cover them. How many a replica keeps
+depends on its program, so nothing but the answer to a listener may depend on that.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import cached_property
 from types import GenericAlias
 from typing import Any, Final
@@ -27,6 +29,8 @@ EVENTS: Final = "(events)"
 EVENT_BYTES_MAX: Final = 64 << 10
 HISTORY_MAX: Final = 100_000
 """A snapshot encodes events other than models in one step, which must be much shorter than an election timeout."""
+HISTORY_BYTES_MAX: Final = 64 << 20
+"""A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
 
 
 class History(msgspec.Struct):
@@ -34,12 +38,13 @@ class History(msgspec.Struct):
 
     last: the position of the latest event; 0: there was none.
     dropped: the position of the latest event that is no longer kept; 0: all are kept.
-    limit: at least so many are kept.
+    sizes, size_bytes: the size of each kept event when it was emitted, and their sum.
     """
 
-    last: int
-    dropped: int
-    limit: int
+    last: int = 0
+    dropped: int = 0
+    sizes: list[int] = []
+    size_bytes: int = 0
 
 
 class EventLog(Declaration):
@@ -48,9 +53,21 @@ class EventLog(Declaration):
     def __init__(self, event_type: Any, history: int) -> None:
         _require_limit(history)
         self._event_type: Final = event_type
+        self._limit: Final = history
         # In a record, models could not be in a union, and a snapshot would encode all of them in one step.
         hint = GenericAlias(tuple, (GenericAlias(list, event_type), History))
-        super().__init__(hint, ([], History(0, 0, history)))
+        super().__init__(hint, ([], History()))
+
+    def compared(self, value: Any) -> Iterator[tuple[str, Any]]:
+        """All replicas compare the position. Only those that keep the same number of events compare these."""
+        events, history = value
+        latest = events[-self._limit :]
+        yield "", ([], History(history.last))
+        yield f"[-{len(latest)}:]", (latest, History())
+
+    def shown(self, value: Any) -> Any:
+        events, history = value
+        return {"position": history.last, "events": events}
 
     @cached_property
     def codec(self) -> EntryCodec[Any]:
@@ -77,17 +94,23 @@ class EventLog(Declaration):
         events.append(self.codec.decode(encoded))
         # A restored log skips indexes. So this position is new even if the backup had no event yet.
         history.last = history.last + 1 if history.last else moment.batch.first_index
-        # Removing several at once makes the cost of each event independent of the limit.
-        if len(events) > history.limit + history.limit // 8:
-            del events[: -history.limit]
-            history.dropped = history.last - history.limit
+        history.sizes.append(len(encoded))
+        history.size_bytes += len(encoded)
+        # Removing several at once makes the cost of each event independent of the limits.
+        if len(events) > self._limit * 9 // 8 or history.size_bytes > HISTORY_BYTES_MAX * 9 // 8:
+            self._shorten(events, history)
         wake(replica, self)
         return history.last
 
-    def keep(self, replica: Replicated, count: int) -> None:
-        moment_of(replica, f"{self.name}.keep")
-        _require_limit(count)
-        self.history(replica).limit = count
+    def _shorten(self, events: list[Any], history: History) -> None:
+        """Remove the oldest events, as long as the others reach one of the limits."""
+        count = max(0, len(events) - self._limit)
+        history.size_bytes -= sum(history.sizes[:count])
+        while history.size_bytes - history.sizes[count] >= HISTORY_BYTES_MAX:
+            history.size_bytes -= history.sizes[count]
+            count += 1
+        del events[:count], history.sizes[:count]
+        history.dropped = history.last - len(events)
 
     def page(self, replica: Replicated, after: int) -> tuple[int, tuple[bytes, ...]]:
         """The position of the next event, and some encoded events from there on. Raises NotYet, Compacted."""
@@ -111,6 +134,7 @@ def skip_positions(replica: Replicated, next_position: int) -> None:
     for log in declarations_of(type(replica)).values():
         if isinstance(log, EventLog) and (history := log.history(replica)).last:
             log.events(replica).clear()
+            history.sizes, history.size_bytes = [], 0
             history.last = history.dropped = max(history.last + 1, next_position - 1)
 
 

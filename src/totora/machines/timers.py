@@ -29,6 +29,8 @@ TIMERS_RULES: Final = 5
 
 TIMERS_MAX: Final = 4_000_000
 CALL_BYTES_MAX: Final = 16 << 10
+CALLS_BYTES_MAX: Final = 256 << 20
+"""The limit for the calls of all pending timers together."""
 
 SLOWEST_PERCENT: Final = 99
 """While the time is ahead of the clocks, it passes at this rate until they have caught up."""
@@ -43,7 +45,7 @@ class Timers(Replicated):
     now_ns, age_ns: the latest time that a command has read, and the age of the log then.
     """
 
-    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("calls",)
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("calls", "_size_bytes")
 
     dues: dict[int, int]
     calls: dict[int, bytes]
@@ -56,6 +58,7 @@ class Timers(Replicated):
 
     def prepare(self) -> None:
         self._deadlines = Deadlines(self.dues)
+        self._size_bytes = sum(map(len, self.calls.values()))
 
     def time_at(self, utc_ns: int, age_ns: int) -> int:
         """The time for a batch with this clock reading and this age."""
@@ -75,16 +78,24 @@ class Timers(Replicated):
         if len(self.dues) >= TIMERS_MAX:
             # Overloaded would tell the caller that the command had no effect.
             raise OverflowError(f"{TIMERS_MAX:,} timers are pending already: cancel some, or let them run")
+        if self._size_bytes + len(call) > CALLS_BYTES_MAX:
+            raise OverflowError(
+                f"the calls of the pending timers would exceed {CALLS_BYTES_MAX:,} bytes: cancel some, "
+                "or pass keys instead of large arguments"
+            )
         # A restored log skips indexes, so no ID is given out twice.
         self.last = max(self.last + 1, moment.batch.first_index)
         self.calls[self.last] = call
+        self._size_bytes += len(call)
         self._deadlines.put(self.last, due_ns)
         return self.last
 
     def cancel(self, id: int) -> bool:
         """Remove a timer. Returns whether it was pending."""
         self._deadlines.drop(id)
-        return self.calls.pop(id, None) is not None
+        call = self.calls.pop(id, None)
+        self._size_bytes -= len(call or b"")
+        return call is not None
 
     def cancel_calls(self, commands: Container[str]) -> None:
         """Remove the timers of the commands with these names."""

@@ -38,7 +38,7 @@ class Events(EventLog, Generic[E]):
             changes = Events(Booking)
 
     event_type: any type that the state may have.
-    history: at least so many of the latest events are kept. This is an initial value; `EventSource.keep` changes it.
+    history: at least so many of the latest events are kept, or 64 MiB of them if that is less. A release may change it.
     """
 
     def __init__(self, event_type: type[E] | UnionType, *, history: int = HISTORY) -> None:
@@ -70,10 +70,6 @@ class EventSource(Generic[E]):
         Raises InvalidRequest if it has another type, or more than 64 KiB.
         """
         return self._log.append(self._replica, event)
-
-    def keep(self, count: int) -> None:
-        """In a command or a migration: keep at least so many events from now on."""
-        self._log.keep(self._replica, count)
 
     @property
     def position(self) -> int:

@@ -11,6 +11,7 @@ import msgspec
 from ...aio.past import execute
 from ...machines.encoding.state import state_of
 from ...machines.objects import Objects
+from ...machines.replicated import Replicated
 from ...types import LogIndex
 from ...wire.types.models import is_model
 from ..support.options import INDEX, json_option
@@ -51,10 +52,7 @@ def state(source: Path, index: LogIndex | None, name: str, as_json: bool) -> Non
     """
     whole = Objects(import_objects(name))
     reached = execute(source, whole, index)
-    states = {
-        key: {attribute: _plain(getattr(each, attribute)) for attribute in state_of(type(each)).attributes}
-        for key, each in whole.in_use().items()
-    }
+    states = {key: _attributes(each) for key, each in whole.in_use().items()}
     if as_json:
         click.echo(to_json({"index": reached, "objects": states}))
         return
@@ -62,6 +60,11 @@ def state(source: Path, index: LogIndex | None, name: str, as_json: bool) -> Non
     for key, attributes in states.items():
         for attribute, value in attributes.items():
             click.echo(f"{escape(key)}.{attribute} = {escape(msgspec.json.encode(value).decode())}")
+
+
+def _attributes(replica: Replicated) -> dict[str, Any]:
+    attributes = state_of(type(replica)).attributes.values()
+    return {each.public: _plain(each.shown(getattr(replica, each.name))) for each in attributes}
 
 
 def _other(value: Any) -> object:

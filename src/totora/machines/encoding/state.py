@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
@@ -59,11 +60,13 @@ class Attribute:
 
     hint: the type of the value in each of its parts.
     schema: the schema of `hint`.
+    public: its name for users, which is that of the declaration if it has one.
     stored: its name in snapshots, which does not change when the attribute is renamed.
     problem: the reason why a snapshot may not restore later values correctly; None: none is known.
     """
 
     __slots__ = (
+        "_declaration",
         "_decode_typed",
         "_default",
         "_from_stored",
@@ -77,12 +80,17 @@ class Attribute:
         "layout",
         "name",
         "problem",
+        "public",
         "schema",
         "stored",
     )
 
-    def __init__(self, kind: type, name: str, hint: Any, stored: str) -> None:
-        self.name, self.stored, self.label = name, stored, f"{kind.__name__}.{name}"
+    def __init__(
+        self, kind: type, name: str, hint: Any, stored: str, declaration: Declaration | None = None
+    ) -> None:
+        self._declaration = declaration
+        self.public = name if declaration is None else declaration.name
+        self.name, self.stored, self.label = name, stored, f"{kind.__name__}.{self.public}"
         self._type = format_type(hint)
         default = getattr(kind, name, _NOTHING)
         if isinstance(default, dataclasses.Field):
@@ -152,6 +160,14 @@ class Attribute:
         if isinstance(value, Buckets) and value and not self._default:
             return False  # A comparison would copy all items.
         return type(value) is type(self._default) and bool(value == self._default)
+
+    def shown(self, value: Any) -> Any:
+        """The value as users see it."""
+        return value if self._declaration is None else self._declaration.shown(value)
+
+    def compared(self, value: Any) -> Iterable[tuple[str, Any]]:
+        """What replicas compare of a decoded value: values of its type, each with a suffix for the name of its checksums."""
+        return [("", value)] if self._declaration is None else self._declaration.compared(value)
 
     # -- writing snapshots
 
@@ -299,7 +315,7 @@ class AttributeChanges(msgspec.Struct, frozen=True):
 NOTHING_CHANGED: Final = AttributeChanges({}, {})
 
 
-class Declaration:
+class Declaration(ABC):
     """A member of a class that keeps its state in a hidden attribute. Snapshots use the name of the member for it."""
 
     def __init__(self, hint: Any, initial: object) -> None:
@@ -309,6 +325,14 @@ class Declaration:
     def __set_name__(self, owner: type, name: str) -> None:
         self.name, self.attribute = name, f"_{name}_history"
         setattr(owner, self.attribute, self._initial)
+
+    @abstractmethod
+    def shown(self, value: Any) -> Any:
+        """See `Attribute.shown`."""
+
+    @abstractmethod
+    def compared(self, value: Any) -> Iterable[tuple[str, Any]]:
+        """See `Attribute.compared`."""
 
 
 def _declared_in(kind: type) -> dict[str, Declaration]:
@@ -348,7 +372,7 @@ class StateAttributes:
         self.attributes: Final = {
             name: Attribute(kind, name, hint, changes.renamed.get(name, name)) for name, hint in hints.items()
         } | {
-            each.attribute: Attribute(kind, each.attribute, each.hint, stored)
+            each.attribute: Attribute(kind, each.attribute, each.hint, stored, each)
             for stored, each in self.declarations.items()
         }
         self.stored: Final = self.attributes | {each.stored: each for each in self.attributes.values()}

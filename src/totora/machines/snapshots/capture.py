@@ -84,7 +84,8 @@ class Capture:
         is_ordered = self._is_ordered and (name, stored) not in self._uncompared
         for start, piece in attribute.pieces(name, value, is_tree=is_tree):
             if not by_bytes:
-                add_checksums(sums, label, attribute.layout, piece, start if is_ordered else None)
+                for suffix, each in attribute.compared(piece):
+                    add_checksums(sums, label + suffix, attribute.layout, each, start if is_ordered else None)
         if by_bytes:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 
