@@ -95,6 +95,13 @@ def helper():
     return uuid.uuid4()
 
 
+def seeded_later(how, argument):
+    generator = random.Random()
+    getattr(generator, how)(argument)
+    assert generator.choice(range(100)) == random.Random(7).choice(range(100))
+    assert vars(generator) == vars(random.Random(7))
+
+
 WRONG = {
     "module": ("time.time", lambda _: time.time()),
     "alias": ("time.time", lambda _: seconds()),
@@ -104,7 +111,11 @@ WRONG = {
     "date": ("datetime.date.today", lambda _: date.today()),  # noqa: DTZ011
     "uuid": ("uuid.uuid4", lambda _: uuid4()),
     "random": ("random.choice", lambda _: random.choice("ab")),
-    "no seed": ("random.Random", lambda _: random.Random()),
+    "no seed": ("random.Random", lambda _: random.Random().random()),
+    "no seed for bits": ("random.Random", lambda _: random.Random().choice("ab")),
+    "no seed for a copy": ("random.Random", lambda _: random.Random().getstate()),
+    "late seed": ("random.Random", lambda _: ((one := random.Random()).random(), one.seed(7))),
+    "seed taken back": ("random.Random", lambda _: ((one := random.Random(7)).seed(), one.random())),
     "secrets": ("secrets.token_hex", lambda _: secrets.token_hex()),
     "urandom": ("os.urandom", lambda _: os.urandom(1)),
     "dataclass": ("time.time", lambda _: Row()),
@@ -120,6 +131,8 @@ GIVEN = datetime(2020, 1, 1, tzinfo=UTC)
 RIGHT = {
     "context": lambda self: (Context(self).now, Context(self).uuid(), Context(self).random.choice("ab")),
     "seed": lambda _: random.Random(7).random(),
+    "later seed": lambda _: seeded_later("seed", 7),
+    "later state": lambda _: seeded_later("setstate", random.Random(7).getstate()),
     "given time": lambda _: (time.gmtime(0), Row(1), Struct(UUID(int=1)), Model(at=GIVEN)),
     "logging": lambda _: log(),
     "thread": lambda _: in_thread(),
@@ -207,6 +220,15 @@ def test_clock_or_random_number_is_reported_once_with_its_line(seats, name):
 def test_line_of_a_helper_is_reported(seats):
     (warning,) = warned(seats.act, "helper")
     assert warning.lineno == helper.__code__.co_firstlineno + 1
+
+
+def test_generator_is_reported_when_a_later_command_uses_it(seats, monkeypatch):
+    kept = []
+    monkeypatch.setitem(ACTIONS, "create", lambda _: kept.append(random.Random()))
+    monkeypatch.setitem(ACTIONS, "draw", lambda _: kept[0].random())
+    assert not warned(seats.act, "create")
+    (warning,) = warned(seats.act, "draw")
+    assert warning.lineno == ACTIONS["create"].__code__.co_firstlineno
 
 
 @pytest.mark.parametrize("name", RIGHT)

@@ -12,7 +12,7 @@ import time
 import warnings
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import wraps
+from functools import partial, wraps
 from itertools import count, takewhile
 from pathlib import Path
 from traceback import walk_stack, walk_tb
@@ -30,7 +30,7 @@ from ..machines.steps import finish
 from ..types import NodeId
 from ..wire.types.decoding import decoder_of
 from ..wire.types.models import encode
-from .system.interception import Source, caller_of, intercepted, package_of
+from .system.interception import Report, Source, caller_of, intercepted, package_of
 from .system.log_messages import log_event
 from .system.program import is_library
 
@@ -100,6 +100,7 @@ class _Checks:
         self._timers: Final = objects.timers
         self._report: Final = report
         self._reported: Final[set[tuple[str, int]]] = set()
+        self._found: Final[list[_Mistake]] = []
         self._budget_s, self._refilled_s = BUDGET_S, time.monotonic()
         with intercepted(lambda source, frame: None):
             pass  # The first search of all modules is slow. A command would be reported for that.
@@ -112,13 +113,12 @@ class _Checks:
             if next(calls) > FIRST_CALLS and not self._has_budget():
                 return run(*values)
             self._budget_s += time.thread_time()
-            found: list[_Mistake] = []
             try:
-                return self._run(name, run, values, found)
+                return self._run(name, run, values)
             finally:
                 self._budget_s -= time.thread_time()
-                for mistake in found:
-                    self._report(mistake)
+                while self._found:
+                    self._report(self._found.pop(0))
 
         return checked
 
@@ -127,21 +127,21 @@ class _Checks:
         self._budget_s = min(BUDGET_S, self._budget_s + max(0, self._refilled_s - before_s) * SHARE)
         return self._budget_s > 0
 
-    def _run(self, name: str, run: Callable[..., Any], values: tuple[Any, ...], found: list[_Mistake]) -> Any:
+    def _note(self, mistake: _Mistake) -> None:
+        if (position := (mistake.file, mistake.line)) not in self._reported:
+            self._reported.add(position)
+            self._found.append(mistake)
+
+    def _run(self, name: str, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
         """The functions are replaced only during the command, because tools such as freezegun replace them too."""
         thread, outer = threading.get_ident(), sys._getframe().f_code
 
-        def note(cause: str, line: _Line) -> None:
-            frame, number = line
-            if (position := (frame.f_code.co_filename, number)) not in self._reported:
-                self._reported.add(position)
-                found.append(_Mistake(cause, *position, str(frame.f_globals.get("__name__", ""))))
-
-        def listen(source: Source, frame: FrameType) -> None:
+        def listen(source: Source, frame: FrameType) -> Report | None:
             if threading.get_ident() == thread and caller_of(frame) is not None:
                 stack = list(takewhile(lambda each: each[0].f_code is not outer, walk_stack(frame)))
                 if not any(map(_is_exempt, stack)) and (line := _users_line(stack)):
-                    note(_nondeterministic(name, source), line)
+                    return partial(self._note, _mistake_at(line, _nondeterministic(name, source)))
+            return None
 
         before, timers = dict(self._state()), (self._timers.last, len(self._timers.dues))
         try:
@@ -155,19 +155,22 @@ class _Checks:
             if (self._timers.last, len(self._timers.dues)) != timers:
                 changed.append("the timers")
             if changed and line:
-                note(_partial_change(name, changed, error), line)
+                self._note(_mistake_at(line, _partial_change(name, changed, error)))
             raise
 
     def _state(self) -> Iterator[tuple[tuple[str, Attribute], bytes]]:
         """The encoded attributes of all objects, because a command may change other objects."""
         for replica in self._replicas:
-            state = state_of(type(replica))
-            declared = {each.attribute: each.name for each in state.declarations.values()}
-            for name, attribute in state.attributes.items():
+            for name, attribute in state_of(type(replica)).attributes.items():
                 with suppress(Exception):  # Snapshots report values that cannot be encoded.
                     value = getattr(replica, name)
                     encoded = _encoded(attribute, dict(value) if isinstance(value, Buckets) else value)
-                    yield (f"{replica.__totora__.name}.{declared.get(name, name)}", attribute), encoded
+                    yield (f"{replica.__totora__.name}.{attribute.public}", attribute), encoded
+
+
+def _mistake_at(line: _Line, cause: str) -> _Mistake:
+    frame, number = line
+    return _Mistake(cause, frame.f_code.co_filename, number, str(frame.f_globals.get("__name__", "")))
 
 
 def _encoded(attribute: Attribute, value: Any) -> bytes:

@@ -86,7 +86,7 @@ FOUND: dict[str, Callable[[], object]] = {
     "random.randint": lambda: random.randint(1, 6),
     "random.shuffle": lambda: random.shuffle([1, 2]),
     "random.seed": lambda: random.seed(1),
-    "random.Random": lambda: [random.Random()],
+    "random.Random": lambda: [random.Random().random()],
     "uuid.uuid1": lambda: [uuid.uuid1()],
     "uuid.uuid4": lambda: [uuid.uuid4()],
     "secrets.token_hex": lambda: [secrets.token_hex()],
@@ -134,6 +134,7 @@ def import_something() -> None:
 
 
 ALLOWED: dict[str, Callable[[], object]] = {
+    "a generator with a later seed": lambda: ((one := random.Random()).seed(7), one.random()),
     "a generator with a seed": lambda: random.Random(7).random(),
     "a time that was given": lambda: (time.gmtime(0), time.strftime("%Y", time.gmtime(0)), time.ctime(3)),
     "a date that was given": lambda: (datetime(2020, 1, 1, tzinfo=dt.UTC), dt.date.fromordinal(1)),

@@ -28,7 +28,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from ...wire.types.models import is_model
 
-__all__ = ["EXEMPT", "Listener", "Source", "caller_of", "intercepted", "package_of"]
+__all__ = ["EXEMPT", "Listener", "Report", "Source", "caller_of", "intercepted", "package_of"]
 
 CLOCKS: Final = (
     "time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "process_time", "process_time_ns",
@@ -72,8 +72,13 @@ class Source(NamedTuple):
     arguments_max: int = sys.maxsize
 
 
-Listener: TypeAlias = Callable[[Source, FrameType], None]
-"""Gets a function that is called, and the frame of the call."""
+Report: TypeAlias = Callable[[], None]
+
+Listener: TypeAlias = Callable[[Source, FrameType], Report | None]
+"""Gets a function that is called, and the frame of the call. Returns what reports the call; None: it is allowed.
+
+The report runs at once. For a generator without a seed it runs at the first use, unless the generator is seeded before.
+"""
 
 
 def package_of(frame: FrameType) -> str:
@@ -124,10 +129,14 @@ _DATE_SOURCES: Final = {
 }
 
 
+def _reports(source: Source, frame: FrameType) -> list[Report]:
+    return [report for listener in dict.fromkeys(_listeners.copy()) if (report := listener(source, frame))]
+
+
 def _notify(source: Source) -> None:
     __tracebackhide__ = True  # pytest shows the user's line last
-    for listener in dict.fromkeys(_listeners.copy()):
-        listener(source, sys._getframe(1))
+    for report in _reports(source, sys._getframe(1)):
+        report()
 
 
 class _Watched:
@@ -319,12 +328,47 @@ def _in_generators() -> Iterator[_Place]:
     real = random.Random.seed
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
-        __tracebackhide__ = True
-        if a is None:
-            _notify(Source("random.Random", False))
+        _Unseeded.forget(self)
         real(self, a, version)
+        if a is None and (reports := _reports(Source("random.Random", False), sys._getframe())):
+            _Unseeded(self, reports).watch()
 
     yield _Place(*_member(random.Random, "seed"), real, seed)
+
+
+class _Unseeded:
+    """Runs the reports if a generator is used before it gets a seed or a state, also after the block.
+
+    Attributes of this one generator hide its methods until then, so that other generators are not slowed down.
+    """
+
+    USES: Final = ("random", "getrandbits", "getstate")
+    NAMES: Final = (*USES, "seed", "setstate")
+
+    def __init__(self, generator: random.Random, reports: list[Report]) -> None:
+        self._generator, self._reports = generator, reports
+
+    def watch(self) -> None:
+        for name in self.NAMES:
+            vars(self._generator).setdefault(name, partial(_Unseeded._call, self, name))
+
+    @classmethod
+    def forget(cls, generator: random.Random) -> list[Report]:
+        """Stop watching a generator. Returns its reports; none if it was not watched."""
+        reports: list[Report] = []
+        for name in cls.NAMES:
+            method = vars(generator).get(name)
+            if type(method) is partial and method.func is cls._call:
+                del vars(generator)[name]
+                reports = method.args[0]._reports
+        return reports
+
+    def _call(self, name: str, /, *args: Any, **kwargs: Any) -> Any:
+        __tracebackhide__ = True
+        for report in self.forget(self._generator):
+            if name in self.USES:
+                report()
+        return getattr(self._generator, name)(*args, **kwargs)
 
 
 _FIXED: Final = [*_in_dates(), *_in_generators()]

@@ -15,10 +15,11 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AbstractContextManager, ExitStack
+from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
-from ...aio.system.interception import Source, caller_of, intercepted
+from ...aio.system.interception import Report, Source, caller_of, intercepted
 from ..env.clock import VirtualLoop
 
 __all__ = ["NondeterminismError", "current_loop", "guarded", "report"]
@@ -63,20 +64,27 @@ def report(frame: FrameType, does: str, what: str, instead: str) -> NoReturn:
     does: what the function does, as a part of the error message.
     """
     __tracebackhide__ = True  # pytest shows the user's line last
+    _abort(_error_at(frame, does, what, instead))
+
+
+def _error_at(frame: FrameType, does: str, what: str, instead: str) -> NondeterminismError:
     code = frame.f_code
-    error = NondeterminismError(f"{code.co_qualname} {does}", what, code.co_filename, frame.f_lineno, instead)
+    return NondeterminismError(f"{code.co_qualname} {does}", what, code.co_filename, frame.f_lineno, instead)
+
+
+def _abort(error: NondeterminismError) -> NoReturn:
+    __tracebackhide__ = True
     if (loop := current_loop()) is not None:
         loop.abort(error)
     raise error
 
 
-def _check_caller(source: Source, frame: FrameType) -> None:
-    """Raise NondeterminismError if a virtual loop runs in this thread, and the caller is not exempt."""
-    __tracebackhide__ = True
-    if current_loop() is not None and (caller := caller_of(frame)) is not None:
-        report(
-            caller, f"calls {source.name}()", source.name, CLOCK_ADVICE if source.is_clock else RANDOM_ADVICE
-        )
+def _check_caller(source: Source, frame: FrameType) -> Report | None:
+    """A report that raises NondeterminismError, if a virtual loop runs in this thread and the caller is not exempt."""
+    if current_loop() is None or (caller := caller_of(frame)) is None:
+        return None
+    advice = CLOCK_ADVICE if source.is_clock else RANDOM_ADVICE
+    return partial(_abort, _error_at(caller, f"calls {source.name}()", source.name, advice))
 
 
 def guarded() -> AbstractContextManager[ExitStack]:
