@@ -26,7 +26,7 @@ def new_once(cluster, **options):
     return Once("report", locks=locks, records=records, **{"per_s": 86_400} | options)
 
 
-def start(cluster, at, job, clock_s=0, **options):
+def start(cluster, at, job, clock_s=0, timeout_s=None, **options):
     """Start the job on a host whose clock shows this many seconds after midnight."""
     once = new_once(cluster, **options)
 
@@ -34,7 +34,7 @@ def start(cluster, at, job, clock_s=0, **options):
         clock = node.clock
         clock.wall_offset_ns = round((MIDNIGHT.timestamp() + clock_s) * 1e9) - clock.now_ns()
         try:
-            return await once.run(job)
+            return await once.run(job, timeout_s=timeout_s)
         except (ValueError, LeaseLost, NotYet) as error:
             return type(error)
 
@@ -146,6 +146,26 @@ def test_asynchronous_job_is_no_success_in_a_thread(cluster):
     with pytest.raises(ConfigurationError, match="asynchronous"):
         once.wait(Job())
     assert [once.wait(lambda run: None) for _ in range(2)] == [True, False]
+
+
+async def forgets_to_await(run):
+    return Job()(run)
+
+
+@pytest.mark.parametrize(
+    ("job", "remedy"), [(lambda run: None, "to_thread"), (forgets_to_await, "await it in the job")]
+)
+def test_job_that_is_not_awaited_is_no_success(cluster, job, remedy):
+    with pytest.raises(ConfigurationError, match=remedy):
+        results(start(cluster, 1, job))
+    assert results(start(cluster, 2, lambda _: asyncio.sleep(1))) == [True]
+
+
+def test_timeout_of_zero_waits_only_for_the_cluster(cluster):
+    job = Job(5)
+    first = start(cluster, 1, job, timeout_s=0)
+    assert results(start(cluster, 2, job, timeout_s=0), first) == [NotYet, True]
+    assert results(start(cluster, 3, job, timeout_s=0)) == [False]
 
 
 def generator(run):

@@ -104,10 +104,12 @@ class Once:
         """Await the job, unless it has succeeded in this period. Returns whether it ran here.
 
         job: an `async def` function. One that blocks the event loop can lose the lock without being cancelled: use `wait`.
-        timeout_s: the maximum time to wait for other hosts and for the cluster. Default: one period.
+        timeout_s: the maximum time to wait for other hosts and for the cluster. Default: one period. 0: do not wait for
+            other hosts, and give the cluster its usual time.
 
         Raises the errors of the job, and LeaseLost if it was cancelled because the lock was lost. Raises NotYet if a run on
-        another host does not end in time, and the errors of `Node.apply` if the cluster does not answer.
+        another host does not end in time, and the errors of `Node.apply` if the cluster does not answer. Raises
+        ConfigurationError, and records no success, if the job returns nothing to await, or leaves something to await.
         """
         run = await on_loop(self._replica, partial(self._begin, timeout_s))
         if run is None:
@@ -115,10 +117,7 @@ class Once:
         recording: asyncio.Future[None] | None = None
         try:
             async with run.held:
-                if isawaitable(result := job(run)):
-                    await result
-                else:
-                    _require_finished(result)
+                await _await_job(job(run))
                 recording = asyncio.ensure_future(self._record(run))
                 await asyncio.shield(recording)
         except LeaseLost:
@@ -141,7 +140,9 @@ class Once:
         is_recorded = False
         try:
             with run.held:
-                _require_finished(job(run))
+                _require_finished(
+                    job(run), "the job is asynchronous: use `await once.run(job)` instead of `wait`"
+                )
                 wait_for(self._replica, "once", partial(self._record, run))
                 is_recorded = True
         except LeaseLost:
@@ -160,20 +161,26 @@ class Once:
         """Wait for the lock. Returns it if the job is due; None: it has succeeded in this period."""
         clock = self._replica.caller.clock
         period = self._period(clock.wall_ns() / 1e9)
-        deadline_ns = clock.now_ns() + (
-            self._per_s * 10**9 if timeout_s is None else timeout_ns_of(timeout_s)
-        )
+        timeout_ns = self._per_s * 10**9 if timeout_s is None else timeout_ns_of(timeout_s)
+        deadline_ns = clock.now_ns() + timeout_ns
         while True:
-            try:
-                held = await self._lock.acquire(timeout_s=max(0, deadline_ns - clock.now_ns()) / 1e9)
-            except NotYet:
-                raise NotYet(f"{self.name!r} is still running on another host") from None
+            held = await self._acquire(max(0, deadline_ns - clock.now_ns()))
+            if held is None:
+                raise NotYet(f"{self.name!r} is still running on another host")
             try:
                 return await self._if_due(Run(period, held))
             except (NotAppended, LeaseLost):
                 if deadline_ns - clock.now_ns() <= 2 * PAUSE_NS:
                     raise
             await pause(clock)
+
+    async def _acquire(self, timeout_ns: int) -> Held | None:
+        """None: another host still has the lock after this time."""
+        if not timeout_ns:  # No answer of the cluster would be in time.
+            return await self._lock.try_acquire()
+        with suppress(NotYet):
+            return await self._lock.acquire(timeout_s=timeout_ns / 1e9)
+        return None
 
     async def _if_due(self, run: Run) -> Run | None:
         """Return the run if its period has no record. Otherwise, and after an error, release its lock."""
@@ -209,11 +216,22 @@ def _whole_seconds(name: str, value: float, lowest: int, highest: int) -> int:
     raise InvalidRequest(f"{name} is a whole number of seconds from {lowest} to {highest:,}, not {value!r}")
 
 
-def _require_finished(result: object) -> None:
-    """Otherwise a job that never ran would count as a success."""
+async def _await_job(started: object) -> None:
+    """started: what the call of the job has returned."""
+    remedy = "the job returns something that it has not awaited: await it in the job"
+    _require_finished(await started if isawaitable(started) else started, remedy)
+    if not isawaitable(started):
+        raise ConfigurationError(
+            "the job is not asynchronous, so it has blocked the event loop: use `async def`, or "
+            "`await asyncio.to_thread(once.wait, job)`"
+        )
+
+
+def _require_finished(result: object, remedy: str) -> None:
+    """Otherwise a job that never ran would count as a success. remedy: the message if the result is awaitable."""
     if isawaitable(result):
         if iscoroutine(result):
             result.close()
-        raise ConfigurationError("the job is asynchronous: use `await once.run(job)` instead of `wait`")
+        raise ConfigurationError(remedy)
     if isgenerator(result) or isasyncgen(result):
         raise ConfigurationError("the job is a generator, so calling it has not run it: remove its `yield`")
