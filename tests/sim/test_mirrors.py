@@ -196,6 +196,38 @@ def test_distant_mirror_loads_while_keys_are_added_at_the_end():
     play(scenario)
 
 
+@pytest.mark.parametrize("last", ["0", "z"], ids=["at the end", "before the last key"])
+def test_mirror_loads_while_nearly_a_page_is_added_in_each_round_trip(monkeypatch, last):
+    monkeypatch.setattr(pages, "PAGE_MAX", 4)
+
+    async def scenario(world):
+        for host in world.hosts.values():
+            world.network.set_distance("elsewhere", host.name, 20_000_000)
+        Objects([writer := Dict(int)]).bind(world.hosts[1].running)
+        await asyncio.gather(*(writer.put(key, 0) for key in [*(f"{each:03}" for each in range(12)), last]))
+        async with connected(world) as numbers:
+            mirror = numbers.mirror()
+            loading, puts = asyncio.ensure_future(mirror.refresh()), []
+            while not loading.done() and len(puts) < 300:
+                puts.append(writer.put(f"{12 + len(puts):03}", 0))
+                await world.sleep(0.007)
+            assert loading.done()
+            await asyncio.gather(*puts)
+            await mirror.refresh()
+            assert len(mirror) == 13 + len(puts)
+
+    play(scenario)
+
+
+def test_page_for_a_mirror_examines_a_limited_number_of_keys(monkeypatch):
+    monkeypatch.setattr(dictionary, "EXAMINED_MAX", 2)
+    table = dictionary.Dictionary()
+    for key in "a/4", "a/1", "a/2", "a/3", "b":
+        table.put.direct(key, b"")
+    assert table.unchanged_page.direct(1, "a/", None) == ((), "a/2")
+    assert table.unchanged_page.direct(1, "a/", "a/2") == ((table.items["a/4"],), None)
+
+
 def test_unused_mirror_stops():
     async def scenario(world):
         async with connected(world) as numbers:

@@ -288,17 +288,16 @@ class _Follower:
         """The pages are from different moments, so readers get them only with the changes since the first one.
 
         The changes are applied after each page, because the history may not last until the last one. They also bring the
-        keys that are added behind the last page. Asking until a page is empty would not end while that goes on.
+        keys that are added meanwhile. Pages leave those out, because they would not end if keys are added fast enough.
         """
         revision, _, _ = await self._ask("changes_now", None, self._prefix)
         copy, after = _Copy({}, revision, self.clock.now_ns), None
         while True:
-            page, is_last = await self._ask("page_with_end", self._prefix, after)
+            page, after = await self._ask("unchanged_page", revision, self._prefix, after)
             self._apply(copy, page)
             await self._catch_up(copy)
-            if is_last:
+            if after is None:
                 return copy
-            after = page[-1].key
 
     async def _catch_up(self, copy: _Copy) -> None:
         """Apply the changes up to the revision at the first question. Later ones may never end."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from itertools import takewhile
+from collections.abc import Iterator
+from itertools import islice, takewhile
 from typing import Final
 
 import msgspec
@@ -23,6 +24,9 @@ __all__ = ["CHANGES_MAX", "Dictionary", "Item"]
 CHANGES_MAX: Final = 16_384
 CHANGES_BYTES_MAX: Final = 4 << 20
 """Maximum number and size of the latest changes that are kept for watchers."""
+
+EXAMINED_MAX: Final = 2 * CHANGES_MAX
+"""The keys that `unchanged_page` examines. A reader that keeps up with the changes meets fewer new ones between two pages."""
 
 PASSED_OVER: Final = 16
 """A watcher that asks again gets a new revision, even without a matching change, when more than 1/16 of the kept
@@ -163,6 +167,9 @@ class Dictionary(Replicated):
         self._changes_bytes = size_bytes
         self._idle.report_progress(self.revision - len(changes), self.revision)
 
+    __totora_number__ = "revision"
+    """The attribute that `skip_numbers` raises."""
+
     def skip_numbers(self, next_number: int) -> None:
         """Continue at a higher revision. The changes in between are unknown, so a watcher of an earlier revision must read the
         items again.
@@ -208,16 +215,31 @@ class Dictionary(Replicated):
 
         after: the last key of the previous page; None: begin with the first key.
         """
-        keys = self._keys.after(prefix, inclusive=True) if after is None else self._keys.after(after)
-        found = takewhile(lambda key: key.startswith(prefix), keys)
-        return tuple(page_of((self.items[key] for key in found), _size))
+        return tuple(page_of((self.items[key] for key in self._keys_after(prefix, after)), _size))
 
     @query
-    def page_with_end(self, prefix: str, after: str | None) -> tuple[tuple[Item, ...], bool]:
-        """The result of `page`, and whether it is the last one at this moment."""
-        page = self.page.direct(prefix, after)
-        following = next(iter(self._keys.after(page[-1].key)), None) if page else None
-        return page, following is None or not following.startswith(prefix)
+    def unchanged_page(
+        self, revision: int, prefix: str, after: str | None
+    ) -> tuple[tuple[Item, ...], str | None]:
+        """Like `page`, without the items that have changed since `revision`. So new keys do not add pages.
+
+        Returns the items, which may be none, and `after` for the next page; None: this is the last one.
+        """
+        keys, last = self._keys_after(prefix, after), after
+
+        def unchanged() -> Iterator[Item]:
+            nonlocal last
+            for key in islice(keys, EXAMINED_MAX):
+                item, last = self.items[key], key
+                if item.revision <= revision:
+                    yield item
+
+        page = tuple(page_of(unchanged(), _size))
+        return page, None if next(keys, None) is None else last
+
+    def _keys_after(self, prefix: str, after: str | None) -> Iterator[str]:
+        keys = self._keys.after(prefix, inclusive=True) if after is None else self._keys.after(after)
+        return takewhile(lambda key: key.startswith(prefix), keys)
 
     @query
     def changes_since(self, revision: int, prefix: str = "") -> tuple[int, tuple[Item, ...]]:
