@@ -76,7 +76,7 @@ def dialled(node: Node[str]) -> int:
         ),
         (b"".join(encode_handshake(hello())), "does not answer as a node: handshake: "),
         (framed(SAMPLES[0]), "does not answer as a node: handshake: "),
-        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "does not answer as a node: frame: a frame of "),
+        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "does not answer as a node: frame: this is HTTP"),
         (b"".join(frame(b"\xc1")), "does not answer as a node: handshake: "),
         (b"\xff" * 12, "does not answer as a node: frame: a frame of 4,294,967,295 bytes exceeds the limit"),
         (

@@ -48,6 +48,7 @@ def test_restore_starts_new_cluster(tmp_path: Path) -> None:
         done = totora("restore", file, "--data", data, "--id", "1", "--address", f"{host}:{port}", "--write")
         assert (done.code, done.err) == (0, "")
         assert done.lines[-1].startswith("done: start node 1;")
+        assert "--initial-cluster-state existing" in done.lines[-1]
         assert totora("verify", "--data", data).code == 0
         with (
             started("node", "--id", "1", "--nodes", alone, "--data", data),

@@ -31,6 +31,7 @@ def test_recover_from_single_survivor(tmp_path: Path) -> None:
     ended = totora("recover", "--data", data, "--write")
     assert (ended.code, ended.err) == (0, "")
     assert ended.lines[-1].startswith(f"done: start node {leader};")
+    assert "--initial-cluster-state existing" in ended.lines[-1]
     addresses = free_addresses(2)
     (host, port), (new_host, new_port) = addresses.values()
     alone = f"{leader}={host}:{port}"

@@ -14,6 +14,7 @@ from tests.etcd.serving import Member, serving, subscribed
 from tests.etcd.snapshot_files import imported
 from tests.http.clients import Client1, connected
 from totora import Node
+from totora.aio.settled_state import between_commands
 from totora.etcd import Etcd, PutRequest
 from totora.etcd.server import passwords, snapshots
 from totora.etcd.wire.cluster import SnapshotRequest, SnapshotResponse
@@ -109,6 +110,7 @@ def test_warnings_name_what_etcd_cannot_use(caplog, monkeypatch):
         objects = [batteries := Batteries(), kv := Etcd()]
         async with Node(1, free_addresses(1), objects=objects) as node, kv.listen("127.0.0.1:0") as address:
             await kv.grant(100)
+            await between_commands(node, lambda whole: whole.skip_numbers(1_000))  # As after a restore.
             await saved(address)
             assert warnings() == []
             await batteries.kv.put("a", "1")

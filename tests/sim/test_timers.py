@@ -9,7 +9,7 @@ from uuid import UUID
 import pytest
 
 from totora import Context, Events, Replicated, Settings, command
-from totora.errors import Compacted, KeyReused
+from totora.errors import Compacted, KeyReused, VersionTooNew
 from totora.machines.objects import Objects
 from totora.sim import FAULTS, Cluster
 from totora.sim.env.clock import EPOCH_NS, S
@@ -276,3 +276,10 @@ def test_restored_cluster_continues_timers_and_repeats_no_id():
         assert [name for name, _ in host.machine.objects["Alarms"].rung] == ["new", "kept"]
 
     World(1, size=0, joiners=3, machine=lambda: Objects([Alarms()])).run(continue_from_backup)
+
+
+def test_key_is_refused_by_a_cluster_of_the_previous_release(monkeypatch):
+    monkeypatch.setattr("totora.core.versions.RULES", 3)
+    cluster, alarms = started(1)
+    with cluster, pytest.raises(VersionTooNew, match="every member: the cluster still runs an older one"):
+        alarms.note.using(key="k").wait("a")

@@ -117,6 +117,13 @@ def test_limit_itself_is_allowed(limit: int) -> None:
     assert "exceeds the limit" in refused(b"".join(frame(bytes(limit), [b"x"])), limit)
 
 
+@pytest.mark.parametrize(
+    "line", [b"GET /raft/stream/message/1 HTTP/1.1", b"POST /raft HTTP/1.1", b"HTTP/1.1 400 Bad Request"]
+)
+def test_http_is_named(line: bytes) -> None:
+    assert "this is HTTP, as from a member of etcd" in refused(line, HANDSHAKE_BYTES_MAX)
+
+
 def test_header_longer_than_its_frame_is_refused() -> None:
     assert "header of 11 bytes in a frame of 10" in refused(PREFIX.pack(10, 11, 0))
     assert "header of 4,294,967,295 bytes" in refused(PREFIX.pack(0, 0xFFFF_FFFF, 0))

@@ -21,7 +21,7 @@ from ...errors import Unavailable
 from ...storage.backup import Backup, BackupContents, BackupWriter, Details, open_backup
 from ...storage.etcd_files import is_etcd_snapshot, refuse_etcd_directory
 from ...storage.identity import LOCK
-from ...storage.restoring import plan
+from ...storage.restoring import RestorePlan, plan
 from ...storage.restoring import restore as restore_data
 from ...storage.segment import opened
 from ...types import Address, NodeId, NodeStatus, format_address
@@ -31,7 +31,7 @@ from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX, json_option, parse_address, parse_nodes
 from ..support.running import new_client, run, why_failed
-from ..support.text import NEW_NUMBERS, count, to_json
+from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
 
 if TYPE_CHECKING:
     from ..support.etcd_import import Imported
@@ -203,7 +203,8 @@ def restore(
     """Make a new cluster from the backup FILE. It has one node, with everything that FILE contains. FILE is checked first.
     With --id, only prints what would be done, unless you give --write.
 
-    Then start this node, start the others with --join and empty directories, and add them. The new cluster has an ID of its own,
+    Then start this node, start the others with --join and empty directories, and add them. With totora etcd, add each with
+    etcdctl member add, and then start it with --initial-cluster-state existing. The new cluster has an ID of its own,
     and never mixes with the old one, even if that is still running.
 
     FILE may also come from etcdctl snapshot save, with etcd 3.4 to 3.6. Keys, revisions, history, leases, users and roles are
@@ -231,32 +232,46 @@ def restore(
         if write:
             imported.write(data, node_id, members, flags.text("initial-cluster-token", "etcd-cluster"))
         _print_import(file, imported, data, node_id, members, write, as_json)
-        return
+    else:
+        has_etcd_options = bool(nodes or bump_revision or skip_hash_check or flags.values)
+        planned = _restore_backup(
+            file, data, node_id, address, write=write, has_etcd_options=has_etcd_options
+        )
+        _print_restore(file, planned, data, write, as_json)
+
+
+def _restore_backup(
+    file: Path, data: Path, id: NodeId | None, address: Address | None, *, write: bool, has_etcd_options: bool
+) -> RestorePlan:
     with _opened(file) as found:
-        if nodes or bump_revision or skip_hash_check or flags.values:
+        if has_etcd_options:
             raise click.UsageError(
                 f"{file} is a backup of totora: --nodes and the options of etcdutl are for snapshots of etcd"
             )
-        if node_id is None:
+        if id is None:
             raise click.UsageError("Missing option '--id'.")
         _require_new(data)
-        planned = plan(found, node_id, address)
+        planned = plan(found, id, address)
         if write:
             disk = RealDisk(str(data))
             restore_data(
                 found, planned, disk, random.SystemRandom(), Settings().segment_bytes, time.time_ns()
             )
-    where = format_address(planned.address)
+    return planned
+
+
+def _print_restore(file: Path, planned: RestorePlan, data: Path, write: bool, as_json: bool) -> None:
+    id, where = planned.node_id, format_address(planned.address)
     if as_json:
-        begun = {"written": write, "data": str(data), "id": node_id, "address": where}
+        begun = {"written": write, "data": str(data), "id": id, "address": where}
         print(to_json(begun | _as_json(file, planned.account)))
         return
     for line in _lines(file, planned.account):
         print(line)
-    print(f"node {node_id} at {where} becomes the only member of a new cluster with all of it, in {data}")
+    print(f"node {id} at {where} becomes the only member of a new cluster with all of it, in {data}")
     print(NEW_NUMBERS)
     if write:
-        print(f"done: start node {node_id}; start the others with --join and empty directories, and add them")
+        print(f"done: start node {id}; {ADD_OTHERS}")
     else:
         print("nothing was changed: give --write to do it", file=sys.stderr)
 

@@ -15,7 +15,7 @@ from ...config import Settings
 from ...storage.rescue import RecoveryReport, inspect, rescue
 from ..support.exits import Failed
 from ..support.options import json_option
-from ..support.text import NEW_NUMBERS, to_json
+from ..support.text import ADD_OTHERS, NEW_NUMBERS, to_json
 
 __all__ = ["recover"]
 
@@ -37,7 +37,8 @@ def recover(data_dir: Path, write: bool, as_json: bool) -> None:
     lost.
 
     Copy the directory first. Recover one node only: the one whose log ends in the latest term, and of those the one with the
-    longest log. Then start it, start the others with --join and empty directories, and add them.
+    longest log. Then start it, start the others with --join and empty directories, and add them. With totora etcd, add
+    each with etcdctl member add, and then start it with --initial-cluster-state existing.
 
     --json: an object with written, node, cluster_id, others, term, last_index, last_term and commit_index.
     """
@@ -55,9 +56,7 @@ def recover(data_dir: Path, write: bool, as_json: bool) -> None:
         print(line)
     print(NEW_NUMBERS)
     if write:
-        print(
-            f"done: start node {report.node_id}; start the others with --join and empty directories, and add them"
-        )
+        print(f"done: start node {report.node_id}; {ADD_OTHERS}")
     else:
         print("nothing was changed: give --write to do it", file=sys.stderr)
 

@@ -10,12 +10,28 @@ import msgspec
 
 from ...errors import Compacted
 
-__all__ = ["NEW_NUMBERS", "begins_later", "count", "escape", "is_colorful", "table", "to_json", "why"]
+__all__ = [
+    "ADD_OTHERS",
+    "NEW_NUMBERS",
+    "begins_later",
+    "count",
+    "escape",
+    "is_colorful",
+    "table",
+    "to_json",
+    "why",
+]
 
 NEW_NUMBERS: Final = (
     "its log positions, revisions, fencing tokens and job ids are higher than those of the old cluster"
 )
 """Printed by `restore` and `recover` about the new cluster."""
+
+ADD_OTHERS: Final = (
+    "start the others with --join and empty directories, and add them "
+    "(for totora etcd: etcdctl member add, then start each with --initial-cluster-state existing)"
+)
+"""Printed by `restore` and `recover` as the last step."""
 
 _TURNS: Final = (0x061C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
 """Characters that change the direction of text, so that it could be displayed in another order."""

@@ -11,8 +11,9 @@ from typing import Any, Final, TypeVar
 from ...aio.node import Node
 from ...aio.settled_state import between_commands
 from ...aio.system.log_messages import log_event
+from ...machines.encoding.state import state_of
 from ...machines.objects import Objects
-from ...machines.snapshots.contents import is_used
+from ...machines.replicated import Replicated
 from ...machines.steps import Steps, Unfinished, advance
 from ..snapshots.exporting import Export
 from ..snapshots.writer import count_pages, file_parts, size_of
@@ -67,7 +68,9 @@ class Snapshots:
 
     def _begin(self, objects: Objects) -> Export:
         export, id = Export(self._store), self._node.status().id
-        others = [name for name, each in objects.objects.items() if each is not self._store and is_used(each)]
+        others = [
+            name for name, each in objects.objects.items() if each is not self._store and _has_data(each)
+        ]
         if others:
             log_event(logging.WARNING, "objects_not_exported", {"node": id, "objects": others})
         users = sorted(
@@ -79,6 +82,16 @@ class Snapshots:
             fields = {"node": id, "count": len(users), "users": users[:NAMES_MAX]}
             log_event(logging.WARNING, "passwords_not_exported", fields)
         return export
+
+
+def _has_data(replica: Replicated) -> bool:
+    """Whether its state is not the initial one. The latest revision or ID does not count, because a restore raises it."""
+    kind = type(replica)
+    return not all(
+        each.is_at_beginning(getattr(replica, name))
+        for name, each in state_of(kind).attributes.items()
+        if name != getattr(kind, "__totora_number__", None)
+    )
 
 
 def _blobs(parts: Iterator[bytes]) -> Iterator[bytes]:

@@ -67,6 +67,9 @@ class Leases(Replicated):
     def next_deadline(self) -> int | None:
         return self._deadlines.earliest()
 
+    __totora_number__ = "last"
+    """The attribute that `skip_numbers` raises."""
+
     def skip_numbers(self, next_number: int) -> None:
         """Continue with higher numbers. Lease numbers are fencing tokens, so they must not be reused."""
         self.last = max(self.last, next_number - 1)

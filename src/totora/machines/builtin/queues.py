@@ -135,6 +135,9 @@ class Queue(LeaseHolder):
         self.pop(job)
         return self.leases.end.direct(lease)
 
+    __totora_number__ = "last"
+    """The attribute that `skip_numbers` raises."""
+
     def skip_numbers(self, next_number: int) -> None:
         """Continue with higher job IDs."""
         self.last = max(self.last, next_number - 1)
