@@ -36,7 +36,7 @@ from ...errors import (
 from ...machines.local_failures import is_local
 from ...machines.running import RUNNING, Moment, marked_steps
 from ...machines.signature import Signature
-from ...machines.steps import Steps, Unfinished, advance
+from ...machines.steps import Steps, Unfinished
 from ...machines.stored_calls import name_of_command
 from ...machines.timers import skip_timer
 from ...ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
@@ -51,6 +51,7 @@ from .calls import Calls
 from .machine_state import MachineState
 from .notes import CHECKED_RULES, Digests
 from .parked import Query
+from .query_runner import QueryRunner
 from .reading import LogReader
 from .timekeeping import MachineTime
 
@@ -144,7 +145,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.machine = machine
         objects = machine if signature.has_objects else None
         self._start_command: Callable[[T], object] = getattr(objects, "start_command", machine.apply)
-        self._start_query: Callable[[Any], object] = getattr(objects, "start_query", machine.query)
         self.on_slow: Callable[[str, int], None] = lambda name, duration_ns: None
         self.program: Final = fingerprint_of(signature.classes)
         self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
@@ -179,8 +179,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._outcomes: list[object] = []
         self._unfinished: Steps[None] | None = None
         """The rest of a command, or of the beginning of a batch. The state is not consistent until it ends."""
-        self._answering: tuple[object, Steps[object], int] | None = None
-        """A query, its remaining steps, and when it began. It must be dropped before the state changes."""
         self._until_ns = 0
         self._asked_ns = 0
         """The time that queries have taken since the last slice."""
@@ -193,8 +191,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._logged = RateLimiter(WARN_EVERY_NS)
         self._reader: LogReader
         self._run: Execution
-        self._asking: Execution
-        """The same for queries, which are not in the log."""
+        self._query_runner: QueryRunner
         self._clock: Clock
         self._turn: Callable[[], None]
         self._settle: Callable[[Batch], None]
@@ -219,7 +216,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._reader, self._clock, self._settle = reader, clock, settle
         self._turn = partial(guard, self._slice)
         self._on_idle, self._log = on_idle, log
-        self._run, self._asking = Execution(self._warn), Execution()
+        self._run = Execution(self._warn)
+        self._query_runner = QueryRunner(self.machine, self.signature, clock, self._report_if_slow)
         self.time.start(clock, log, self._run if self.signature.has_objects else None)
         self._know_version()
         self._first_index, self.restored_index = applied_index + 1, applied_index
@@ -262,7 +260,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._suspended += 1
         self.calls.drop_results()
         self.upcoming.clear()
-        self._unfinished = self._answering = None
+        self._unfinished = self._query_runner.unfinished = None
         self._payloads = iter(())
 
     def restored(self, index: LogIndex) -> None:
@@ -305,7 +303,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return
         # After an exception it stays scheduled forever, so a started entry is neither skipped nor executed twice.
         if not self._has_queries:
-            self._drop_query()
+            self._query_runner.drop()
         is_idle = self._execute_entries()
         if self._has_queries and self._unfinished is None:
             self._answer_queries()
@@ -333,17 +331,17 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _answer_queries(self) -> None:
         """Answer queries for one slice."""
-        until_ns, continued = self._clock.now_ns() + SLICE_NS, self._answering
+        until_ns, continued = self._clock.now_ns() + SLICE_NS, self._query_runner.unfinished
         for _ in range(self._slice_steps):
             self.calls.ask_next()
             if not self._has_queries or self._clock.now_ns() >= until_ns:
                 return
-            if continued and self._answering is None:  # Commands go before the next long query.
+            if continued and self._query_runner.unfinished is None:  # Commands go before the next long query.
                 return
 
     def _step(self, steps: int) -> int:
         """Execute some entries of a batch, or begin the next one. Returns the number of steps; 0: nothing can be done now."""
-        if self._answering is not None:  # The rest of the slice belongs to that query.
+        if self._query_runner.unfinished is not None:  # The rest of the slice belongs to that query.
             return steps
         if self._unfinished is not None:
             self._advance(self._unfinished)
@@ -651,7 +649,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self, index: LogIndex, query: QueryT_contra, deadline_ns: int, respond: Callable[[Any], None]
     ) -> None:
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
-        ask = partial(self._ask, query)
+        ask = partial(self._query_runner.ask, query)
         if self.refusal is not None:
             respond(Unavailable(self.refusal))
         elif index <= self.applied_index and not self._suspended and not self._is_held:
@@ -672,30 +670,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._asked_ns += self._clock.now_ns() - began_ns
         if calls.ready:
             self.wake()
-
-    def _ask(self, query: object) -> object:
-        """Run the next step of a query. Raises Unfinished if there are more, and the errors of the query."""
-        if self._answering and self._answering[0] is not query:
-            self._drop_query()
-        _, steps, began_ns = self._answering or (query, None, self._clock.now_ns())
-        self._answering = None
-        if self.signature.has_objects:
-            RUNNING[self._asking] = None
-        try:
-            return self._start_query(query) if steps is None else advance(steps)
-        except Unfinished as unfinished:
-            self._answering = query, unfinished.steps, began_ns
-            raise
-        finally:
-            RUNNING.pop(self._asking, None)
-            if self._answering is None:
-                self._report_if_slow(type(query).__name__, began_ns)
-
-    def _drop_query(self) -> None:
-        """An unfinished query has timed out, or will begin again."""
-        if self._answering:
-            (query, _, began_ns), self._answering = self._answering, None
-            self._report_if_slow(type(query).__name__, began_ns)
 
     def _expedite(self, index: LogIndex) -> None:
         """A caller waits for this entry, so do not wait for more entries to execute together."""
