@@ -35,6 +35,15 @@ def test_equal_outcomes_have_equal_digests() -> None:
     assert len(other) == 0, "what was compared is forgotten"
 
 
+@pytest.mark.parametrize("is_canonical", [False, True])
+@pytest.mark.parametrize("count", [1, 20])
+@pytest.mark.parametrize("outcome", [None, 1_000])
+def test_result_does_not_depend_on_the_others_in_its_batch(outcome, count, is_canonical):
+    results, digests = encode_with_digests([outcome] * count, is_canonical=is_canonical)
+    assert (results.count, msgspec.msgpack.decode(results.values)) == (count, [outcome] * count)
+    assert digests == encode_with_digests([outcome] * count + ["text"], is_canonical=is_canonical)[1][:-1]
+
+
 def test_difference_is_located_across_batches_and_gaps() -> None:
     one, other = Digests(), Digests()
     one.applied(2, digests_of([1, 2]))
