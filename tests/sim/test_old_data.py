@@ -46,6 +46,12 @@ class Third(Replicated, removed={"prices": 3}):
         self.cents["fee"] += 1
 
 
+class ThirdWithoutRemoval(SecondWithBaseline):
+    @migration(3)
+    def raise_fee(self) -> None:
+        self.cents["fee"] += 1
+
+
 class Broken(Third):
     @migration(3)
     def raise_fee(self) -> None:
@@ -88,9 +94,9 @@ async def use(world, *kinds):
             await objects[0].put(kind.__name__, 1)
 
 
-async def add_member(world, kind):
-    await deploy(world, kind, 2, program=program)
-    await world.hosts[1].running.members.add(2, world.addresses[2])
+async def add_member(world, kind, id=2):
+    await deploy(world, kind, id, program=program)
+    await world.hosts[1].running.members.add(id, world.addresses[id])
 
 
 @pytest.mark.parametrize("kinds", [(First, Second, Third), (Second, Third)], ids=["version 1", "version 2"])
@@ -103,6 +109,37 @@ def test_new_member_joins_although_a_migration_needs_a_deleted_one(kinds):
         await world.stop_all()
 
     World(1, size=1, joiners=1).run(scenario)
+
+
+def test_new_member_gets_a_usable_snapshot_during_an_upgrade():
+    async def scenario(world):
+        await use(world, First)
+        async with client(world, objects := program(First)):
+            for price in range(5):  # Several segments, so that snapshots remove some.
+                await objects[0].put("x" * 3_000, price)
+                await world.hosts[1].running.snapshot()
+        await use(world, Second, SecondWithBaseline)
+        await deploy(world, ThirdWithoutRemoval, 1, program=program)
+        await (await world.elected()).running.transfer(1)
+        await add_member(world, SecondWithBaseline, 3)
+        await world.until(lambda: shop(world, 3).cents == shop(world, 1).cents)
+        assert logged(world, "snapshot_installed")
+        await world.stop_all()
+
+    World(6, size=2, joiners=1, settings=Settings(segment_bytes=4_096)).run(scenario)
+
+
+@pytest.mark.parametrize("upgraded", [1, 2])
+def test_new_member_asks_no_node_that_waits_to_remove_an_attribute(upgraded):
+    async def scenario(world):
+        await use(world, First, Second)
+        await deploy(world, Third, upgraded, program=program)
+        await add_member(world, SecondWithBaseline, 3)
+        await world.until(lambda: logged(world, "repaired"))
+        assert shop(world, 3).cents == shop(world, 1).cents
+        await world.stop_all()
+
+    World(7, size=2, joiners=1).run(scenario)
 
 
 def test_migration_that_fails_at_each_start_changes_no_data():

@@ -96,9 +96,12 @@ class Checkpoints:
     def is_outdated(self, snapshot: Snapshot) -> bool:
         """Whether this program may be unable to restore this snapshot, and a new one can replace it."""
         is_inherited = snapshot.last_included_index <= self._outdated_index and not self.is_pinned(snapshot)
-        # Until the upgrade is complete, a removed attribute prevents snapshots.
-        is_upgraded = program_of(self._applier.time.version) == program_of(self._applier.signature.version)
-        return is_inherited and is_upgraded
+        return is_inherited and not self.awaits_removal
+
+    @property
+    def awaits_removal(self) -> bool:
+        """Whether the state cannot be saved, because other members may still need a removed attribute or field."""
+        return program_of(self._applier.time.version) < self._applier.signature.saves_since
 
     @property
     def _label(self) -> Label:
