@@ -220,6 +220,24 @@ def test_timers_events_and_keys_survive_a_rolling_upgrade():
     World(1).run(scenario)
 
 
+def test_listener_is_told_that_its_object_was_removed():
+    def releases(version):
+        mails = First("Mails")
+        return [Plain(), mails if version == 1 else Removed(2, mails)]
+
+    async def scenario(world):
+        await deploy(world, 1, 1, program=releases)
+        async with client(world, objects := releases(1)):
+            event = world.loop.create_task(anext(objects[1].changes.listen(0)))
+            await deploy(world, 2, 1, program=releases)
+            await world.until(event.done)
+            with pytest.raises(InvalidRequest, match="Mails was removed in version 2"):
+                await event
+        await world.stop_all()
+
+    World(13, size=1).run(scenario)
+
+
 def test_command_with_pending_timers_cannot_be_deleted():
     async def scenario(world):
         await deploy(world, First, 1)

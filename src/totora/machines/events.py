@@ -154,6 +154,7 @@ class EventReader(Replicated):
         log = None if replica is None else declarations_of(type(replica)).get(stream)
         if replica is None or not isinstance(log, EventLog):
             raise InvalidRequest(f"the program of this node has no events {owner}.{stream}")
+        group_of(self).require_present(replica)
         return log, replica
 
     @query
