@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.test_timers_in_upgrades import back_up_and_restore, client, deploy, logged
+from tests.sim.releases import back_up_and_restore, client, deploy, logged
 from totora import Baseline, ConfigurationError, Replicated, Settings, command, migration
 from totora.sim.world import World
 

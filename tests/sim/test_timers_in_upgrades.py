@@ -1,13 +1,15 @@
 """Pending timers, events and idempotency keys while the program changes."""
 
 from dataclasses import dataclass, replace
+from functools import partial
 from uuid import UUID
 
 import pytest
 
+from tests.sim import releases
+from tests.sim.releases import back_up_and_restore, client, logged
 from totora import (
     Baseline,
-    Client,
     ConfigurationError,
     Context,
     Events,
@@ -20,13 +22,8 @@ from totora import (
     migration,
     query,
 )
-from totora.aio.remote.backup import back_up
-from totora.machines import Objects
 from totora.objects import Dict, Queue
-from totora.sim.env.disk import MemoryDisk
-from totora.sim.world import Gate, World
-from totora.storage.backup import BackupWriter, open_backup
-from totora.storage.restoring import plan, restore
+from totora.sim.world import World
 
 
 @dataclass
@@ -168,31 +165,7 @@ def ready_made(release):
     return [Dict(str, "notes"), jobs if release == 1 else Removed(2, jobs) if release == 2 else Baseline(2)]
 
 
-async def deploy(world, kind, *ids, program=program):
-    world.machine = lambda: Objects(program(kind))
-    for id in ids:
-        if world.hosts[id].up:
-            await world.hosts[id].stop()
-        await world.hosts[id].start()
-        await world.sleep(3)
-
-
-def client(world, objects):
-    nodes = {id: world.addresses[id] for id in world.nodes}
-    return Client(nodes, objects=objects, ports=lambda: world.hosts[1]._ports(Gate()))
-
-
-async def back_up_and_restore(world):
-    folder, disk, ports = MemoryDisk(), MemoryDisk(), world.hosts[1]._ports(Gate())
-    await back_up([world.addresses[1]], ports, lambda it: BackupWriter(folder, "backup", it), 30)
-    await world.stop_all()
-    with open_backup(folder, "backup") as backup:
-        restore(backup, plan(backup, 1), disk, world.fork(), world.settings.segment_bytes, 10**18)
-    world.hosts[1].disk = disk
-
-
-def logged(world, name):
-    return [fields for _, _, event, fields in world.log if event == name]
+deploy = partial(releases.deploy, program=program)
 
 
 def test_timers_events_and_keys_survive_a_rolling_upgrade():
@@ -220,16 +193,16 @@ def test_timers_events_and_keys_survive_a_rolling_upgrade():
     World(1).run(scenario)
 
 
-def test_listener_is_told_that_its_object_was_removed():
-    def releases(version):
+def test_listener_of_a_removed_object_gets_an_error():
+    def objects_of(version):
         mails = First("Mails")
         return [Plain(), mails if version == 1 else Removed(2, mails)]
 
     async def scenario(world):
-        await deploy(world, 1, 1, program=releases)
-        async with client(world, objects := releases(1)):
+        await deploy(world, 1, 1, program=objects_of)
+        async with client(world, objects := objects_of(1)):
             event = world.loop.create_task(anext(objects[1].changes.listen(0)))
-            await deploy(world, 2, 1, program=releases)
+            await deploy(world, 2, 1, program=objects_of)
             await world.until(event.done)
             with pytest.raises(InvalidRequest, match="Mails was removed in version 2"):
                 await event

@@ -17,7 +17,6 @@ from ...core.versions import known_here, require_known
 from ...errors import ConfigurationError
 from ...machines.signature import Signature
 from ...machines.snapshots.footer import check_restored
-from ...machines.snapshots.stored_types import may_refuse
 from ...ports import SnapshotMachine, StateMachine
 from ...types import LogIndex
 from ...wire.entries import EntryCodec
@@ -126,10 +125,10 @@ class MachineState:
         return all(one == other for one, other in zip_longest(saved, self.capture().capture.parts()))
 
     def may_refuse(self, pieces: Iterator[bytes]) -> bool:
-        """Whether a snapshot may need code or types that this program lacks. Only its beginning is read."""
-        return self._signature.has_objects and may_refuse(
-            next(_machine_parts(pieces), None), self._codec.types.catalog, self._codec.stored
-        )
+        """Whether a snapshot may need code or types that this program lacks."""
+        if not self._signature.has_objects:
+            return False
+        return cast("Objects", self._machine).may_refuse(_machine_parts(pieces), self._codec.stored)
 
 
 def _machine_parts(pieces: Iterator[bytes]) -> Iterator[bytes]:

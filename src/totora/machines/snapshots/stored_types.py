@@ -78,15 +78,16 @@ def checked(
             yield part
 
 
-def may_refuse(first_part: bytes | None, own: Catalog, assumed: Catalog | None) -> bool:
+def may_refuse(parts: Iterable[bytes], own: Catalog, assumed: Catalog) -> bool:
     """Whether this program may be unable to restore a snapshot. Its schemas decide, not its values.
 
     assumed: as in `checked`.
     """
-    former, version = Catalog(objects=(assumed or own).objects), 1
-    if first_part is not None and (stored := PART.decode(first_part)[1]).startswith(_PREFIX):
+    former, version = Catalog(objects=assumed.objects), 1
+    names = (PART.decode(part)[1] for part in parts)
+    if text := next((name for name in names if name.startswith(_PREFIX)), None):
         try:
-            former, version = _compatible_catalog(stored, own)
+            former, version = _compatible_catalog(text, own)
         except ConfigurationError:
             return True
     return version < own.baseline or not own.includes(former)

@@ -246,6 +246,11 @@ class _Restorable(_Replica):
         """Only called for replicated objects."""
         self.machine.assume(catalog)
 
+    def may_refuse(self, parts: Iterator[bytes], assumed: Catalog | None) -> bool:
+        """Only called for replicated objects."""
+        next(parts)
+        return bool(self.machine.may_refuse(parts, assumed))
+
     def migrate(self, before: int, now: int) -> None:
         """Only called for replicated objects."""
         self.machine.migrate(before, now)

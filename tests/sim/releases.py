@@ -1,0 +1,36 @@
+"""Steps of scenarios in which a `World` runs several releases of a program."""
+
+from totora import Client
+from totora.aio.remote.backup import back_up
+from totora.machines import Objects
+from totora.sim.env.disk import MemoryDisk
+from totora.sim.world import Gate
+from totora.storage.backup import BackupWriter, open_backup
+from totora.storage.restoring import plan, restore
+
+
+async def deploy(world, kind, *ids, program):
+    world.machine = lambda: Objects(program(kind))
+    for id in ids:
+        if world.hosts[id].up:
+            await world.hosts[id].stop()
+        await world.hosts[id].start()
+        await world.sleep(3)
+
+
+def client(world, objects):
+    nodes = {id: world.addresses[id] for id in world.nodes}
+    return Client(nodes, objects=objects, ports=lambda: world.hosts[1]._ports(Gate()))
+
+
+async def back_up_and_restore(world):
+    folder, disk, ports = MemoryDisk(), MemoryDisk(), world.hosts[1]._ports(Gate())
+    await back_up([world.addresses[1]], ports, lambda it: BackupWriter(folder, "backup", it), 30)
+    await world.stop_all()
+    with open_backup(folder, "backup") as backup:
+        restore(backup, plan(backup, 1), disk, world.fork(), world.settings.segment_bytes, 10**18)
+    world.hosts[1].disk = disk
+
+
+def logged(world, name):
+    return [fields for _, _, event, fields in world.log if event == name]
