@@ -55,7 +55,7 @@ def test_snapshot_matches_55eaf35() -> None:
         store.seen.add(f"sku {number}")
     store.shelf.labels.append(Label({"b", "a"}))
     store.weight = 1.0
-    _schemas, *parts = Objects([store]).snapshot()
+    _schemas, _uncompared, *parts = Objects([store]).snapshot()
     digest = hashlib.sha256(b"".join(parts)).hexdigest()
     assert digest == "701e0ee62bf5a019c03d80d6f839270320a9f09c491a2fe0bb8a9ff9aa331b22"
 
@@ -147,7 +147,7 @@ def test_snapshot_keeps_attribute_that_members_still_need() -> None:
     with pytest.raises(SnapshotFailed, match="once all members are upgraded"):
         machine.snapshot()
     machine.use_version(2)
-    assert len(list(machine.snapshot())) == 2, "the schemas, and the remaining attribute"
+    assert len(list(machine.snapshot())) == 3, "the schemas, the uncompared names, and one attribute"
 
 
 class Larger(Stock):

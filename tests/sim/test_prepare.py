@@ -81,7 +81,8 @@ ALTERS = [
     "self.names.get('all', []).clear()",
     "self.total = self.total and 'no number'",
 ]
-OTHERS = ["pass", "self.heap = copy(self.heap)", "self.by_due = dict(sorted(self.by_due.items()))"]
+WRAPS = "self.by_due = defaultdict(lambda: Job(0), self.by_due)"
+OTHERS = ["pass", "self.heap = copy(self.heap)", "self.by_due = dict(sorted(self.by_due.items()))", WRAPS]
 
 
 def filled(kind):
@@ -149,6 +150,38 @@ def test_prepare_may_convert_a_snapshot_of_an_earlier_release():
     assert "Timers.heap" not in Objects([replica]).checksums()
 
 
+def test_new_attribute_that_prepare_fills_is_compared():
+    class Timers(timers("self.numbers = sorted(self.due)")):
+        numbers: list[int]
+
+    replica = restored(filled(timers("pass")), Timers)
+    assert replica.numbers == [1, 2, 3]
+    assert "Timers.numbers" in Objects([replica]).checksums()
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "self.by_tens = self.by_tens or defaultdict(dict)",
+        "self.by_tens = defaultdict(lambda: defaultdict(lambda: 0)); [self.by_tens[0][each] for each in self.due]",
+    ],
+)
+def test_factories_that_prepare_supplies_stay(body):
+    class Timers(timers(body)):
+        by_tens: dict[int, dict[int, int]]
+
+    (original := filled(Timers)).by_tens[0][1] = 1
+    replica = restored(original)
+    assert type(replica.by_tens) is defaultdict
+    assert type(replica.by_tens[0]) is type(original.by_tens[0])
+
+
+def test_prepare_that_only_reads_causes_no_encoding(monkeypatch):
+    original = filled(timers("self.count = len(self.heap)"))
+    monkeypatch.delattr("totora.machines.snapshots.preparing.Capture")
+    assert restored(original).count == 3
+
+
 def test_prepare_is_called_once_for_a_new_object():
     calls = []
 
@@ -168,9 +201,7 @@ def with_timers(service, body):
     return service.advance(8)
 
 
-@pytest.mark.parametrize(
-    "body", [REORDERS[0], *ALTERS[1:4:2], "self.jobs.sort(); self.count = len(self.jobs)"]
-)
+@pytest.mark.parametrize("body", [REORDERS[0], "self.jobs.sort(); self.at = list(self.jobs)"])
 def test_restore_raises_no_alarm(body):
     with Service() as service:
         with_timers(service, body)
@@ -179,31 +210,44 @@ def test_restore_raises_no_alarm(body):
             service.call(lambda node: node.snapshot(), at=3)
             assert service.stop(3).deploy(timers(body, title), 3).ask(3, "add", second) == 1
             assert not service.advance(8).events("diverged")
-        assert not service.events("not_restorable")
+        assert len(service.events("not_restorable")) == ("self.at" in body)
 
 
-@pytest.mark.parametrize("body", [REORDERS[0], ALTERS[3]])
-def test_edit_elsewhere_keeps_the_state(body):
+@pytest.mark.parametrize("body", [REORDERS[0], OTHERS[2], "fill(self); self.count = len(self.heap)"])
+def test_edit_keeps_the_order(body):
     with Service() as service:
         assert with_timers(service, body).stop(3).deploy(timers(body, "edited"), 3).ask(3, "add", 4) == 1
-        assert not service.advance(8).events("diverged")
+        assert state(service.advance(8).objects[3]) == state(service.objects[1])
+        assert not service.events("diverged")
 
 
 @pytest.mark.parametrize(
     ("before", "after"),
-    [("pass", "self.heap.sort()"), ("self.heap.sort()", "self.heap = sorted(self.heap)[:2]")],
+    [
+        ("pass", "self.heap.sort(); self.at = list(self.heap)"),
+        ("self.heap.sort()", "self.heap = sorted(self.heap)[:2]"),
+        (WRAPS, f"{WRAPS}; self.by_due.pop(1, None)"),
+    ],
 )
 def test_edited_prepare_that_changes_the_state_is_refused(before, after):
-    with Service() as service, pytest.raises(ConfigurationError, match=r"Timers\.heap.*need not rebuild"):
+    with (
+        Service() as service,
+        pytest.raises(ConfigurationError, match=r"Timers\.(heap|by_due).*need not rebuild"),
+    ):
         with_timers(service, before).stop(3).deploy(timers(after, "edited"), 3)
 
 
-def test_attribute_that_may_follow_from_an_undone_change_is_reported():
-    body = "del self.heap[1:]; self.count = len(self.heap)"
+@pytest.mark.parametrize("body", ALTERS[1:4:2])
+def test_changed_values_are_kept_and_reported(body):
     with Service() as service:
         with_timers(service, body).call(lambda node: node.snapshot(), at=3)
         assert service.stop(3).deploy(timers(body), 3).objects[3].heap == [1, 3, 2]
-        assert "prepare() changes Timers.heap" in service.events("not_restorable")[0]["cause"]
+        assert service.ask(3, "add", 4) == 1
+        assert not service.advance(8).events("diverged")
+        assert (
+            "prepare() changes the stored values of Timers.heap"
+            in service.events("not_restorable")[0]["cause"]
+        )
         with pytest.raises(ConfigurationError, match=r"Timers\.heap"):
             service.stop(3).deploy(timers(body, "edited"), 3)
 

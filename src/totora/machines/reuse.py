@@ -8,7 +8,7 @@ from ..errors import ConfigurationError, SnapshotFailed
 from .replicated import Replicated
 from .snapshots.capture import Capture
 from .snapshots.contents import is_used, restore
-from .snapshots.preparing import describe_prepare
+from .snapshots.preparing import add_uncompared
 
 __all__ = ["begin", "require_free"]
 
@@ -29,7 +29,7 @@ def begin(replica: Replicated) -> None:
     own = replica.__totora__
     if own.beginning is None:
         try:
-            capture = describe_prepare(Capture({own.name: replica}))
+            capture = add_uncompared(Capture({own.name: replica}))
             own.beginning = list(capture.parts()) if is_used(replica) else []
         except SnapshotFailed as error:
             own.beginning = error
@@ -40,7 +40,7 @@ def begin(replica: Replicated) -> None:
             f"{own.name} was used before and cannot be reset: create a new object; the reason is an attribute that no snapshot "
             f"contains: {what}"
         )
-    own.log_age_ns, own.uncompared, own.undone = 0, set(), []
+    own.log_age_ns, own.uncompared, own.changed_by_prepare = 0, set(), []
     if own.beginning:
         restore({own.name: replica}, iter(own.beginning), own.version)
     else:

@@ -13,7 +13,7 @@ from typing import Final, cast
 from ...core.summary import Snapshot
 from ...errors import ConfigurationError, RaftError, RepairFailed
 from ...machines.objects import Objects
-from ...machines.snapshots.footer import undone
+from ...machines.snapshots.footer import changed_by_prepare
 from ...storage.checkpoints import CheckpointFiles, Label, state_of
 from ...storage.snapshots import SnapshotWriter
 from ...types import LogIndex, NodeId, RepairStatus
@@ -40,12 +40,12 @@ def restore_difference(applier: AnyApplier) -> str | None:
 
 
 def restore_warnings(applier: AnyApplier) -> list[str]:
-    """A sentence for each change by `prepare()` whose consequences the last restore could not undo."""
+    """A sentence for each attribute that `prepare()` changed at the last restore."""
     objects = cast("Objects", applier.machine).objects if applier.signature.has_objects else {}
     return [
-        f"prepare() changes {name}. The stored value was put back, but attributes that prepare() computes from it "
-        "may be wrong: remove that change"
-        for name in undone(objects)
+        f"prepare() changes the stored values of {name}: remove that code, because what it computes from them "
+        "may differ between the nodes, and an edited program is refused"
+        for name in changed_by_prepare(objects)
     ]
 
 

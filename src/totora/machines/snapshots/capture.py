@@ -20,7 +20,7 @@ from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
 from .checksums import add_checksums
-from .corrections import Path, encode_corrections
+from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
 
@@ -52,8 +52,8 @@ class Capture:
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
         """A sentence for each kind of value that a restart would change. Complete after the last part."""
-        self.incomparable: Final = self._scan.incomparable
-        """The attributes whose decoded values may differ between equal replicas. Complete after the last part."""
+        self.lost: Final = self._scan.lost
+        """The attributes that have such values."""
 
     def prepend(self, part: bytes) -> None:
         """Put a part that is no state before all others. `verify` skips it."""
@@ -107,12 +107,12 @@ class Capture:
     @property
     def checksums(self) -> dict[str, int]:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
-        return self._checksums_without(self.incomparable | self._uncompared)
+        return self._checksums_without(self._scan.incomparable | self._uncompared)
 
     @property
     def saved_checksums(self) -> dict[str, int]:
         """The same for the footer. They include uncompared attributes, whose items an edit must not change."""
-        return self._checksums_without(self.incomparable)
+        return self._checksums_without(self._scan.incomparable)
 
     @property
     def all_checksums(self) -> dict[str, int]:
@@ -200,7 +200,8 @@ class Capture:
 
     def _scanned(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
         replica = self.objects[path[0]]
-        if type(value) is defaultdict and attribute.name in replica.__totora__.derived:
+        is_prepared = type(value) is defaultdict and attribute.name in replica.__totora__.derived
+        if is_prepared and value.default_factory not in FACTORIES.values():
             self._scan.check_defaults([value], path)
             value = dict(value)  # `prepare()` supplies the factory again.
         if not is_ready_made(type(replica)):

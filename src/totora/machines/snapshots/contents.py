@@ -20,7 +20,7 @@ from ..replicated import Replicated
 from .capture import Capture
 from .corrections import PREFIX, Correction, Path, correct, decode_corrections
 from .cycles import MARKER
-from .preparing import PREPARED, Prepared, decode_prepared, describe_prepare, prepare_restored
+from .preparing import UNCOMPARED, add_uncompared, decode_uncompared, prepare_restored
 from .unsaved import require_saved
 
 __all__ = ["attribute_gone", "capture", "is_used", "removals", "restore", "used_attributes"]
@@ -77,7 +77,7 @@ def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sor
     }
     for replica in known.values():
         require_saved(replica)
-    taken = describe_prepare(Capture(known, sort_sets=sort_sets))
+    taken = add_uncompared(Capture(known, sort_sets=sort_sets))
     if program_of(newest) > program:
         taken.prepend(_ENCODE((next(iter(known)), _WRITER, program_of(newest))))
     return taken
@@ -92,7 +92,7 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
     for replica in objects.values():
         replica.forget()
     writer = 0
-    prepared: dict[str, Prepared] = {}
+    uncompared: dict[str, set[str]] = {}
     corrections: list[Correction] = []
     first_parts: dict[Path, Any] = {}
     trees = Builder(is_tree=True)
@@ -115,14 +115,14 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
             first_parts.setdefault(path, decoded)
         elif stored.startswith(PREFIX):
             corrections += decode_corrections(stored)
-        elif stored.startswith(PREPARED):
-            prepared[name] = decode_prepared(stored)
+        elif stored.startswith(UNCOMPARED):
+            uncompared[name] = decode_uncompared(stored)
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
     correct(objects, corrections, first_parts, trees.unfilled)
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}
-        prepare_restored(name, replica, restored, prepared.get(name))
+        prepare_restored(name, replica, restored, uncompared.get(name))
 
 
 def attribute_gone(kind: str, stored: str, version: int) -> ConfigurationError:

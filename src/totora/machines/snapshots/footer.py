@@ -18,7 +18,7 @@ from ..replicated import Replicated
 from .capture import Capture
 from .checksums import differing
 
-__all__ = ["changed_since", "check_restored", "footer_of", "undone"]
+__all__ = ["changed_by_prepare", "changed_since", "check_restored", "footer_of"]
 
 _PREFIX: Final = "="
 """The footer is stored like `corrections`, so that earlier releases ignore it."""
@@ -64,7 +64,7 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
         raise ConfigurationError(
             f"this program cannot save the state that it has restored: {error.why}"
         ) from error
-    if names := differing(saved, capture.all_checksums) or undone(objects):
+    if names := changed_by_prepare(objects) or differing(saved, capture.all_checksums):
         raise ConfigurationError(
             f"this program changes the stored values of {names[0]} when it restores them: change them in a "
             "@migration, not in __post_init__ or prepare(). If it is an index, prepare() need not "
@@ -73,9 +73,11 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
     return []
 
 
-def undone(objects: Mapping[str, Replicated]) -> list[str]:
-    """The attributes whose change by `prepare()` was undone, although it may have computed others from the changed value."""
-    return [f"{name}.{stored}" for name, each in objects.items() for stored in each.__totora__.undone]
+def changed_by_prepare(objects: Mapping[str, Replicated]) -> list[str]:
+    """The attributes whose stored values `prepare()` changed at the last restore (`preparing`)."""
+    return [
+        f"{name}.{stored}" for name, each in objects.items() for stored in each.__totora__.changed_by_prepare
+    ]
 
 
 def _runs_code(kind: type[Replicated]) -> bool:

@@ -6,11 +6,10 @@ replicas, and is undone (docs/design/restored-state.md).
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
+import sys
+from collections.abc import Collection, Mapping, Set
 from itertools import pairwise
-from types import CodeType
-from typing import Final, NamedTuple
-from zlib import crc32
+from typing import Final
 
 import msgspec
 
@@ -22,87 +21,70 @@ from .capture import Capture
 from .cycles import MARKER
 from .undo import Undo
 
-__all__ = ["PREPARED", "Prepared", "decode_prepared", "describe_prepare", "prepare_restored"]
+__all__ = ["UNCOMPARED", "add_uncompared", "decode_uncompared", "prepare_restored"]
 
-PREPARED: Final = "~"
-"""The prefix of the part with `Prepared`. It is stored like `corrections`, so that earlier releases ignore it."""
-
-
-class Prepared(NamedTuple):
-    """What a snapshot records about `prepare()` of one object.
-
-    code: identifies that method in the program that wrote the snapshot.
-    uncompared: see `Metadata`.
-    """
-
-    code: int
-    uncompared: list[str]
+UNCOMPARED: Final = "~"
+"""The prefix of the part with `Metadata.uncompared`. It is stored like `corrections`, so that earlier releases ignore it."""
 
 
-def describe_prepare(capture: Capture) -> Capture:
-    """Add a part with `Prepared` for each object that needs one."""
+def add_uncompared(capture: Capture) -> Capture:
+    """Add that part for each object of the user. It also shows that no earlier release wrote the snapshot."""
     for name, replica in capture.objects.items():
-        if _has_prepare(replica) or replica.__totora__.uncompared:
-            text = msgspec.json.encode((_code_of_prepare(replica), sorted(replica.__totora__.uncompared)))
-            capture.prepend(msgspec.msgpack.encode((name, PREPARED + text.decode(), None)))
+        if not is_ready_made(type(replica)):
+            text = msgspec.json.encode(sorted(replica.__totora__.uncompared)).decode()
+            capture.prepend(msgspec.msgpack.encode((name, UNCOMPARED + text, None)))
     return capture
 
 
-def decode_prepared(stored: str) -> Prepared:
-    """The content of the part with this attribute name."""
-    return msgspec.json.decode(stored.removeprefix(PREPARED), type=Prepared)
+def decode_uncompared(stored: str) -> set[str]:
+    """The names in the part with this attribute name."""
+    return msgspec.json.decode(stored.removeprefix(UNCOMPARED), type=set[str])
 
 
-def prepare_restored(name: str, replica: Replicated, stored: Set[str], writer: Prepared | None) -> None:
+def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompared: Set[str] | None) -> None:
     """Call `prepare()` of an object that has just got its state.
 
     stored: the stored names of the attributes that the snapshot contains.
-    writer: None if an earlier release, or a program without `prepare()`, wrote the snapshot.
+    uncompared: as in the snapshot; None: it has no such part.
     """
-    own = replica.__totora__
-    own.uncompared, own.undone = set(writer.uncompared if writer else ()), []
-    if not _has_prepare(replica):
-        prepare(replica)
-        return
-    objects, undo = {name: replica}, Undo(replica)
-    before = _parts(Capture(objects))
+    own, kind = replica.__totora__, type(replica)
+    own.uncompared, own.changed_by_prepare = set(uncompared or ()), []
+    original = None if kind.prepare is Replicated.prepare or is_ready_made(kind) else Undo(replica)
     prepare(replica)
+    if original is None or not original.is_needed():
+        return
+    objects, prepared = {name: replica}, Undo(replica)
     capture = Capture(objects)
     after = _parts(capture)
+    original.apply()
+    before = _parts(Capture(objects))
+    prepared.apply()
     if before == after or not before:
         return
-    changed, altered = _differences(objects, before, after)
-    # Each node computes these at another entry. An earlier release let `prepare()` convert stored values.
-    own.uncompared |= changed - stored if writer else changed
-    if writer is None or writer.code != _code_of_prepare(replica):
-        return  # The footer shows what an edited `prepare()` has changed.
-    attributes = state_of(type(replica)).attributes
-    has_derived = bool(own.derived - attributes.keys())
-    if has_derived and not altered & stored:
-        own.uncompared |= changed  # Those attributes may refer to the new positions.
-        return
-    # All values go back, because they may share objects. Those that a snapshot alone does not restore stay prepared.
-    kept = {each for _, each in capture.incomparable} - changed
-    undo.apply(each.name for each in attributes.values() if each.stored in stored - kept)
-    if has_derived:
-        own.undone = sorted(altered & stored)
+    changed, altered = (each & stored for each in _differences(objects, before, after))
+    if uncompared is None:  # Programs of earlier releases converted their data in this way.
+        own.uncompared = changed
+    elif not altered and _may_hold_positions(replica):
+        own.changed_by_prepare = sorted(changed - uncompared)
+        own.uncompared |= changed
+    else:
+        # Equal values go back too, because attributes may share objects. Those with a loss need what `prepare()` did.
+        exact = stored - {each for _, each in capture.lost}
+        names = [each.name for each in state_of(kind).attributes.values() if each.stored in exact]
+        original.apply(names)
+        original.take_over(names, prepared)
+        own.changed_by_prepare = sorted(altered)
 
 
-def _has_prepare(replica: Replicated) -> bool:
-    return type(replica).prepare is not Replicated.prepare and not is_ready_made(type(replica))
-
-
-def _code_of_prepare(replica: Replicated) -> int:
-    """A checksum of the names in `prepare()`. Unlike its bytecode, they are equal in all versions of Python."""
-    codes = [getattr(vars(base).get("prepare"), "__code__", None) for base in type(replica).__mro__]
-    return crc32(" ".join(sorted({name for code in codes for name in _names(code)})).encode())
-
-
-def _names(code: object) -> Iterator[str]:
-    if isinstance(code, CodeType):
-        yield from code.co_names
-        for constant in code.co_consts:
-            yield from _names(constant)
+def _may_hold_positions(replica: Replicated) -> bool:
+    """Whether `prepare()` sets an attribute without an annotation that is more than a number, a text, a logger or the like."""
+    names = replica.__totora__.derived.difference(state_of(type(replica)).attributes)
+    return any(
+        callable(value)
+        or (isinstance(value, Collection) and not isinstance(value, str | bytes))
+        or type(value).__module__.partition(".")[0] not in sys.stdlib_module_names
+        for value in map(vars(replica).get, names)
+    )
 
 
 def _parts(capture: Capture) -> list[bytes]:

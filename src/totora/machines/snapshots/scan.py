@@ -104,6 +104,7 @@ class Scan:
     """The scan of the states in one snapshot.
 
     losses: a sentence for each kind of value that no correction restores.
+    lost: the objects and attributes that have such values.
     incomparable: the objects and attributes whose decoded values may differ between equal replicas.
     has_models: whether a value is a pydantic model. has_rejected: whether the code of a record rejects it.
     originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
@@ -112,6 +113,7 @@ class Scan:
     def __init__(self) -> None:
         self.corrections: Final[list[Correction]] = []
         self.losses: Final[list[str]] = []
+        self.lost: Final[set[Path]] = set()
         self.incomparable: Final[set[Path]] = set()
         self.originals: dict[int, object] = {}
         self.has_models = self.has_rejected = False
@@ -224,6 +226,7 @@ class Scan:
             self.corrections.append(correction)
 
     def _lose(self, chunk: _Chunk, what: str) -> None:
+        self.lost.add(chunk.root[:2])
         self.incomparable.add(chunk.root[:2])
         self._report(f"{chunk.label} {what}")
 

@@ -1,23 +1,60 @@
-"""`Undo`: puts the state of an object back after other code has changed it.
+"""`Undo`: notices that other code has changed the state of an object, and puts it back.
 
-It changes collections and records in place, because attributes without an annotation may refer to them.
+It changes collections and records in place, because attributes without an annotation may refer to them. It takes
+the same field of many records at once, so that the loops run in C.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from copy import copy
-from typing import Any
+from itertools import chain, repeat
+from operator import is_
+from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
 from ..containers.buckets import Buckets
 from ..encoding.builder import set_field
-from ..encoding.layout import Access, Layout
+from ..encoding.layout import Access, Layout, positions_by_class
 from ..encoding.state import state_of
 from .corrections import variant_for
 
 __all__ = ["Undo"]
+
+
+class _Field(NamedTuple):
+    """One field of some records, with its former values."""
+
+    records: list[Any]
+    name: str
+    former: list[Any]
+
+    def is_unchanged(self) -> bool:
+        return all(map(is_, map(getattr, self.records, repeat(self.name), repeat(UNSET)), self.former))
+
+    def apply(self) -> None:
+        for record, former in zip(self.records, self.former, strict=True):
+            if getattr(record, self.name, UNSET) is not former:
+                set_field(record, self.name, former)
+
+
+class _Items(NamedTuple):
+    """Collections of one class, with copies of their former content."""
+
+    collections: list[Any]
+    former: list[Any]
+
+    def is_unchanged(self) -> bool:
+        now = _contents(self.collections)
+        if isinstance(now[0], set | bytearray):
+            return now == self.former
+        has_same_sizes = list(map(len, now)) == list(map(len, self.former))
+        return has_same_sizes and all(map(is_, _inside(now), _inside(self.former)))
+
+    def apply(self) -> None:
+        for collection, former in zip(self.collections, self.former, strict=True):
+            _fill(collection, former)
 
 
 class Undo:
@@ -25,59 +62,83 @@ class Undo:
 
     def __init__(self, replica: object) -> None:
         self._replica = replica
-        self._values: dict[str, Any] = {}
-        self._fields: dict[str, list[tuple[object, str, object]]] = {}
-        self._items: dict[str, list[tuple[Any, Any]]] = {}
-        self._seen: set[int] = set()
-        for name, attribute in state_of(type(replica)).attributes.items():
-            self._values[name] = getattr(replica, name)
-            self._remember(name, attribute.layout)
+        attributes = state_of(type(replica)).attributes
+        self._values = {name: getattr(replica, name) for name in attributes}
+        self._saved = {
+            name: list(_save(self._values[name], each.layout)) for name, each in attributes.items()
+        }
 
-    def _remember(self, name: str, layout: Layout) -> None:
-        fields, items = self._fields.setdefault(name, []), self._items.setdefault(name, [])
-        waiting = [(self._values[name], layout)]
-        while waiting:
-            value, layout = waiting.pop()
-            content = dict(value) if isinstance(value, Buckets) else value
-            variant = variant_for(layout, type(content))
-            if variant is None or not variant.may_change or id(value) in self._seen:
-                continue
-            self._seen.add(id(value))
-            if isinstance(content, list | dict | set | bytearray):
-                items.append((value, copy(content)))
-            for branch in variant.branches if variant.fits([content]) else ():
-                if branch.access is Access.ATTRIBUTE:
-                    fields.append((value, branch.name, getattr(value, branch.name, UNSET)))
-                if any(each.may_change for each in branch.layout.values()):
-                    waiting += ((each, branch.layout) for each in branch.take([content]))
+    def is_needed(self) -> bool:
+        """Whether anything was added, removed or replaced, even by an equal value."""
+        is_assigned = any(
+            getattr(self._replica, name, UNSET) is not each for name, each in self._values.items()
+        )
+        return is_assigned or not all(each.is_unchanged() for each in chain(*self._saved.values()))
 
-    def apply(self, names: Iterable[str]) -> None:
-        """Give these attributes their former values."""
-        names = list(names)
+    def apply(self, names: Iterable[str] | None = None) -> None:
+        """Give these attributes their former values. None: all."""
+        names = list(self._values if names is None else names)
+        changed = [each for name in names for each in self._saved[name] if not each.is_unchanged()]
         # Fields are first, because the hashes of keys depend on them.
+        for each in sorted(changed, key=lambda each: isinstance(each, _Items)):
+            each.apply()
         for name in names:
-            for record, field, former in self._fields[name]:
-                if getattr(record, field, UNSET) is not former:
-                    set_field(record, field, former)
-        for name in names:
-            for collection, former in self._items[name]:
-                _fill(collection, former)
-        for name in names:
-            self._assign(name)
+            setattr(self._replica, name, self._values[name])
 
-    def _assign(self, name: str) -> None:
-        """Put the former object back. A new collection passes on its class, such as `defaultdict`, and its aliases."""
-        value, now = self._values[name], getattr(self._replica, name, None)
-        if now is not value and any(
-            isinstance(value, each) and isinstance(now, each) for each in (list, dict, set)
-        ):
-            if type(value) in (list, dict, set) and type(now) is not type(value):
-                value, items = copy(now), value
+    def take_over(self, names: Iterable[str], later: Undo) -> None:
+        """After `apply`: let collections take the class, such as `defaultdict`, and the aliases of their replacements."""
+        for name in names:
+            value, new = self._values[name], later._values[name]
+            if new is value or not any(
+                isinstance(value, kind) and isinstance(new, kind) for kind in (list, dict, set)
+            ):
+                continue
+            if type(value) in (list, dict, set) and type(new) is not type(value):
+                value, items = copy(new), value
                 _fill(value, items)
             for alias, each in vars(self._replica).items():
-                if each is now and alias not in self._values:
+                if alias == name or (each is new and alias not in self._values):
                     setattr(self._replica, alias, value)
-        setattr(self._replica, name, value)
+
+
+def _save(root: object, layout: Layout) -> Iterator[_Field | _Items]:
+    seen: set[int] = set()
+    waiting = [([root], layout)]
+    while waiting:
+        values, layout = waiting.pop()
+        for kind, positions in positions_by_class(values).items():
+            variant = variant_for(layout, dict if kind is Buckets else kind)
+            if variant is None or not variant.may_change:
+                continue
+            group = list(map(values.__getitem__, positions))
+            if variant.is_recursive:
+                group = list({id(each): each for each in group if id(each) not in seen}.values())
+                seen.update(map(id, group))
+            if not group or not variant.fits(group):
+                continue
+            contents = _contents(group)
+            for base in list, dict, set, bytearray:
+                if isinstance(contents[0], base):
+                    yield _Items(group, list(map(base, contents)))
+            for branch in variant.branches:
+                inner = list(branch.take(contents))
+                if branch.access is Access.ATTRIBUTE:
+                    yield _Field(group, branch.name, inner)
+                if inner and any(each.may_change for each in branch.layout.values()):
+                    waiting.append((inner, branch.layout))
+
+
+def _contents(collections: list[Any]) -> list[Any]:
+    """The same collections, with dictionaries in place of `Buckets`."""
+    if not isinstance(collections[0], Buckets):
+        return collections
+    return [dict(chain.from_iterable(map(dict.items, each.frozen()))) for each in collections]
+
+
+def _inside(collections: Sequence[Any]) -> Iterator[Any]:
+    """The items of all collections, or their keys and then their values."""
+    values = (each.values() for each in collections) if isinstance(collections[0], dict) else ()
+    return chain.from_iterable(chain(collections, values))
 
 
 def _fill(collection: Any, items: Any) -> None:
