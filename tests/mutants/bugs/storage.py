@@ -38,7 +38,7 @@ BUGS: Final = (
                 ),
             )
         ],
-        violates=["node N does not start, although its disk is undamaged", "Restart"],
+        violates=["node N does not start, although its disk is undamaged", "Restart", "Record Offset"],
         tests=["test_fsync_eio"],
     ),
     Bug(

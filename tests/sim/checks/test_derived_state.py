@@ -8,6 +8,7 @@ from collections import Counter
 import msgspec
 import pytest
 
+from tests.mutants import seeded_bug
 from totora import Settings
 from totora.core.log import TAIL_BYTES_MAX
 from totora.core.summary import LogSummary
@@ -78,6 +79,14 @@ def test_summary_that_keeps_truncated_batches(monkeypatch):
 
     monkeypatch.setattr(LogSummary, "truncate_after", wrong)
     assert simulation("depose").run().broken == "Log Summary"
+
+
+def test_failed_write_that_counts_as_done():
+    made = simulation(workload="log")
+    made.world.settings = Settings(segment_bytes=1 << 16)
+    made.world.loop.call_at_ns(3 * S, lambda: made.world.hosts[1].fail_next("pwrite"))
+    with seeded_bug("failed_sync_tried_again"):
+        assert made.run().broken == "Record Offset"
 
 
 def test_stop_without_a_mark(monkeypatch):

@@ -72,6 +72,8 @@ class StoredState:
         if known is None:
             return  # Every record begins with the salt of its segment, so this is other data.
         for record in segment.records_of(data, known.header, offset):
+            why = f"leaves a gap before offset {record.offset} in segment {known.header.number}"
+            require(record.offset in known.logs, "Record Offset", self._node, why)
             log = known.logs[record.end] = self._log_after(record, known.logs[record.offset])
             where = f"in a record of type {record.type.name}"
             self._derived.check_commit_index(self._node, log, record.commit_index, where)

@@ -62,6 +62,7 @@ RULES: Final = {
 
 PROPERTIES: Final = {
     "Log Summary": "a summary in memory, in a footer or in a snapshot equals a recomputation from the log",
+    "Record Offset": "a record in a segment begins where the previous one ends",
     "Footer": "the indexes, terms, sizes and offsets in a footer are those of the batches in its segment",
     "Stored Commit Index": "the log up to a record contains the committed entries up to its commit index",
     "Clean Stop": "after a normal stop, the log ends with a mark that contains the commit index",
