@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, MutableMapping
 from copy import deepcopy
+from itertools import chain
 from typing import Any, Final, TypeVar, overload
 from zlib import crc32
 
@@ -77,8 +78,7 @@ class Buckets(MutableMapping[str, V]):
         return sum(map(len, self._buckets))
 
     def __iter__(self) -> Iterator[str]:
-        for bucket in self._buckets:
-            yield from bucket
+        return chain.from_iterable(filter(None, self._buckets))
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Buckets[V]:
         """Copy the items only. Most mappings that are copied are empty: they are initial values."""
