@@ -34,7 +34,7 @@ def play(runs: int) -> int:
 
 def main(runs: int) -> int:
     """Print the branch coverage of each layer. Returns 1 if a run failed."""
-    coverage = Coverage(data_file=None, source=[PACKAGE + layer for layer in LAYERS], source_pkgs=[])
+    coverage = Coverage(data_file=None, source=[PACKAGE + layer for layer in LAYERS])
     with coverage.collect():
         failed = play(runs)
     coverage.json_report(outfile=str(REPORT))

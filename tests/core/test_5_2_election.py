@@ -289,6 +289,20 @@ def test_5_2_candidates_own_vote_counts_once_durable() -> None:
     assert c.role(1) == "leader"
 
 
+def test_5_2_durable_vote_of_an_earlier_term_does_not_count() -> None:
+    """The disk is so slow that the candidate begins a second election before its first vote is on disk."""
+    c = Cluster()
+    c.hold(1)
+    for term in 1, 2:
+        c.tick(1)
+        c.receive(1, 2, PreVoteAccepted(term, None))
+    c.receive(1, 2, VoteAccepted(2, None))
+    c.write(1)
+    assert c.role(1) == "candidate"
+    c.release(1)
+    assert c.role(1) == "leader"
+
+
 # -- RequestVote RPC, receiver implementation
 
 
