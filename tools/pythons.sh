@@ -1,7 +1,8 @@
 #!/bin/sh
 # Run the tests that depend on Python and on the dependencies (asyncio, types, files, wire format) elsewhere than in .venv:
 # on every other supported Python that is installed, and once with the lowest dependencies that pyproject.toml allows.
-# The newest of them runs the broad set of tests, and the others the small one. TESTS=... replaces both sets.
+# The newest Python runs the broad set of tests, the lowest dependencies the small one, and the other Pythons the smallest.
+# TESTS=... replaces all sets.
 # `tools/pythons.sh install` only creates the environments.
 set -eu
 
@@ -9,9 +10,21 @@ action=${1-test}
 newest=3.14
 supported="$newest 3.13 3.12 3.11"
 conda_prefix=build/pythons/conda
+# Searches in simulated disks and in the store of etcd take long, and use nothing that differs between versions.
 broad='tests/aio tests/machines tests/storage tests/threads tests/wire tests/released tests/http tests/etcd'
+for file in storage/test_bit_flips storage/test_crashes storage/test_derived_values storage/test_each_operation \
+    storage/test_failing_disk storage/test_lost_power storage/test_snapshot_crashes \
+    etcd/test_store_history etcd/test_store_random etcd/test_store_simulated; do
+    broad="$broad --ignore=tests/$file.py"
+done
 small='tests/machines tests/wire tests/threads/test_asyncio.py tests/aio/test_futures.py tests/aio/test_loops.py
        tests/aio/test_network.py tests/aio/test_program.py tests/aio/test_tls.py'
+# These long tests run with an older Python (.venv) and with a newer one.
+smallest=$small
+for file in machines/test_checksums machines/test_cycles machines/test_dictionary machines/test_pieces \
+    machines/test_restoring machines/test_stored_types wire/test_frames; do
+    smallest="$smallest --ignore=tests/$file.py"
+done
 own=$(.venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 
 # Print the path of the interpreter of this version, from PATH, from pyenv's folder, or as installed below.
@@ -37,7 +50,7 @@ run_tests() {
     done
     "$venv/bin/python" -m pip --disable-pip-version-check install --quiet --no-deps --no-build-isolation --no-index --editable .
     [ "$action" != install ] || return 0
-    "$venv/bin/totora" demo --json >build/pythons/demo.json || { cat build/pythons/demo.json; exit 1; }
+    "$venv/bin/totora" demo --entries "$entries" --json >build/pythons/demo.json || { cat build/pythons/demo.json; exit 1; }
     # shellcheck disable=SC2086
     LEVEL=quick "$venv/bin/python" -m pytest -q -n "$workers" --dist worksteal -p no:cacheprovider ${TESTS:-$tests}
 }
@@ -49,17 +62,17 @@ if [ "$own" != "$newest" ] && ! find_python "$newest" >/dev/null && command -v m
 fi
 
 # Many tests of the broad set wait for timeouts, so it gets as many workers as in the Makefile.
-tests=$broad workers=4
+tests=$broad workers=4 entries=300000
 missing=
 for version in $supported; do
     [ "$version" != "$own" ] || continue
     if python=$(find_python "$version"); then
         run_tests "$version" "$python" test.txt
-        tests=$small workers=2
+        tests=$smallest workers=2 entries=30000
     else
         missing="$missing $version"
     fi
 done
-tests=$small workers=2
+tests=$small workers=2 entries=30000
 run_tests lowest .venv/bin/python test.txt lowest.txt
 [ -z "$missing" ] || printf '%-9s %s\n' pythons "not installed here, so not tested:$missing"
