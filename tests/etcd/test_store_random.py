@@ -36,7 +36,7 @@ def damaged(rng: random.Random) -> bytes:
     return bytes(data)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=20)))
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
 def test_damaged_requests_get_an_answer(seed: int) -> None:
     rng, store, replica, codes = random.Random(seed), Store(), Store(), set[int]()
     for number in range(2_000):

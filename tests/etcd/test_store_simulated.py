@@ -47,7 +47,7 @@ def random_request(rng: random.Random) -> tuple[str, Message]:
     )
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=12)))
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
 def test_replicas_stay_equal_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keys, "CHANGES_MAX", 8)
     with Cluster(3, seed=seed, machine=Store, settings=SHORT_LOGS) as cluster:

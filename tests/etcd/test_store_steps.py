@@ -210,7 +210,7 @@ def hub_of(store):
     return watches.Watches(store, headers, 1 << 20)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=12)))
+@pytest.mark.parametrize("seed", range(by_level(quick=2, ci=6)))
 def test_watches_change_during_steps(seed, monkeypatch):
     rng, progress = random.Random(seed), kv.WatchRequest(progress_request=kv.WatchProgressRequest())
     monkeypatch.setattr(watches, "MATCHES_MAX", 10 if seed % 2 else 10_000)

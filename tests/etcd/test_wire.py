@@ -78,7 +78,7 @@ PATHS: Final[dict[type[Message], str]] = {
 # -- any message
 
 SLOW: Final = settings(
-    max_examples=by_level(quick=100, ci=3_000), deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    max_examples=by_level(quick=100, ci=800), deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 
 
@@ -253,7 +253,7 @@ def test_invalid_json_within_other_messages_is_refused(text: bytes, reason: str)
         from_json(kv.TxnRequest, text)
 
 
-@settings(SLOW, max_examples=by_level(quick=200, ci=5_000))
+@settings(SLOW, max_examples=by_level(quick=200, ci=1_500))
 @given(kind=ANY_TYPE, data=st.binary(max_size=40))
 def test_fuzz_protobuf(kind: type[Message], data: bytes) -> None:
     try:

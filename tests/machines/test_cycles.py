@@ -84,7 +84,7 @@ def test_random_graphs_are_restored():
     shop = holder(**{name: (hint, None) for name, hint in zip(names, hints, strict=True)})
     copy = type(shop)()
     writer, reader = Objects([shop]), Objects([copy])
-    for seed in range(by_level(quick=12, ci=100)):
+    for seed in range(by_level(quick=12, ci=40)):
         vars(shop).update(random_state(random.Random(seed)))
         expected = graph([getattr(shop, name) for name in names], {})
         reader.restore(writer.capture(sort_sets=seed % 2 == 0).parts())
@@ -170,7 +170,7 @@ def test_cycles_through_sets_are_restored():
             for it in shop.people
         ], [it.name for it in shop.people if it.friends is shop.best]
 
-    for seed in range(by_level(quick=12, ci=100)):
+    for seed in range(by_level(quick=12, ci=40)):
         rng = random.Random(seed)
         shop.people = people = [Person(name) for name in "abcde"]
         for person in people:

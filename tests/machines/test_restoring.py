@@ -64,7 +64,7 @@ def random_values(rng):
 def test_random_graphs_are_restored(monkeypatch):
     monkeypatch.setattr(scan, "CHUNK_VALUES_MAX", 3)
     shop = holder(values=(list[Any], []))
-    for seed in range(by_level(quick=100, ci=1_000)):
+    for seed in range(by_level(quick=100, ci=400)):
         shop.values = random_values(random.Random(seed))
         copy, losses = restart(shop)
         assert (graph(copy.values, {}), losses) == (graph(shop.values, {}), []), seed

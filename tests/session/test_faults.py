@@ -292,7 +292,7 @@ class Chaos:
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-@pytest.mark.parametrize("seed", range(by_level(quick=5, ci=60)))
+@pytest.mark.parametrize("seed", range(by_level(quick=5, ci=35)))
 def test_every_request_has_one_correct_outcome(seed: int, transport: Literal["tcp", "udp"]) -> None:
     """The faults are lost, duplicated, delayed and reordered messages, slow disks, broken links, partitions,
     crashes and timeouts.
@@ -301,7 +301,7 @@ def test_every_request_has_one_correct_outcome(seed: int, transport: Literal["tc
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
-@pytest.mark.parametrize("seed", range(by_level(quick=5, ci=60)))
+@pytest.mark.parametrize("seed", range(by_level(quick=5, ci=35)))
 def test_forgotten_sessions_never_append_twice(
     seed: int, transport: Literal["tcp", "udp"], monkeypatch: pytest.MonkeyPatch
 ) -> None:

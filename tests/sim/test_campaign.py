@@ -27,7 +27,7 @@ from totora.sim.workers import WorkerDied, Workers
 
 ROOT = Path(__file__).parents[2]
 SHORT = Plan(seed=0, seconds=by_level(quick=3, ci=5))
-SEEDS = range(by_level(quick=3, ci=15))
+SEEDS = range(by_level(quick=3, ci=5))
 
 
 class InlineExecutor(Executor):

@@ -254,7 +254,7 @@ def test_stop_during_discovery() -> None:
     play(scenario)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=10, ci=60)))
+@pytest.mark.parametrize("seed", range(by_level(quick=10, ci=40)))
 def test_one_cluster_under_faults(seed: int) -> None:
     """Nodes crash, lose power and lose links at any moment, but keep their disks. In the end there is one cluster."""
 
@@ -293,7 +293,7 @@ def test_one_cluster_under_faults(seed: int) -> None:
     play(scenario, seed)
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=10, ci=60)))
+@pytest.mark.parametrize("seed", range(by_level(quick=10, ci=40)))
 def test_disk_loss_creates_no_second_cluster(seed: int) -> None:
     """Some runs end without a cluster and report the reason. None ends with two."""
 

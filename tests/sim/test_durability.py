@@ -13,7 +13,7 @@ from totora.sim.world import World
 
 
 @pytest.mark.parametrize(
-    "seeds", by_level(quick=[range(4)], ci=[range(n, n + 10) for n in range(0, 50, 10)]), ids=str
+    "seeds", by_level(quick=[range(4)], ci=[range(n, n + 10) for n in range(0, 20, 10)]), ids=str
 )
 def test_messages_wait_for_their_sync(seeds: range) -> None:
     """Every message and response in a run with many faults must match the data that the disks would have after

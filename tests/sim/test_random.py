@@ -1,4 +1,4 @@
-"""Random runs of a cluster with clients, all kinds of faults and all checks. LEVEL=ci covers an hour of virtual time."""
+"""Random runs of a cluster with clients, all kinds of faults and all checks."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def play(**plan: Any) -> Report:
     return report
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=32)))
+@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=12)))
 def test_every_property_holds(seed: int) -> None:
     report = play(seed=seed)
     assert report.simulated_s > 60

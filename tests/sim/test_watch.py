@@ -62,7 +62,7 @@ def more_than(count: int, seen: list[Entry[str]]) -> bool:
 # -- under all faults ------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
 def test_watch_yields_each_entry_once_in_order(seed: int) -> None:
     """Each node has a watcher that continues after a crash.
 

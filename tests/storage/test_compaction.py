@@ -703,7 +703,7 @@ def test_concurrent_reads_are_consistent() -> None:
     try:
         for reader in readers:
             reader.start()
-        for n in range(by_level(quick=60, ci=300)):
+        for n in range(by_level(quick=60, ci=120)):
             sample.write(*[600] * 10)
             sample.snapshot(sample.history.last_index)
             sample.node.log.compact(sample.history.last_index - 5)

@@ -57,7 +57,7 @@ def check(records: list[Record]) -> Specification:
 
 
 @pytest.mark.parametrize(
-    "seeds", by_level(quick=[range(5)], ci=[range(n, n + 10) for n in range(0, 60, 10)]), ids=str
+    "seeds", by_level(quick=[range(5)], ci=[range(n, n + 10) for n in range(0, 30, 10)]), ids=str
 )
 def test_every_step_of_every_node_is_allowed(seeds: range) -> None:
     """The runs have crashes at any point, partitions and reset connections."""

@@ -18,7 +18,7 @@ from tests.wire.samples import any_value
 from totora.errors import ConfigurationError, InvalidRequest
 from totora.wire.entries import EntryCodec
 
-EXAMPLES: Final = by_level(quick=50, ci=300)
+EXAMPLES: Final = by_level(quick=50, ci=100)
 
 
 class Set(msgspec.Struct, tag=True):

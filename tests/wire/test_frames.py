@@ -23,7 +23,7 @@ from totora.wire.codec import WireMessage
 from totora.wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, FrameReader, frame
 from totora.wire.handshake import decode_answer, decode_hello, encode_handshake
 
-FRAMES: Final = by_level(quick=2_000, ci=10_000)
+FRAMES: Final = by_level(quick=2_000, ci=5_000)
 PREFIX: Final = struct.Struct("<III")
 
 

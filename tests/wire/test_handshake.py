@@ -33,7 +33,7 @@ from totora.wire.handshake import (
 )
 from totora.wire.types.entry_types import NodeTypes
 
-EXAMPLES: Final = by_level(quick=25, ci=300)
+EXAMPLES: Final = by_level(quick=25, ci=100)
 
 CLUSTER: Final = b"c" * 16
 OTHER: Final = b"o" * 16

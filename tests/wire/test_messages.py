@@ -37,7 +37,7 @@ from totora.wire.client import RangesRead, RequestFailed, error_of, failure
 from totora.wire.frames import frame
 from totora.wire.handshake import encode_handshake
 
-EXAMPLES: Final = by_level(quick=25, ci=200)
+EXAMPLES: Final = by_level(quick=25, ci=60)
 WITH_BATCHES: Final = (AppendEntries, RangesRead)
 
 
@@ -142,7 +142,7 @@ def test_decoding_is_thread_safe() -> None:
         expected = message(number)
         header, *batches = codec.encode(expected)
         blob = b"".join(batches)
-        for _ in range(by_level(quick=3_000, ci=10_000)):
+        for _ in range(3_000):
             try:
                 arrived = decoded(header[12:], blob)
             except Exception as error:

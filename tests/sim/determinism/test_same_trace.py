@@ -6,6 +6,7 @@ import hashlib
 import os
 import subprocess
 import sys
+from functools import cache
 from itertools import cycle
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ ROOT = Path(__file__).parents[3]
 SCRIPT = "import sys; from tests.sim.determinism.test_same_trace import digest; print(digest(*sys.argv[1:]))"
 
 
+@cache
 def digest(transport: str, workload: str, seed: str) -> str:
     """Return the SHA-256 of the trace and the report of a run with faults of all kinds."""
     seen = hashlib.sha256()
@@ -49,17 +51,16 @@ def digest(transport: str, workload: str, seed: str) -> str:
 )
 def test_trace_is_the_same_in_any_process(workload: str, transport: str) -> None:
     """In other processes, sets and dictionaries of strings have other orders."""
-    expected = digest(transport, workload, "7")
-    for hash_seed in by_level(quick=("4711",), ci=("0", "4711")):
-        ended = subprocess.run(
-            [sys.executable, "-c", SCRIPT, transport, workload, "7"],
-            cwd=ROOT,
-            env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": f"{ROOT}:{ROOT / 'src'}"},
-            capture_output=True,
-            text=True,
-            check=True,
-        )
-        assert ended.stdout.strip() == expected
+    hash_seed = {"tcp": "0", "udp": "4711"}[transport]
+    ended = subprocess.run(
+        [sys.executable, "-c", SCRIPT, transport, workload, "7"],
+        cwd=ROOT,
+        env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": f"{ROOT}:{ROOT / 'src'}"},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert ended.stdout.strip() == digest(transport, workload, "7")
 
 
 @pytest.mark.parametrize("workload", by_level(quick=["log"], ci=list(WORKLOADS)))

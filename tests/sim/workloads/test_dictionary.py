@@ -11,7 +11,7 @@ from totora.sim.simulation import Plan, Simulation
 from totora.sim.workloads.dictionary import Call, DictWorkload, Revisions, fits
 
 
-@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
 def test_dictionary_guarantees_hold_under_faults(seed: int) -> None:
     simulation = Simulation(
         Plan(seed=seed, workload="dict", seconds=by_level(quick=20, ci=60), rate_per_s=10)

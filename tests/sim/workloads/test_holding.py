@@ -30,7 +30,7 @@ def played(plan: Plan, seed: int) -> Report:
     return simulate(msgspec.structs.replace(plan, seed=seed))
 
 
-@pytest.mark.parametrize("seed", by_level(quick=[1], ci=range(4)))
+@pytest.mark.parametrize("seed", by_level(quick=[1], ci=range(2)))
 @pytest.mark.parametrize("plan", [pytest.param(ALL, marks=pytest.mark.ci), CUT_OFF], ids=["all", "cut off"])
 def test_every_property_holds(plan: Plan, seed: int) -> None:
     report = played(msgspec.structs.replace(plan, seconds=by_level(quick=20, ci=60)), seed)

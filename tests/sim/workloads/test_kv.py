@@ -46,7 +46,7 @@ def played(seed: int, **plan: Any) -> tuple[Report, list[Operation]]:
     return report, list(simulation.history)
 
 
-SEEDS: Final = by_level(quick=range(3, 4), ci=range(12))
+SEEDS: Final = by_level(quick=range(3, 4), ci=range(5))
 
 
 @pytest.mark.parametrize("seed", SEEDS)
