@@ -3,6 +3,7 @@
 import asyncio
 import math
 import multiprocessing
+import os
 import signal
 import socket
 import sys
@@ -76,8 +77,20 @@ def mirror_in_children():
         in_children(read_without_cluster)
 
 
+def check_that_closing_is_not_deferred():
+    """gevent's list of deferred descriptors is shared by all threads, which then get EBADF at random."""
+    descriptors = import_module("totora.aio.system.descriptors")
+    disk = import_module("totora.aio.system.disk").RealDisk(".")
+    import_module("gevent").get_hub()
+    before = os.listdir("/dev/fd")
+    for use in descriptors.has_spare, descriptors.make_room, disk.sync_dir:
+        use()
+        assert os.listdir("/dev/fd") == before, use
+
+
 def gevent():
     patch()
+    check_that_closing_is_not_deferred()
     shop = new_shop()
     with shop.service.testing():
         in_greenlets(shop)

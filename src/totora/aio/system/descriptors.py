@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 __all__ = [
     "FOR_FILES",
     "KEPT",
+    "close_now",
     "has_spare",
     "hold",
     "make_room",
@@ -59,7 +60,7 @@ def release() -> None:
     with _lock:
         _nodes -= 1
         while not _nodes and _held:
-            os.close(_held.pop())
+            close_now(_held.pop())
 
 
 def refill() -> bool:
@@ -81,7 +82,7 @@ def has_spare(count: int = SPARE) -> bool:
         lowest = _open_null()  # The system assigns the lowest free number.
     except OSError:
         return False
-    os.close(lowest)
+    close_now(lowest)
     limit = os.sysconf("SC_OPEN_MAX")
     return limit < 0 or lowest + count < limit
 
@@ -99,12 +100,21 @@ def opened(open_it: Callable[[], T], *, leave: int = 0) -> T:
             with _lock:
                 if len(_held) <= leave:
                     raise
-                os.close(_held.pop())
+                close_now(_held.pop())
 
 
 def make_room() -> None:
     """Make sure that the event loop can open a connection now. Raises OSError if it cannot."""
-    os.close(opened(_open_null, leave=FOR_FILES))
+    close_now(opened(_open_null, leave=FOR_FILES))
+
+
+def close_now(descriptor: int) -> None:
+    """Close a directory or a device that no event loop watches. Errors are ignored.
+
+    gevent's `os.close` defers this, so no descriptor becomes free. It also raises EBADF for a number that another thread has
+    just closed and this one has got again.
+    """
+    os.closerange(descriptor, descriptor + 1)
 
 
 def _open_null() -> int:
@@ -135,8 +145,7 @@ def _forget() -> None:
     global _lock, _nodes
     _lock, _nodes = threading.Lock(), 0
     while _held:
-        with suppress(OSError):
-            os.close(_held.pop())
+        close_now(_held.pop())
 
 
 if hasattr(os, "register_at_fork"):

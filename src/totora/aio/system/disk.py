@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from ...ports import LARGE_BYTES
-from .descriptors import opened
+from .descriptors import close_now, opened
 from .forking import keep_from_children
 
 __all__ = ["FlockLock", "RealDisk", "RealFile"]
@@ -270,4 +270,4 @@ def _sync_dir(path: str) -> None:
         if not _sync_drive(descriptor):
             os.fsync(descriptor)
     finally:
-        os.close(descriptor)
+        close_now(descriptor)
