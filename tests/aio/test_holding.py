@@ -64,9 +64,8 @@ def test_stop_releases_locks() -> None:
     run(scenario())
 
 
-def test_exit_with_held_lock_gives_no_warning(caplog, monkeypatch) -> None:
+def test_exit_with_held_lock_gives_no_warning(caplog) -> None:
     """The event loop ends while the lock is held, and there is no warning."""
-    monkeypatch.setattr("totora.aio.server.delays.SLOW_NS", 10**15)
     locks = Locks()
     with Node(1, free_addresses(1), objects=[locks], settings=QUICK) as node:
         assert node.wait(locks.lock("x").acquire).is_held

@@ -161,7 +161,9 @@ def test_commands_wait_for_a_query_until_its_timeout():
         ("scan", "pair.scan", True),
     ],
 )
-def test_long_operation_is_named_in_the_status(method, name, times_out):
+def test_long_operation_is_named_in_the_status(method, name, times_out, monkeypatch):
+    monkeypatch.setattr("totora.aio.server.delays.SLOW_NS", applier.SLOW_NS)
+
     async def scenario():
         async with node_of(pair := Pair("pair")) as node:
             await pair.add()
