@@ -1,6 +1,7 @@
 """The values of the metrics that etcd's alerts and dashboards use."""
 
 import asyncio
+import gc
 import os
 import resource
 import sys
@@ -190,6 +191,8 @@ def test_return_of_the_same_leader_counts_as_in_etcd():
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 def test_process_metrics():
+    gc.collect()  # The garbage of earlier tests may have open descriptors.
+
     async def scenario():
         async with serving() as [member]:
             used_s = time.process_time()

@@ -9,6 +9,7 @@ from uuid import UUID
 
 import pytest
 
+from support.waiting import HANG_S
 from totora import (
     Compacted,
     ConfigurationError,
@@ -21,6 +22,7 @@ from totora import (
     OutcomeUnknown,
     Replicated,
     Service,
+    Settings,
     command,
     query,
 )
@@ -109,7 +111,8 @@ class Program:
     def __init__(self):
         self.alarms, self.prices, self.locks = Alarms(), Dict(int), Locks()
         self.jobs = Queue(str, ttl_s=600, deliveries_max=3, retry_delay_s=HOUR)
-        self.service = Service(self.alarms, self.prices, self.locks, self.jobs)
+        settings = Settings(request_timeout_s=HANG_S)
+        self.service = Service(self.alarms, self.prices, self.locks, self.jobs, settings=settings)
 
     def labels(self):
         return [ring.label for ring in self.alarms.all.wait()]
