@@ -5,6 +5,7 @@ from copy import copy, deepcopy
 from dataclasses import dataclass
 from heapq import heapify, heappush
 
+import pydantic
 import pytest
 
 from tests.sim.bookings import Service
@@ -23,6 +24,15 @@ class Job:
 @dataclass
 class Index:
     heap: list[int]
+
+
+class User(pydantic.BaseModel):
+    name: str
+    is_online: bool = False
+
+
+class CheckedUser(User, validate_assignment=True):
+    pass
 
 
 def fill(timers):
@@ -174,6 +184,27 @@ def test_factories_that_prepare_supplies_stay(body):
     replica = restored(original)
     assert type(replica.by_tens) is defaultdict
     assert type(replica.by_tens[0]) is type(original.by_tens[0])
+
+
+@pytest.mark.parametrize("model", [User, CheckedUser])
+@pytest.mark.parametrize("fields", [{}, {"is_online": True}])
+@pytest.mark.parametrize("cache", [None, {}])
+def test_assigned_field_of_a_model_stays_unset(model, fields, cache):
+    class Users(Replicated):
+        users: list[model]
+
+        def prepare(self):
+            self.cache = cache
+            for user in self.users:
+                user.is_online = False
+
+        @command
+        def add(self) -> None:
+            self.users += [model(name="Ann"), model(name="Bob", **fields)]
+
+    (original := Users()).add.direct()
+    dumps = [user.model_dump(exclude_unset=True) for user in restored(original).users]
+    assert dumps == [{"name": "Ann"}, {"name": "Bob", **fields}]
 
 
 def test_prepare_that_only_reads_causes_no_encoding(monkeypatch):

@@ -51,7 +51,11 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
     own.uncompared, own.changed_by_prepare = set(uncompared or ()), []
     original = None if kind.prepare is Replicated.prepare or is_ready_made(kind) else Undo(replica)
     prepare(replica)
-    if original is None or not original.is_needed():
+    if original is None:
+        return
+    attributes = state_of(kind).attributes.values()
+    original.unset_fields(each.name for each in attributes if each.stored in stored)
+    if not original.is_needed():
         return
     objects, prepared = {name: replica}, Undo(replica)
     capture = Capture(objects)
@@ -70,7 +74,7 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
     else:
         # Equal values go back too, because attributes may share objects. Those with a loss need what `prepare()` did.
         exact = stored - {each for _, each in capture.lost}
-        names = [each.name for each in state_of(kind).attributes.values() if each.stored in exact]
+        names = [each.name for each in attributes if each.stored in exact]
         original.apply(names)
         original.take_over(names, prepared)
         own.changed_by_prepare = sorted(altered)

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
+from ...wire.types.models import is_model
 from ..containers.buckets import Buckets
 from ..encoding.builder import set_field
 from ..encoding.layout import Access, Layout, positions_by_class
@@ -57,6 +58,10 @@ class _Items(NamedTuple):
             _fill(collection, former)
 
 
+class _FieldsSets(_Items):
+    """The `model_fields_set` of pydantic models. Each assignment adds to it, even that of the same value."""
+
+
 class Undo:
     """Remembers the items and fields of everything in the annotated attributes of an object."""
 
@@ -85,6 +90,12 @@ class Undo:
         for name in names:
             setattr(self._replica, name, self._values[name])
 
+    def unset_fields(self, names: Iterable[str]) -> None:
+        """Give the pydantic models in these attributes their former `model_fields_set`."""
+        for each in chain.from_iterable(map(self._saved.__getitem__, names)):
+            if isinstance(each, _FieldsSets) and not each.is_unchanged():
+                each.apply()
+
     def take_over(self, names: Iterable[str], later: Undo) -> None:
         """After `apply`: let collections take the class, such as `defaultdict`, and the aliases of their replacements."""
         for name in names:
@@ -110,12 +121,15 @@ def _save(root: object, layout: Layout) -> Iterator[_Field | _Items]:
             variant = variant_for(layout, dict if kind is Buckets else kind)
             if variant is None or not variant.may_change:
                 continue
-            group = list(map(values.__getitem__, positions))
+            group: list[Any] = list(map(values.__getitem__, positions))
             if variant.is_recursive:
                 group = list({id(each): each for each in group if id(each) not in seen}.values())
                 seen.update(map(id, group))
             if not group or not variant.fits(group):
                 continue
+            if is_model(kind):
+                sets = [each.model_fields_set for each in group]
+                yield _FieldsSets(sets, list(map(set, sets)))
             contents = _contents(group)
             for base in list, dict, set, bytearray:
                 if isinstance(contents[0], base):
