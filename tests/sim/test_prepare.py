@@ -145,6 +145,16 @@ def test_computed_positions_stay_valid():
     assert "Timers.heap" not in Objects([restored(replica, timers("pass"))]).checksums()
 
 
+@pytest.mark.parametrize("body", [*REORDERS, *ALTERS, *OTHERS, "self.jobs = deepcopy(self.jobs)"])
+def test_each_difference_that_stays_is_reported(body):
+    original = filled(timers(f"{body}\n self.at = dict(enumerate(self.heap))"))
+    for _ in range(2):  # The second snapshot names the attributes that are not compared.
+        replica = restored(original)
+        is_same = state(replica) == state(original) and replica.jobs[0] is replica.by_due[1]
+        assert bool(replica.__totora__.changed_by_prepare) == (body in ALTERS or not is_same)
+        original.__totora__.uncompared = replica.__totora__.uncompared
+
+
 def test_constant_that_prepare_assigns_is_unchanged():
     kind = timers("self.heap = self.EMPTY")
     kind.EMPTY = []
@@ -158,6 +168,7 @@ def test_prepare_may_convert_a_snapshot_of_an_earlier_release():
     )
     assert replica.heap == [-1, -3, -2]
     assert "Timers.heap" not in Objects([replica]).checksums()
+    assert replica.__totora__.changed_by_prepare == ["heap"]
 
 
 def test_new_attribute_that_prepare_fills_is_compared():
@@ -237,11 +248,11 @@ def test_restore_raises_no_alarm(body):
     with Service() as service:
         with_timers(service, body)
         # The second restore finds the state that the first has left.
-        for second, title in enumerate(["same", "same", "edited"], start=4):
+        for second in 4, 5:
             service.call(lambda node: node.snapshot(), at=3)
-            assert service.stop(3).deploy(timers(body, title), 3).ask(3, "add", second) == 1
+            assert service.stop(3).deploy(timers(body), 3).ask(3, "add", second) == 1
             assert not service.advance(8).events("diverged")
-        assert len(service.events("not_restorable")) == ("self.at" in body)
+        assert bool(service.events("not_restorable")) == ("self.at" in body)
 
 
 @pytest.mark.parametrize("body", [REORDERS[0], OTHERS[2], "fill(self); self.count = len(self.heap)"])

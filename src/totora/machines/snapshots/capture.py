@@ -47,7 +47,7 @@ class Capture:
         self._trees: dict[Path, str] = {}
         """The attributes with cycles, each with the suffix of its checksums."""
         self._uncompared: set[Path] = set()
-        """The attributes that differ between replicas (`preparing`). The order of lists does not count in their checksums."""
+        """The attributes that differ between replicas (`preparing`)."""
         self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
@@ -81,11 +81,12 @@ class Capture:
         sums, label = self.sums.setdefault((name, stored), {}), f"{name}.{stored}"
         label += self._trees.get((name, stored), "")
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
-        is_ordered = self._is_ordered and (name, stored) not in self._uncompared
         for start, piece in attribute.pieces(name, value, is_tree=is_tree):
             if not by_bytes:
                 for suffix, each in attribute.compared(piece):
-                    add_checksums(sums, label + suffix, attribute.layout, each, start if is_ordered else None)
+                    add_checksums(
+                        sums, label + suffix, attribute.layout, each, start if self._is_ordered else None
+                    )
         if by_bytes:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 

@@ -18,6 +18,7 @@ from ..encoding.state import PART, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated, prepare
 from .capture import Capture
+from .corrections import PREFIX, decode_corrections
 from .cycles import MARKER
 from .undo import Undo
 
@@ -58,18 +59,19 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
     if not original.is_needed():
         return
     objects, prepared = {name: replica}, Undo(replica)
-    capture = Capture(objects)
+    capture = Capture(objects, sort_sets=True)
     after = _parts(capture)
     original.apply()
-    before = _parts(Capture(objects))
+    before = _parts(Capture(objects, sort_sets=True))
     prepared.apply()
     if before == after or not before:
         return
-    changed, altered = (each & stored for each in _differences(objects, before, after))
+    touched = _touched(set(before) ^ set(after)) & stored
+    changed, altered = _differences(objects, touched, before, after)
     if uncompared is None:  # Programs of earlier releases converted their data in this way.
-        own.uncompared = changed
+        own.uncompared, own.changed_by_prepare = changed, sorted(changed)
     elif not altered and _may_hold_positions(replica):
-        own.changed_by_prepare = sorted(changed - uncompared)
+        own.changed_by_prepare = sorted(touched)
         own.uncompared |= changed
     else:
         # Equal values go back too, because attributes may share objects. Those with a loss need what `prepare()` did.
@@ -98,17 +100,22 @@ def _parts(capture: Capture) -> list[bytes]:
         return []
 
 
+def _touched(parts: Set[bytes]) -> set[str]:
+    """The stored names of the attributes that these parts contain or correct."""
+    names = {PART.decode(part)[1] for part in parts - {MARKER}}
+    corrections = (each for name in names if name.startswith(PREFIX) for each in decode_corrections(name))
+    return names | {each.path[1] for each in corrections}
+
+
 def _differences(
-    objects: Mapping[str, Replicated], before: list[bytes], after: list[bytes]
+    objects: Mapping[str, Replicated], names: set[str], before: list[bytes], after: list[bytes]
 ) -> tuple[set[str], set[str]]:
-    """The stored names of the attributes that differ, and of those that differ in more than the order of lists."""
-    names = {PART.decode(part)[1] for part in (set(before) ^ set(after)) - {MARKER}}
+    """Which of these attributes have other checksums, and which differ in more than the order of lists."""
     before, after = _only(names, before), _only(names, after)
     try:
         changed = _differing(objects, before, after, is_ordered=True)
         return changed, changed & _differing(objects, before, after, is_ordered=False)
     except SnapshotFailed:  # A value no longer fits its annotation.
-        names &= {each for replica in objects.values() for each in state_of(type(replica)).stored}
         return names, names
 
 
