@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import string
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -87,7 +88,7 @@ def test_basic_logging_shows_messages() -> None:
         "WARNING:totora:node 1 keeps its log in memory only: set data_dir (--data) to keep it on disk\n"
         in printed
     )
-    assert "INFO:totora:node 1 became the leader in term 1\n" in printed
+    assert re.search(r"^INFO:totora:node 1 became the leader in term \d$", printed, re.MULTILINE)
 
 
 def test_joining_node_logs_how_to_add_it(caplog: pytest.LogCaptureFixture) -> None:

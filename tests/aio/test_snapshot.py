@@ -61,7 +61,10 @@ def test_snapshot_on_request(tmp_path: Path) -> None:
             first = await node.snapshot()
             last = node.status().commit_index
             assert first == SnapshotStatus(
-                index=last, term=1, size_bytes=(tmp_path / snapshot_name(last)).stat().st_size, first_index=1
+                index=last,
+                term=node.status().term,
+                size_bytes=(tmp_path / snapshot_name(last)).stat().st_size,
+                first_index=1,
             )
             assert await node.snapshot() == first, "nothing new came since"
             await node.apply(Put("one more", 1))

@@ -15,6 +15,7 @@ def test_recover_from_single_survivor(tmp_path: Path) -> None:
     """
     with running_cluster(tmp_path) as cluster:
         assert cluster("append", stdin="one\ntwo\nthree").code == 0
+        cluster.wait_until_replicated()  # The followers may commit entries before the leader has stored them.
         leader, term = cluster.leader()
     data = cluster.data_dir(leader)
     others = [id for id in cluster.addresses if id != leader]

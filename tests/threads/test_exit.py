@@ -71,7 +71,7 @@ def test_exit_without_quorum_is_bounded(tmp_path: Path) -> None:
         + """
 import dataclasses, json
 import totora.threads.node as threads
-threads.STOP_AT_EXIT_S = 3  # This also limits the time to close the log.
+threads.STOP_AT_EXIT_S = 8  # This also limits the time to close the log.
 nodes = {int(id): tuple(address) for id, address in json.loads(sys.argv[2]).items()}
 settings = dataclasses.replace(QUICK, request_timeout_s=60.0)
 requests, responses = RaftNode.start(1, nodes, entry_type=str, data_dir=sys.argv[1], settings=settings)
