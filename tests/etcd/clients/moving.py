@@ -111,7 +111,8 @@ class WithFiles(Moving):
 
     def arguments(self, id: NodeId, data: Path) -> list[str]:
         (text,) = re.findall(r"^```yaml\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
-        further = TUNING | {"auth-token-ttl": 3_600, "metrics": "extensive"}
+        # Patroni waits 3 s for a login. On a busy machine, hashes of the default cost take longer.
+        further = TUNING | {"auth-token-ttl": 3_600, "bcrypt-cost": 4, "metrics": "extensive"}
         file = self._folder / f"m{id}.yml"
         file.write_text(self.localized(text, id) + "".join(f"{key}: {further[key]}\n" for key in further))
         return ["--config-file", str(file)]
