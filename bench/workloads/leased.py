@@ -52,14 +52,14 @@ class LocksWorkload(Workload):
     async def _acquire(self, key: str) -> Held:
         return await self._lock(key).acquire()
 
-    async def _shorten_ttls(self, _: str) -> int:
+    async def _shorten_ttls(self, _: str) -> None:
         leases = self.locks.machine.leases
         leases.ttls.update(dict.fromkeys(self._leases, 1))
         leases.keep.direct(self._leases)
-        return len(leases.ttls) - self.items
 
-    async def _expire(self, others: int) -> None:
-        while len(self.locks.machine.leases.ttls) > others:
+    async def _expire(self, _: None) -> None:
+        """The leases expire in the order of their renewal. Those of waiters may still be added meanwhile."""
+        while self._leases[-1] in self.locks.machine.leases.ttls:
             await self.values.delete("")  # Time passes with the entries of the log.
 
 
