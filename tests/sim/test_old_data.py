@@ -1,10 +1,12 @@
 """New members and backups, while the log or the snapshot is older than what the program can use."""
 
+import asyncio
+
 import pytest
 
 from tests.sim.releases import back_up_and_restore, client, deploy, logged
-from totora import Baseline, ConfigurationError, Replicated, Settings, command, migration
-from totora.sim.world import World
+from totora import Baseline, ConfigurationError, Context, Replicated, Settings, command, migration
+from totora.sim.world import World, read_all
 
 
 class First(Replicated):
@@ -59,6 +61,36 @@ class Broken(Third):
         raise KeyError("fee")
 
 
+MISSED = []
+
+
+class Watched(Third):
+    """It notes the code that runs without the result of `to_cents`. Real code may never end on such a state."""
+
+    @command
+    def put(self, sku: str, price: int) -> None:
+        if "fee" not in self.cents:
+            MISSED.append("put")
+        self.cents[sku] = 100 * price
+
+    @migration(3)
+    def raise_fee(self) -> None:
+        if "fee" not in self.cents:
+            MISSED.append("raise_fee")
+
+
+class Ticking(Second):
+    @command
+    def tick(self) -> None:
+        Context(self).after(0.1, self.tick)
+
+
+class TickingAndBroken(Ticking):
+    @migration(3)
+    def fail(self) -> None:
+        raise KeyError("fee")
+
+
 class Pad(Replicated):
     text: str
 
@@ -85,6 +117,10 @@ def program(kind):
 
 def shop(world, id):
     return world.hosts[id].machine.objects["Shop"]
+
+
+def last_index(host):
+    return read_all(host.disk)[-1].last_index
 
 
 async def use(world, *kinds):
@@ -205,3 +241,49 @@ def test_backup_of_a_node_that_waits_to_remove_an_attribute_can_be_restored():
         await world.stop_all()
 
     World(5).run(scenario)
+
+
+def test_new_member_runs_no_code_on_a_state_that_lacks_a_deleted_migration():
+    async def scenario(world):
+        await use(world, First, Second, Watched)
+        MISSED.clear()
+        await add_member(world, Watched)
+        await world.until(lambda: logged(world, "repaired"))
+        assert not MISSED
+        async with client(world, objects := program(Watched)):
+            await objects[0].put("last", 2)
+        await world.until(lambda: "last" in shop(world, 2).cents)
+        assert shop(world, 2).cents == shop(world, 1).cents
+        await world.stop_all()
+
+    World(8, size=1, joiners=1).run(scenario)
+
+
+def test_new_member_asks_another_node_if_the_first_cannot_save_its_state():
+    async def scenario(world):
+        await use(world, First, Second, Third)
+        world.hosts[1].fill_disk(0)
+        await add_member(world, Third, 4)
+        await world.until(lambda: logged(world, "repaired"))
+        assert logged(world, "repair_failed")
+        assert shop(world, 4).cents == shop(world, 2).cents
+        await world.stop_all()
+
+    World(9, joiners=1).run(scenario)
+
+
+def test_leader_fires_no_timers_after_a_failed_migration():
+    async def scenario(world):
+        await deploy(world, Ticking, 1, 2, 3, program=program)
+        async with client(world, objects := program(Ticking)):
+            await objects[0].tick()
+        for host in world.hosts.values():
+            host._log = lambda *event: world.log.append(event)  # Otherwise a node that stops ends the run.
+        await deploy(world, TickingAndBroken, 1, 2, 3, program=program)
+        await world.stop_all()
+        before = max(map(last_index, world.hosts.values()))
+        await asyncio.gather(*(host.start() for host in world.hosts.values()), return_exceptions=True)
+        await world.until(lambda: not any(host.up for host in world.hosts.values()))
+        assert 0 < max(map(last_index, world.hosts.values())) - before < 5
+
+    World(10).run(scenario)

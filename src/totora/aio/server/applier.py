@@ -127,6 +127,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
     state: saves and restores it.
     refusal: why calls are refused; None: they are not.
+    is_unusable: the state lacks the effect of deleted code or of a migration. Until it is replaced, commands and
+        migrations are left out, because they may never end on such a state.
     on_slow: gets the name and the duration of a slow command or query.
     """
 
@@ -167,6 +169,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.batch_count = 0
         self.chunk: Sequence[Batch] = ()
         self.refusal: str | None = None
+        self.is_unusable = False
         self.listener: ApplyObserver | None = None
         self._is_replaying = True
         self._pauses = 0
@@ -271,6 +274,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._first_index, self._outcomes = index + 1, []
         self.command_index = self.changed_index = self.replayed_index = 0
         self.restored_index, self._is_in_batch, self._run.moment = index, False, None
+        self.is_unusable = False
         self.digests.restart()
         self.time.begin()
         self._know_version()
@@ -433,11 +437,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._rules = batch.rules
         self._know_version()
         try:
-            self._migrate(batch, before)
+            if not self.is_unusable:
+                self._migrate(batch, before)
         except ConfigurationError as error:
             if self.listener is None:  # No member can supply the state.
                 raise
             self.listener.cannot_execute(batch, error)
+            self.is_unusable = True
         self.calls.parked.wake_all()
 
     def _migrate(self, batch: Batch, before: int) -> None:
@@ -461,6 +467,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._commands.read,
             self._apply_unless_skipped if self._skipped else self._start_command,
         )
+        if self.is_unusable:
+            apply = _leave_out
         awake_ns, until_ns = self._clock.awake_ns, self._until_ns
         done, outer = self._outcomes.append, sys.exception()
         run = self._run if self.signature.has_objects else None
@@ -692,6 +700,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
 
 AnyApplier: TypeAlias = Applier[Any, Any, Any, Any]
+
+
+def _leave_out(command: object) -> None:
+    """No caller gets this result: calls wait until the state is replaced, or the node stops."""
 
 
 def _payloads_of(batch: Batch) -> Iterator[_Payload]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from typing import Final
 
@@ -63,7 +63,7 @@ class Reports:
         views = self._received[peer].views if peer in self._received else ()
         return next((view for view in views if view.index == index), None)
 
-    def best_source(self) -> NodeId | None:
+    def best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
         """The member whose state should replace that of this node. Those that agree with the log come first."""
 
         def rank(peer: NodeId) -> tuple[bool, int]:
@@ -73,7 +73,7 @@ class Reports:
         trusted = [
             peer for peer, report in self.latest.items() if report.is_trusted and self.can_supply(peer)
         ]
-        return min(trusted, key=rank, default=None)
+        return min((peer for peer in trusted if peer not in without), key=rank, default=None)
 
     def can_supply(self, peer: NodeId) -> bool:
         """Whether the member is connected, and has not said that it supplies no state."""

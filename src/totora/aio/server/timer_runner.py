@@ -75,7 +75,8 @@ class TimerRunner:
         # The entries that were sent last are one batch.
         is_executed = max(applier.command_index, applier.restored_index) >= self._sent_index
         is_current = is_executed and applier.time.term == raft.current_term
-        if applier.is_restoring or not is_current or raft.log.summary.rules < TIMERS_RULES:
+        has_state = not (applier.is_restoring or applier.is_unusable)
+        if not has_state or not is_current or raft.log.summary.rules < TIMERS_RULES:
             self._wait(RETRY_NS)
             return
         due_ns, now_ns = self.timers.earliest(), self.now_ns()
