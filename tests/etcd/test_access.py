@@ -453,7 +453,7 @@ def test_streams_end_with_their_member(cause, tmp_path, monkeypatch):
 def test_calls_that_require_a_leader(is_voter, tmp_path):
     async def scenario():
         async with cluster_with_users(tmp_path) as cluster:
-            member = await cluster.serving()
+            member = await cluster.serving(10 * HANG_S)  # No refusal may come from a timeout.
             async with connected(member.address) as streams:
                 client = Client2(*streams)
 
