@@ -5,7 +5,20 @@ import asyncio
 import pytest
 
 from tests.sim.releases import back_up_and_restore, client, deploy, logged
-from totora import Baseline, ConfigurationError, Context, Replicated, Settings, command, migration
+from totora import (
+    Baseline,
+    Client,
+    ConfigurationError,
+    Context,
+    RaftError,
+    Replicated,
+    Settings,
+    command,
+    migration,
+)
+from totora.etcd import Etcd
+from totora.etcd.wire import auth
+from totora.etcd.wire.protobuf import encode
 from totora.sim.world import World, read_all
 
 
@@ -287,3 +300,46 @@ def test_leader_fires_no_timers_after_a_failed_migration():
         assert 0 < max(map(last_index, world.hosts.values())) - before < 5
 
     World(10).run(scenario)
+
+
+def test_new_member_serves_no_restricted_user_before_it_has_a_state(monkeypatch):
+    """It has left out the commands that added the users."""
+
+    def with_etcd(kind):
+        return [*program(kind), Etcd()]
+
+    async def add_users(store):
+        for method, request in [
+            ("user_add", auth.UserAddRequest("root", hashed_password="1")),
+            ("user_grant_role", auth.UserGrantRoleRequest("root", "root")),
+            ("user_add", auth.UserAddRequest("app", hashed_password="2")),
+            ("auth_enable", auth.NoArguments()),
+        ]:
+            assert not (await store.as_user("", 0, method, encode(request))).code
+
+    async def read_log(world):
+        nodes = {2: world.addresses[2]}
+        async with Client(
+            nodes, objects=with_etcd(Third), ports=lambda: world.client_ports(world.fork())
+        ) as app:
+            return await app.index_range(1, 5)
+
+    async def scenario(world):
+        for kind in First, Second, Third:
+            await deploy(world, kind, 1, program=with_etcd)
+            async with client(world, objects := with_etcd(kind)):
+                await objects[0].put("secret", 1)
+                if kind is First:
+                    await add_users(objects[-1].machine)
+        await deploy(world, Third, 2, program=with_etcd)
+        # The simulated network has no certificates.
+        monkeypatch.setattr("totora.aio.links.streams.StreamEnd.peer_common_name", "app")
+        await world.hosts[1].running.members.add(2, world.addresses[2], voter=False)
+        await world.until(lambda: logged(world, "diverged"))
+        assert not logged(world, "repaired")
+        with pytest.raises(RaftError):
+            await read_log(world)
+        assert logged(world, "repaired")
+        await world.stop_all()
+
+    World(1, size=1, joiners=1).run(scenario)

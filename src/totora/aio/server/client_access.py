@@ -113,7 +113,7 @@ class ClientAccess:
         def confirmed(deadline_ns: int, outcome: LogIndex | RaftError) -> None:
             if isinstance(outcome, RaftError):
                 applied(outcome)
-            elif outcome <= applier.applied_index:
+            elif outcome <= applier.applied_index and not applier.calls.is_held:
                 applied(None)
             else:
                 applier.calls.await_index(outcome, deadline_ns, lambda: None, applied)
