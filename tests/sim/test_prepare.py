@@ -155,6 +155,12 @@ def test_each_difference_that_stays_is_reported(body):
         original.__totora__.uncompared = replica.__totora__.uncompared
 
 
+def test_only_the_attribute_that_prepare_changes_is_reported():
+    original = filled(timers("self.jobs.sort(); self.at = list(self.jobs)"))
+    original.total = 1  # An integer in a float needs a correction, like the shared jobs.
+    assert "total" not in restored(original).__totora__.changed_by_prepare
+
+
 def test_constant_that_prepare_assigns_is_unchanged():
     kind = timers("self.heap = self.EMPTY")
     kind.EMPTY = []

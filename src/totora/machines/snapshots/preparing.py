@@ -55,18 +55,20 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
     if original is None:
         return
     attributes = state_of(kind).attributes.values()
-    original.unset_fields(each.name for each in attributes if each.stored in stored)
+    if uncompared is not None:
+        original.unset_fields(each.name for each in attributes if each.stored in stored)
     if not original.is_needed():
         return
     objects, prepared = {name: replica}, Undo(replica)
-    capture = Capture(objects, sort_sets=True)
-    after = _parts(capture)
-    original.apply()
-    before = _parts(Capture(objects, sort_sets=True))
-    prepared.apply()
-    if before == after or not before:
-        return
-    touched = _touched(set(before) ^ set(after)) & stored
+    for sort_sets in False, True:  # Sorting is slow, but equal sets may have different encodings.
+        capture = Capture(objects, sort_sets=sort_sets)
+        after = _parts(capture)
+        original.apply()
+        before = _parts(Capture(objects, sort_sets=sort_sets))
+        prepared.apply()
+        if before == after or not before:
+            return
+    touched = {attribute for attribute, _ in _by_attribute(before) ^ _by_attribute(after)} & stored
     changed, altered = _differences(objects, touched, before, after)
     if uncompared is None:  # Programs of earlier releases converted their data in this way.
         own.uncompared, own.changed_by_prepare = changed, sorted(changed)
@@ -100,11 +102,15 @@ def _parts(capture: Capture) -> list[bytes]:
         return []
 
 
-def _touched(parts: Set[bytes]) -> set[str]:
-    """The stored names of the attributes that these parts contain or correct."""
-    names = {PART.decode(part)[1] for part in parts - {MARKER}}
-    corrections = (each for name in names if name.startswith(PREFIX) for each in decode_corrections(name))
-    return names | {each.path[1] for each in corrections}
+def _by_attribute(parts: list[bytes]) -> set[tuple[str, object]]:
+    """The parts and the single corrections, each with the stored name of its attribute."""
+    found: set[tuple[str, object]] = set()
+    for part in parts:
+        if (name := PART.decode(part)[1]).startswith(PREFIX):
+            found.update((each.path[1], repr(each)) for each in decode_corrections(name))
+        else:
+            found.add((name, part))
+    return found
 
 
 def _differences(
