@@ -60,14 +60,19 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
     if not original.is_needed():
         return
     objects, prepared = {name: replica}, Undo(replica)
-    for sort_sets in False, True:  # Sorting is slow, but equal sets may have different encodings.
+
+    def encoded(state: Undo, *, sort_sets: bool) -> tuple[list[bytes], Capture]:
+        state.apply()
         capture = Capture(objects, sort_sets=sort_sets)
-        after = _parts(capture)
-        original.apply()
-        before = _parts(Capture(objects, sort_sets=sort_sets))
-        prepared.apply()
-        if before == after or not before:
-            return
+        return _parts(capture), capture
+
+    if encoded(original, sort_sets=False)[0] == encoded(prepared, sort_sets=False)[0]:
+        return
+    # Sorting is slow, but equal sets may have different encodings.
+    before, _ = encoded(original, sort_sets=True)
+    after, capture = encoded(prepared, sort_sets=True)
+    if before == after or not before:
+        return
     touched = {attribute for attribute, _ in _by_attribute(before) ^ _by_attribute(after)} & stored
     changed, altered = _differences(objects, touched, before, after)
     if uncompared is None:  # Programs of earlier releases converted their data in this way.
