@@ -33,14 +33,12 @@ def run_tests(bugs: list[Bug]) -> bool:
     return not any(problems)
 
 
-def search(bugs: list[Bug], seeds: range, jobs: int, seconds: float | None) -> Iterator[Catch]:
-    """Yield the results of the searches that end in time. The limit also interrupts a run."""
+def search(bugs: list[Bug], seeds: range, jobs: int) -> Iterator[Catch]:
+    """Yield the result of each search when it ends."""
     workers = Workers(jobs)
     try:
-        for done in as_completed([workers.submit(hunt, bug.name, seeds) for bug in bugs], seconds):
+        for done in as_completed([workers.submit(hunt, bug.name, seeds) for bug in bugs]):
             yield done.result()
-    except TimeoutError:
-        print(f"stopped after {seconds:g} s")
     finally:
         workers.kill()
 
@@ -65,8 +63,6 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=1, help="processes")
     parser.add_argument("--seeds", type=int, default=SEEDS_MAX, help="maximum number of runs for each bug")
     parser.add_argument("--first-seed", type=int, default=0, help="the seed of the first run")
-    parser.add_argument("--first-bug", type=int, default=0, help="rotate the list of bugs by this number")
-    parser.add_argument("--seconds", type=float, help="stop after this time; a missed bug is then no error")
     parser.add_argument("--tests", action="store_true", help="run the named tests instead of random runs")
     parser.add_argument("--list", action="store_true", help="describe the bugs, and run nothing")
     options = parser.parse_args()
@@ -81,12 +77,8 @@ def main() -> int:
     if options.tests:
         return 0 if run_tests(bugs) else 1
     bugs = [bug for bug in bugs if options.names or bug.violates]
-    if options.seconds is not None and not options.names:
-        bugs = [bug for bug in bugs if not bug.unlikely]  # One of the others could use all the time.
     seeds = range(options.first_seed, options.first_seed + options.seeds)
-    first = options.first_bug % len(bugs)
-    found_all = report(search(bugs[first:] + bugs[:first], seeds, options.jobs, options.seconds))
-    return 0 if found_all or options.seconds is not None else 1
+    return 0 if report(search(bugs, seeds, options.jobs)) else 1
 
 
 if __name__ == "__main__":

@@ -50,9 +50,8 @@ def test_random_runs_find_frequent_bugs():
 
 
 @pytest.mark.ci
-def test_time_limit_ends_a_search():
-    """Nodes have no priorities in random runs, so this bug is never found."""
-    assert "stopped after 1 s" in run("learner_preferred", "--seeds", "1000000", "--seconds", "1")
+def test_search_reports_its_runs():
+    assert "1 of 1 bugs found" in run(FREQUENT[0], "--seeds", "30")
 
 
 @pytest.mark.ci
