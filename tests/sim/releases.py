@@ -18,8 +18,8 @@ async def deploy(world, kind, *ids, program):
         await world.sleep(3)
 
 
-def client(world, objects):
-    nodes = {id: world.addresses[id] for id in world.nodes}
+def client(world, objects, *ids):
+    nodes = {id: world.addresses[id] for id in ids or world.nodes}
     return Client(nodes, objects=objects, ports=lambda: world.hosts[1]._ports(Gate()))
 
 

@@ -3,12 +3,14 @@
 import enum
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 
+from tests.sim import releases
+from tests.sim.releases import client
 from totora import (
     Baseline,
-    Client,
     ConfigurationError,
     DecodeFailed,
     InvalidRequest,
@@ -20,9 +22,8 @@ from totora import (
     migration,
     query,
 )
-from totora.machines import Objects
 from totora.objects import Queue
-from totora.sim.world import Gate, World
+from totora.sim.world import World
 
 OldArea = enum.Enum("Area", "STALLS")
 Area = evolved(added={"BALCONY": 2})(enum.Enum("Area", "STALLS BALCONY"))
@@ -96,18 +97,7 @@ def program(kind):
     return [kind("Bookings"), {First: mail, Third: Baseline(2)}.get(kind) or Removed(2, mail)]
 
 
-async def deploy(world, kind, *ids):
-    world.machine = lambda: Objects(program(kind))
-    for id in ids:
-        if world.hosts[id].up:
-            await world.hosts[id].stop()
-        await world.hosts[id].start()
-        await world.sleep(3)
-
-
-def client(world, objects, *ids):
-    nodes = {id: world.addresses[id] for id in ids or world.nodes}
-    return Client(nodes, objects=objects, ports=lambda: world.hosts[1]._ports(Gate()))
+deploy = partial(releases.deploy, program=program)
 
 
 def cents(world):
@@ -169,6 +159,28 @@ def test_new_member_needs_no_deleted_code():
             await deploy(world, kind, 1)
         await deploy(world, Third, 2)
         await world.hosts[1].running.members.add(2, world.addresses[2])
+        await world.until(lambda: cents(world) == [[500]] * 2)
+        await world.stop_all()
+
+    World(4, size=1, joiners=1).run(scenario)
+
+
+def test_new_member_says_that_its_source_has_stopped():
+    async def scenario(world):
+        await first_release(world)
+        for kind in Second, Third:
+            await deploy(world, kind, 1)
+        source, host = world.hosts.values()
+        host._log = lambda *event: world.log.append(event)  # Otherwise a node that stops ends the run.
+        await deploy(world, Third, 2)
+        repair = host.running._runtime._replica.auditor.repair
+        repair.offered = lambda *_: None
+        await source.running.members.add(2, world.addresses[2], voter=False)
+        await world.until(lambda: repair.wanted_index)
+        await source.stop()
+        await world.until(lambda: not host.up)
+        assert "cannot supply its state: start this node again" in str(world.log)
+        await deploy(world, Third, 1, 2)
         await world.until(lambda: cents(world) == [[500]] * 2)
         await world.stop_all()
 
