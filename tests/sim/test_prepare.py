@@ -13,6 +13,7 @@ from totora import ConfigurationError, Replicated, command, migration
 from totora.machines import Buckets
 from totora.machines.encoding.state import PART
 from totora.machines.objects import Objects
+from totora.machines.snapshots.footer import check_restored, footer_of
 
 
 @dataclass(order=True)
@@ -158,7 +159,7 @@ def test_each_difference_that_stays_is_reported(body):
 def test_only_the_attribute_that_prepare_changes_is_reported():
     original = filled(timers("self.jobs.sort(); self.at = list(self.jobs)"))
     original.total = 1  # An integer in a float needs a correction, like the shared jobs.
-    assert "total" not in restored(original).__totora__.changed_by_prepare
+    assert restored(original).__totora__.changed_by_prepare == ["jobs"]
 
 
 def test_constant_that_prepare_assigns_is_unchanged():
@@ -298,6 +299,53 @@ def test_changed_values_are_kept_and_reported(body):
         )
         with pytest.raises(ConfigurationError, match=r"Timers\.heap"):
             service.stop(3).deploy(timers(body, "edited"), 3)
+
+
+def shop_and_stock(hook):
+    """Two objects. hook: the code of the shop that resets the stock; None: there is none."""
+
+    class Stock(Replicated):
+        held: dict[str, int]
+
+        @command
+        def hold(self, name: str) -> None:
+            self.held[name] = 1
+
+    stock = Stock()
+
+    @dataclass
+    class Order:
+        number: int
+
+        if hook == "__post_init__":
+
+            def __post_init__(self):
+                stock.held.clear()
+
+    class Shop(Replicated):
+        orders: list[Order]
+
+        if hook == "prepare":
+
+            def prepare(self):
+                stock.held.clear()
+
+    (shop := Shop()).orders.append(Order(1))
+    stock.hold.direct("pear")
+    return Objects([shop, stock])
+
+
+@pytest.mark.parametrize("hook", ["prepare", "__post_init__"])
+def test_change_of_another_object_is_refused_or_reported(hook):
+    capture = shop_and_stock(None).capture()
+    parts = list(capture.parts())
+    (footer,) = footer_of(capture.verify_all(parts), 1)
+    # `__post_init__` changes the objects that were restored before its own.
+    parts.sort(key=lambda part: PART.decode(part)[:2] == ("Shop", "orders"))
+    (machine := shop_and_stock(hook)).restore(iter(parts))
+    assert check_restored(machine.objects, footer, 1) == ["Stock.held"]
+    with pytest.raises(ConfigurationError, match=r"changes the stored values of Stock\.held"):
+        check_restored(machine.objects, footer, 2)
 
 
 @pytest.mark.parametrize(("body", "heap"), [("fill(self)", [1, 2, 3, 9]), ("self.heap = []", None)])

@@ -53,9 +53,10 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
     Raises ConfigurationError instead if another program has saved them, because only an edit may be refused.
     """
     writer, saved = _read_footer(last_part)
-    if not writer:
+    objects = {name: each for name, each in objects.items() if not is_ready_made(type(each))}
+    # The code of one object may change the others too.
+    if not writer or not any(_runs_code(type(each)) for each in objects.values()):
         return []
-    objects = {name: each for name, each in objects.items() if _runs_code(type(each))}
     if writer == program:
         return changed_since(objects, last_part)
     try:
@@ -85,5 +86,4 @@ def _runs_code(kind: type[Replicated]) -> bool:
     variants = [
         each for attribute in state_of(kind).attributes.values() for each in attribute.layout.within()
     ]
-    has_hook = kind.prepare is not Replicated.prepare or any(each.runs_code for each in variants)
-    return has_hook and not is_ready_made(kind)
+    return kind.prepare is not Replicated.prepare or any(each.runs_code for each in variants)

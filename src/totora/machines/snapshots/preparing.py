@@ -78,7 +78,7 @@ def prepare_restored(name: str, replica: Replicated, stored: Set[str], uncompare
     if uncompared is None:  # Programs of earlier releases converted their data in this way.
         own.uncompared, own.changed_by_prepare = changed, sorted(changed)
     elif not altered and _may_hold_positions(replica):
-        own.changed_by_prepare = sorted(touched)
+        own.changed_by_prepare = sorted(changed or touched)
         own.uncompared |= changed
     else:
         # Equal values go back too, because attributes may share objects. Those with a loss need what `prepare()` did.
