@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import itertools
 import socket
 from functools import partial
 from typing import Any, Final
@@ -111,6 +112,60 @@ def test_connect_failure_is_reported_once(uvloop: bool) -> None:
             await ended(handler)
             assert handler.events == ["lost"]
             assert isinstance(handler.error, Exception)
+
+    run_on(uvloop, scenario())
+
+
+@LOOPS
+@pytest.mark.parametrize("tls", [False, True], ids=["plaintext", "tls"])
+def test_connect_timeout_leaves_no_connection(
+    tls: bool, uvloop: bool, tmp_path: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a pause of the process, the time can be over in any iteration of the event loop, also once the stream is open."""
+    contexts = Authority(tmp_path / "authority").of_node(1) if tls else None
+    timeouts: list[asyncio.Timeout] = []
+    diallers: list[Handler] = []
+    accepted: list[Handler] = []
+
+    def timeout(_: float) -> asyncio.Timeout:
+        timeouts.append(asyncio.Timeout(None))
+        return timeouts[-1]
+
+    def accept() -> Handler:
+        accepted.append(Handler())
+        return accepted[-1]
+
+    async def connect(network: AsyncioNetwork, address: Address, turns: int) -> bool:
+        """End the time after this many iterations. False: the attempt was complete before that."""
+        diallers.append(dialler := Handler())
+        network.connect(address, dialler)
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        if is_pending := bool(network._tasks):
+            with contextlib.suppress(RuntimeError):  # The task is about to end.
+                timeouts[-1].reschedule(0)
+        await eventually("the attempt ends", lambda: not network._tasks)
+        if dialler.stream is not None and "lost" not in dialler.events:
+            dialler.stream.close()
+        return is_pending
+
+    async def scenario() -> None:
+        network = AsyncioNetwork(contexts)
+        listener = await network.listen(("127.0.0.1", 0), accept)
+        monkeypatch.setattr(asyncio, "timeout", timeout)
+        try:
+            for turns in itertools.count(1):
+                if not await connect(network, listener.address, turns):
+                    break
+            await eventually(
+                "all are closed", lambda: all("lost" in end.events for end in diallers + accepted)
+            )
+        finally:
+            listener.close()
+            for end in diallers + accepted:  # Otherwise uvloop hangs after a failure.
+                if end.stream is not None:
+                    end.stream.abort()
+        assert {tuple(dialler.events) for dialler in diallers} == {("lost",), ("connected", "lost")}
 
     run_on(uvloop, scenario())
 
