@@ -4,53 +4,19 @@ import dataclasses
 import enum
 import uuid
 from collections import defaultdict
-from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
+from typing import Annotated, Any, Literal
 
 import msgspec
 import pytest
 
-from tests.machines.holders import model, only_command
+from tests.machines.holders import only_command
+from tests.machines.records import NAMED, RECORDS, holder, in_state, struct
 from tests.storage.directory import files_of
 from tests.storage.typed_logs import directory, opened
-from totora import Baseline, ConfigurationError, Removed, Replicated, Since, command, evolved, migration
+from totora import Baseline, ConfigurationError, Removed, Since, command, evolved, migration
 from totora.aio.api.machine_api import codec_of
 from totora.machines import Buckets, Objects
 from totora.objects import Counter, Dict, Locks, Queue, Set
-
-
-def named_tuple(fields):
-    kind = NamedTuple("Row", [field[:2] for field in fields])
-    kind._field_defaults = {field[0]: field[2] for field in fields if len(field) > 2}
-    kind.__new__.__defaults__ = tuple(kind._field_defaults.values())
-    return kind
-
-
-def typed_dict(fields):
-    return TypedDict("Row", {name: NotRequired[kind] if default else kind for name, kind, *default in fields})
-
-
-def struct(fields, **options):
-    return msgspec.defstruct("Row", fields, **options)
-
-
-NAMED = {
-    "dataclass": lambda fields: dataclasses.make_dataclass("Row", fields),
-    "model": model,
-    "struct": struct,
-    "closed struct": lambda fields: struct(fields, forbid_unknown_fields=True),
-    "typed dict": typed_dict,
-}
-RECORDS = NAMED | {"named tuple": named_tuple, "array": lambda fields: struct(fields, array_like=True)}
-
-
-def holder(state=int, argument=int):
-    class Holder(Replicated):
-        value: state | None
-
-        @command
-        def put(self, value: argument) -> None: ...
-
-    return Holder()
 
 
 def codec(*objects):
@@ -67,15 +33,6 @@ def start(*programs, version=1):
         except ConfigurationError:
             assert files_of(disk)["IDENTITY"] == identity
             raise
-
-
-def in_state(former, now, value):
-    old, new = holder(former), holder(now)
-    old.value = value
-    writer = Objects([old])
-    writer.use_version(1)
-    Objects([new]).restore(writer.snapshot())
-    return new.value
 
 
 def in_command(former, now, value):

@@ -27,6 +27,8 @@ from ..wire.types.schema_reader import schema_of, unsupported
 from ..wire.types.translation import ToStored
 from ..wire.types.type_info import has_models, types_in
 from .encoding.generics import arguments, filled_in
+from .encoding.layout import layout_of
+from .encoding.unset_fields import set_defaults
 from .encoding.values import custom_types, format_type, may_change, refused, resolved
 from .own import is_ready_made
 from .replicated import Method, Replicated
@@ -86,6 +88,8 @@ class CallType:
         function = method.function if steps is None else _first_step(steps)
         if names := [parameter.name for parameter in parameters if parameter.kind == parameter.KEYWORD_ONLY]:
             function = _with_names(function, names)
+        if self.schema is not None:
+            function = _with_complete_records(function, self.message)
         if steps is None and may_change(self.returns):
             function = _copying_result(function, self.returns, tag, changes=method.changes)
         if not is_ready_made(owner):
@@ -95,6 +99,21 @@ class CallType:
 
 def _first_step(steps: Callable[..., Steps[Any]]) -> Callable[..., Any]:
     return lambda *values: advance(steps(*values))
+
+
+def _with_complete_records(function: Callable[..., Any], message: Any) -> Callable[..., Any]:
+    """Wrap a command so that the records in its arguments have all their fields, like those in a restored state."""
+    branches = enumerate(layout_of(message)[message].branches, 1)
+    layouts = [(at, branch.layout) for at, branch in branches if branch.layout.has_class_defaults]
+    if not layouts:
+        return function
+
+    def run(*values: Any) -> Any:
+        for at, layout in layouts:
+            set_defaults(values[at], layout)
+        return function(*values)
+
+    return run
 
 
 def _with_stored_result(function: Callable[..., Any], returns: Any) -> Callable[..., Any]:
@@ -178,8 +197,11 @@ def _result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
         raise unsupported(f"the result of {name}:", returns, error) from error
 
 
-def _returning_models(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a command so that its result is not compared with the error that earlier releases make of a model."""
+def _compared_later(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a command so that its result is not compared with that of earlier releases.
+
+    They make an error of a model, and leave out the unset fields of a dataclass.
+    """
 
     def run(*values: Any) -> Any:
         running = running_here()
@@ -202,8 +224,8 @@ def _copying_result(
     if returns is Any:
         return lambda *values: deepcopy(function(*values))
     decode = _result_decoder(returns, name)
-    if changes and has_models(returns):
-        function = _returning_models(function)
+    if changes and (has_models(returns) or layout_of(returns).has_class_defaults):
+        function = _compared_later(function)
 
     def run(*values: Any) -> Any:
         result = function(*values)

@@ -25,6 +25,7 @@ from .generics import arguments, filled_in
 from .large_dicts import large_part, model_pieces
 from .layout import layout_of
 from .pieces import LARGE_BYTES, join, split
+from .unset_fields import set_defaults
 from .values import (
     custom_types,
     empty,
@@ -285,6 +286,7 @@ class Attribute:
                 f"{self.label} is annotated as {self._type}, and the snapshot contains something else: {error}; "
                 "annotate it as what commands put there"
             ) from error
+        set_defaults(decoded, self.layout)
         if isinstance(state := getattr(replica, self.name), Buckets):
             if is_first and state:
                 state.clear()

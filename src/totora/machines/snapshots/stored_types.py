@@ -145,7 +145,7 @@ class _Adapter(Rewriter):
     """Adapts the stored values of an attribute to its current type.
 
     A field may disappear without a declaration while it has its default everywhere. So the previous program can read
-    the snapshots of one that has added a field. If a default has changed, omitted fields get the former one.
+    the snapshots of one that has added a field. If a default has changed or is gone, omitted fields get the former one.
     """
 
     def __init__(self, former: Schema, attribute: Attribute, next_version: int) -> None:
@@ -154,10 +154,16 @@ class _Adapter(Rewriter):
         self._rounding = self._comparison.rounded.get(None)
         """The change to float in the field that is being read."""
         to_stored = ToStored(former).rewrite
+        changed = self._comparison.former_defaults
+        # The encoding of a default does not show changes of the defaults that it omits itself.
         self._omitted = {
-            record: {each.name: to_stored(each.kind, each.default) for each in record.fields if each.default}
+            record: {
+                each.name: to_stored(each.kind, each.default)
+                for each in record.fields
+                if each.default and (record.omits_defaults or record.in_order or each in changed[record])
+            }
             for record in former.records
-            if record.omits_defaults and self._comparison.defaults
+            if record in changed or (changed and record.omits_defaults)
         }
         super().__init__(former)
 

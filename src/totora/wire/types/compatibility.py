@@ -60,6 +60,7 @@ class SchemaComparison:
     conflict: the first change that is not allowed. Whether the following are allowed depends on the data:
     added: the paths of new fields.
     defaults: changed defaults, by path.
+    former_defaults: the fields whose default has changed or is gone, by former record.
     dropped: fields of the state that no longer exist, by former record and name, each with the difference to
         report if it has data; None: its data may be discarded.
     lost: members of enums in the state that no longer exist, by former enum.
@@ -75,6 +76,7 @@ class SchemaComparison:
         self._compared: set[tuple[int, int]] = set()
         self.added: Final[set[str]] = set()
         self.defaults: Final[dict[str, Difference]] = {}
+        self.former_defaults: Final[dict[Record, set[Field]]] = {}
         self.dropped: Final[dict[Record, dict[str, Difference | None]]] = {}
         self.lost: Final[dict[Kind, dict[Constant, Difference]]] = {}
         self.rounded: Final[dict[Field | None, Difference]] = {}
@@ -242,7 +244,10 @@ class SchemaComparison:
         self._require(former.kind, now.kind, path)
         if self._is_exact:
             self._compare_since(former.since, now.since, path)
-        if record.label and former.optional and now.optional and not self._same_default(former, now):
+        has_same_default = self._same_default(former, now)
+        if former.default and not has_same_default:
+            self.former_defaults.setdefault(record, set()).add(former)
+        if record.label and former.optional and now.optional and not has_same_default:
             change = (
                 f"had the default {format_default(former.default)} and now has {format_default(now.default)}"
             )
