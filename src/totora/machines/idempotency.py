@@ -9,14 +9,18 @@ from __future__ import annotations
 
 import sys
 from collections import deque
+from functools import lru_cache
+from hashlib import blake2b
 from typing import ClassVar, Final
 
 import msgspec
 
 from ..errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
 from ..wire.results import KeptOutcome, Results, encode_with_digests
+from ..wire.types.compatibility import Difference, SchemaComparison, Use
+from ..wire.types.schema import Schema
 from .local_failures import is_local
-from .own import group_of
+from .own import group_of, name_of_call
 from .replicated import Replicated, command
 from .running import require_moment
 from .steps import Steps, in_steps
@@ -33,6 +37,9 @@ OUTCOMES_BYTES_MAX: Final = 64 << 20
 
 FINGERPRINT_BYTES_MAX: Final = 32
 
+ID_BYTES: Final = 8
+"""The size of the ID of a result type."""
+
 EXPIRED_MAX: Final = 8
 """The number of expired keys that a new key removes."""
 
@@ -43,14 +50,16 @@ class Keys(Replicated):
     """The idempotency keys of all objects, the oldest first.
 
     keys: the fingerprint of the first call and the age of the log then, by key.
-    outcomes: its encoded `Results`. They differ between programs, for example in the line numbers of errors. So replicas
-        do not compare them, and nothing but the answer to a repeated call depends on them.
+    outcomes: the ID of its result type, and its encoded `Results`. They differ between programs, for example in the line
+        numbers of errors. So replicas do not compare them, and nothing but the answer to a repeated call depends on them.
+    result_types: the encoded schemas, by their IDs.
     """
 
-    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("outcomes", "_kept", "_size_bytes")
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("outcomes", "result_types", "_kept", "_size_bytes")
 
     keys: dict[str, tuple[bytes, int]]
     outcomes: dict[str, bytes]
+    result_types: dict[bytes, bytes]
 
     def __init__(self) -> None:
         super().__init__(KEYS)
@@ -58,6 +67,8 @@ class Keys(Replicated):
     def prepare(self) -> None:
         self._order, self._kept = deque(self.keys), deque(self.outcomes)
         self._size_bytes = sum(map(len, self.outcomes.values()))
+        used = {outcome[:ID_BYTES] for outcome in self.outcomes.values()}
+        self.result_types = {id: schema for id, schema in self.result_types.items() if id in used}
 
     @command
     @in_steps
@@ -67,7 +78,7 @@ class Keys(Replicated):
         if len(fingerprint) > FINGERPRINT_BYTES_MAX:
             raise InvalidRequest(f"a fingerprint has at most {FINGERPRINT_BYTES_MAX} bytes")
         if key in self.keys:
-            return self._repeated(key, fingerprint)
+            return self._repeated(key, fingerprint, call)
         moment, outer = require_moment("an idempotency key"), sys.exception()
         steps = group_of(self).stored.execute(call, is_timer=False)
         try:
@@ -77,19 +88,23 @@ class Keys(Replicated):
                 raise
             outcome = CommandFailed(0, error)
         results, digests = encode_with_digests([outcome], is_canonical=True)
-        self._add(key, fingerprint, moment.age_ns, msgspec.msgpack.encode(results))
+        schema = b"" if results.raised else group_of(self).stored.result_type(call)
+        self.result_types[id := blake2b(schema, digest_size=ID_BYTES).digest()] = schema
+        self._add(key, fingerprint, moment.age_ns, id + msgspec.msgpack.encode(results))
         return KeptOutcome(results, digests[0])
 
-    def _repeated(self, key: str, fingerprint: bytes) -> KeptOutcome:
+    def _repeated(self, key: str, fingerprint: bytes, call: bytes) -> KeptOutcome:
         if self.keys[key][0] != fingerprint:
             raise KeyReused(
                 f"the idempotency key {key!r} was used with another command or other arguments: use a new key"
             )
+        why = "its outcome is no longer kept"
         if key in self.outcomes:
-            return KeptOutcome(_DECODE(self.outcomes[key]))
-        lost = OutcomeUnknown(
-            f"the call with the key {key!r} was executed, but its outcome is no longer kept"
-        )
+            kept, now = self.outcomes[key], group_of(self).stored.result_type(call)
+            if (conflict := _conflict(self.result_types[kept[:ID_BYTES]], now)) is None:
+                return KeptOutcome(_DECODE(kept[ID_BYTES:]))
+            why = f"the result of {name_of_call(call)} has changed since: {conflict}"
+        lost = OutcomeUnknown(f"the call with the key {key!r} was executed, but {why}")
         return KeptOutcome(encode_with_digests([CommandFailed(0, lost)])[0])
 
     def _add(self, key: str, fingerprint: bytes, age_ns: int, outcome: bytes) -> None:
@@ -109,3 +124,12 @@ class Keys(Replicated):
 
     def _drop_outcome(self) -> None:
         self._size_bytes -= len(self.outcomes.pop(self._kept.popleft()))
+
+
+@lru_cache(maxsize=256)
+def _conflict(former: bytes, now: bytes) -> Difference | None:
+    """Why results of one encoded schema cannot be read with another one. None: they can, or a type is unknown."""
+    if not former or not now:
+        return None
+    old, new = (msgspec.msgpack.decode(each, type=Schema) for each in (former, now))
+    return SchemaComparison(old, new, Use.VALUES).conflict

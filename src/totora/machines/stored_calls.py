@@ -15,7 +15,7 @@ from ..wire.entries import EntryCodec, EntryReader
 from ..wire.results import canonical_number
 from ..wire.types.models import UNSET_KEY, encode
 from ..wire.types.translation import ToStored
-from .call_types import CallType
+from .call_types import CallType, result_schema
 from .encoding.values import in_order
 from .idempotency import KEYS
 from .own import name_of_call
@@ -42,6 +42,7 @@ class StoredCalls:
         self.version = version
         self._codecs: Final[dict[tuple[type, int], tuple[EntryCodec[Any], EntryReader[Any]]]] = {}
         self._forms: Final[dict[type, list[ToStored]]] = {}
+        self._result_types: Final[dict[CallType, bytes]] = {}
 
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
         """Encode a call that a command makes. Raises TypeError, InvalidRequest and VersionTooNew as for other callers."""
@@ -69,6 +70,16 @@ class StoredCalls:
         except (KeyError, ValueError) as error:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from error
         return self._steps(message)
+
+    def result_type(self, call: bytes) -> bytes:
+        """The encoded schema of the result of a call. Empty: it is unknown, or belongs to totora."""
+        kind = self.commands.get(name_of_call(call))
+        if kind is None or kind.schema is None:
+            return b""
+        if kind not in self._result_types:
+            schema = result_schema(kind.returns)
+            self._result_types[kind] = b"" if schema.kind == "any" else msgspec.msgpack.encode(schema)
+        return self._result_types[kind]
 
     def _steps(self, message: Any) -> Steps[Any]:
         try:
