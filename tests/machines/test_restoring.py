@@ -297,3 +297,30 @@ def test_incomparable_attribute_of_a_record_allows_snapshots(make):
     copy, (loss,) = restart(holder(rows=(list[Row], [Row(1)])))
     assert copy.rows == [Row(1)]
     assert "'extra'" in loss
+
+
+@dataclass
+class Table:
+    bookings: list[Booking]
+
+    def __post_init__(self):
+        self.by_position = dict(enumerate(self.bookings))
+
+
+@dataclass
+class CountedTable:
+    bookings: list[Booking]
+
+    def __post_init__(self):
+        self.count = len(self.bookings)
+
+
+def test_computed_attribute_that_would_keep_a_copy_is_a_loss():
+    booking = Booking()
+    shop = holder(all=(list[Booking], [booking]), tables=(list[Table], [Table([booking])]))
+    (loss,) = restart(shop)[1]
+    assert "by_position" in loss
+    shop.all = [Booking()]
+    assert restart(shop)[1] == []
+    shop = holder(all=(list[Booking], [booking]), tables=(list[CountedTable], [CountedTable([booking])]))
+    assert restart(shop)[1] == []

@@ -8,9 +8,9 @@ from __future__ import annotations
 import sys
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, is_dataclass
 from datetime import UTC, datetime
 from functools import cached_property
 from itertools import accumulate, islice
@@ -120,6 +120,8 @@ class Scan:
         self._seen: dict[int, tuple[Path | None, str]] = {}
         self._alive: list[object] = []
         """The objects in `_seen`, whose IDs must not be used again."""
+        self._computed: dict[str, str] = {}
+        """By the label of records, an attribute that they compute and that may refer to their contents."""
 
     def steps(self, value: Any, layout: Layout, label: str, path: Path) -> Iterator[None]:
         """Scan a value in short steps. It must not contain itself, or change before the end."""
@@ -142,6 +144,14 @@ class Scan:
         first, first_label = self._seen[id(value)]
         if first is not None and path is not None:
             self.corrections.append(Shared(path, first))
+            for records, name in self._computed.items():
+                if label.startswith(f"{records}."):  # The correction follows `__post_init__`.
+                    self.lost.add(path[:2])
+                    self.incomparable.add(path[:2])
+                    self._report(
+                        f"{first_label} and {label} are one object, of which {records}.{name} may have a copy "
+                        "after a restart: make that a property, or a field that __post_init__ does not change"
+                    )
         elif not isinstance(value, tuple | frozenset):
             self._report(
                 f"{first_label} and {label} are one object, and would be two after a restart: use frozen "
@@ -174,7 +184,7 @@ class Scan:
             return ()
         if kind in (set, frozenset) and variant.kind is list:
             self.incomparable.add(chunk.root[:2])
-        if variant.record is not None and (field := self._lost_field(chunk.values, variant)) is not None:
+        if variant.record is not None and (field := self._lost_field(chunk, variant)) is not None:
             self._lose(
                 chunk,
                 f"has {field!r}, which a restart would not restore: make it a field that __post_init__ "
@@ -182,15 +192,18 @@ class Scan:
             )
         return variant.branches
 
-    def _lost_field(self, records: Sequence[Any], variant: Variant) -> str | None:
+    def _lost_field(self, chunk: _Chunk, variant: Variant) -> str | None:
         """The name of a key or an attribute of these records that decoding drops or changes."""
-        kind, names = variant.kind, {branch.name for branch in variant.branches}
+        records, kind, names = chunk.values, variant.kind, {branch.name for branch in variant.branches}
         if kind is dict:
             return min(map(str, set[Any]().union(*records) - names), default=None)
         found: set[str] = set[str]().union(*map(vars, records)) if hasattr(records[0], "__dict__") else set()
         others = {name for name in found - names if not _is_derived(kind, name)}
         if self.originals and variant.is_recursive:  # In a tree, such a record runs no code.
             return min(others, default=None)
+        for name in sorted(others):
+            if any(_may_refer(getattr(record, name, None)) for record in records):
+                self._computed[chunk.label] = name
         if not (others or variant.runs_code) or (copies := self._decoded(records, variant)) is None:
             return None
         return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
@@ -246,6 +259,12 @@ def _described(lost: object) -> str:
 
 def _has_zone(value: datetime) -> bool:
     return value.tzinfo is not None and value.tzinfo is not UTC
+
+
+def _may_refer(value: object) -> bool:
+    """Whether a value is a record or a collection."""
+    is_collection = isinstance(value, Collection) and not isinstance(value, str | bytes)
+    return is_collection or is_dataclass(value) or isinstance(value, msgspec.Struct) or is_model(type(value))
 
 
 def _is_derived(kind: type, name: str) -> bool:
