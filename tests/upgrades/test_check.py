@@ -18,6 +18,7 @@ from totora import (
     Node,
     ReplayMismatch,
     Replicated,
+    Service,
     check_upgrade,
     command,
     state_at,
@@ -72,8 +73,17 @@ def test_replay_is_compared(tmp_path):
     for checkpoint in directory(tmp_path, "kill").glob("*.checkpoint"):
         checkpoint.unlink()
     assert check_upgrade(tmp_path, objects_of(OLD.replace("Hold seats", "Hold"))).unchecked is None
-    with pytest.raises(ReplayMismatch, match=r"Bookings\.moves"):
+    last_index = check_upgrade(tmp_path, objects_of(OLD)).index
+    with pytest.raises(ReplayMismatch, match=rf"Bookings\.moves.*accept_replay={last_index}\)") as raised:
         check_upgrade(tmp_path, objects_of(CHANGED))
+    assert raised.value.index == last_index
+
+
+@pytest.mark.parametrize("read", [check_upgrade, state_at])
+def test_service_stands_for_its_objects(read, tmp_path):
+    service = Service(*objects_of(OLD))
+    read(directory(tmp_path), service)
+    assert service.objects[0].view.direct() == history((OLD,), "stop")[1][0]
 
 
 def test_commands_without_a_checksum_do_not_pass(tmp_path):

@@ -23,7 +23,7 @@ from typing import Any, Final, NoReturn, Self, TypeAlias
 
 from ..config import Settings
 from ..core.batch import Kind
-from ..errors import ConfigurationError, NodeStopped, SnapshotFailed, StorageError
+from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
 from ..machines.objects import Handle
 from ..machines.replicated import Replicated
 from ..ports import Ports, StateMachine, StreamHandler
@@ -36,6 +36,7 @@ from ..types import Address, LogIndex, NodeId
 from .node import Node
 from .server.applier import Applier
 from .server.notes import note_in
+from .service import Service
 from .system.disk import RealDisk
 from .system.program import LIBRARY_ONLY
 from .system.real import real_ports
@@ -67,7 +68,7 @@ class UpgradeReport:
 
 def check_upgrade(
     source: str | PathLike[str],
-    objects: Iterable[Replicated | Handle] | None = None,
+    objects: Service | Iterable[Replicated | Handle] | None = None,
     *,
     machine: StateMachine[Any, Any, Any, Any] | None = None,
     entry_type: type[Any] | UnionType | None = None,
@@ -79,7 +80,8 @@ def check_upgrade(
             check_upgrade("production.backup", [Inventory()])
 
     source: a backup, or the data directory of a stopped node. It is copied to a temporary directory.
-    objects, machine, entry_type: as in `Node`. Afterwards they have the state that a restored cluster has before it runs a timer.
+    objects, machine, entry_type: as in `Node`; `objects` may also be a `Service`. Afterwards they have the state that a
+        restored cluster has before it runs a timer.
     allow_unchecked: pass if the program starts, although the data lacks the checksums or schemas to compare.
 
     Raises ConfigurationError, which says what to declare, and StorageError, OSError.
@@ -90,7 +92,7 @@ def check_upgrade(
         node: _Node = Node(
             id,
             {id: _ADDRESS},
-            objects=objects,
+            objects=objects.objects if isinstance(objects, Service) else objects,
             machine=machine,
             entry_type=entry_type,
             settings=_SETTINGS,
@@ -105,7 +107,11 @@ def check_upgrade(
         try:
             warnings = _run(_try_start(node))
         except ConfigurationError as error:
-            error.args = (str(error).replace(str(copy), str(source)),)
+            message = str(error).replace(str(copy), str(source))
+            if isinstance(error, ReplayMismatch):  # The log of the copy has skipped indexes.
+                message = message.replace(f"accept_replay={error.index}", f"accept_replay={index}")
+                error.index = index
+            error.args = (message,)
             raise
     if unchecked is not None and not allow_unchecked:
         raise ConfigurationError(f"the program starts, but {unchecked}")
