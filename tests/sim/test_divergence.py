@@ -7,11 +7,12 @@ import pytest
 
 from tests.levels import by_level
 from tests.sim.bookings import Service, release
-from totora import RepairFailed, Unavailable
+from totora import RepairFailed, Replicated, Unavailable, command, migration
 from totora.aio.server.verdict import decide
 from totora.core.configuration import Configuration, Member
 from totora.core.messages import StateReport, StateView
 from totora.machines.objects import Objects
+from totora.objects import Dict
 
 
 @pytest.mark.parametrize(
@@ -57,6 +58,102 @@ def test_without_a_majority_all_serve_and_report():
             service.call(lambda node: node.repair(1), at=id)
         assert service.advance(1).seats() == [[1]] * 3
         assert [service.status(id).diverged for id in service.ids] == [None] * 3
+
+
+def disputed(service):
+    """Give each node its ID as its state, and wait for the alarm."""
+    for id in service.ids:
+        service.deploy(release(), id, skew=id)
+    service.ask(1, "book", 0)
+    return service.advance(10)
+
+
+@pytest.mark.parametrize(("size", "limit", "pause_s"), [(3, 9, 0), (3, 9, 8), (3, 10, 0), (2, 9, 0)])
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_states_to_choose_from_survive_a_rolling_upgrade(size, limit, pause_s, end):
+    with Service(size) as service:
+        disputed(service)
+        for id in service.ids:
+            other = min(service.others(id))
+            service.ask(other, "book", 20)
+            getattr(service, end)(id)
+            if size > 2:
+                service.ask(other, "book", 20)
+            service.deploy(release(limit), id).advance(pause_s).ask(id, "all")
+        assert service.advance(8).seats() == [[id] for id in service.ids]
+        assert all("no majority agrees" in service.status(id).diverged for id in service.ids)
+        for id in service.others(1):
+            service.call(lambda node: node.repair(1), at=id)
+        assert service.advance(8).seats() == [[1]] * size
+        assert [service.status(id).diverged for id in service.ids] == [None] * size
+
+
+@pytest.mark.parametrize("absent", [1, 2])
+def test_replays_are_checked_again_after_a_state_was_chosen(absent):
+    with Service() as service:
+        disputed(service)
+        for id in 2, 3:
+            service.call(lambda node: node.repair(1), at=id)
+        service.advance(3).stop(1, 2, 3).deploy(release()).settle().stop(absent).ask(3, "reserve", 8)
+        service.advance(8).deploy(release(4), absent)
+        assert service.advance(3).seats() == [[1, 8]] * 3
+
+
+def test_accept_replay_does_not_cover_live_commands():
+    with Service() as service:
+        service.deploy(release(), 2, 3, accept_replay=10**12).deploy(release(), 1, skew=1)
+        service.settle().ask(2, "book", 8)
+        assert service.advance(8).status(1).quarantined
+
+
+def test_accept_replay_does_not_let_one_node_keep_another_state():
+    with Service() as service:
+        service.deploy(release(), accept_replay=10**12).settle().stop(1).ask(2, "book", 8)
+        service.advance(8).deploy(release(), 1, skew=1)
+        assert service.advance(8).seats() == [[8]] * 3
+
+
+@pytest.mark.parametrize("skew", [0, 1])
+def test_states_are_compared_after_a_migration(skew):
+    class Bookings(release()):
+        @migration(2)
+        def add_seat(self) -> None:
+            self.seats.append(self.skew)
+
+    with Service() as service:
+        service.deploy(release()).ask(1, "book", 8)
+        service.advance(8)
+        for id in service.ids:
+            service.stop(id).deploy(Bookings, id, skew=skew * id).advance(8)
+        reports = [service.status(id).diverged for id in service.ids]
+        if skew:
+            assert all(
+                "(a migration) leave other values in Bookings.seats" in (each or "") for each in reports
+            )
+        else:
+            assert reports == [None] * 3
+
+
+def test_alarm_names_the_commands_of_the_differing_object_first():
+    class Counter(Replicated):
+        total: int
+        skew = 0
+
+        @command
+        def add(self) -> None:
+            self.total += self.skew
+
+    with Service() as service:
+        for id in service.ids:
+            counter, others = Counter(), [Dict(int, name) for name in "abcdef"]
+            counter.skew = int(id == 1)
+            whole = Objects([counter, *others])
+            service.world.machine = lambda whole=whole: whole
+            whole.bind(service.start(id).host(id).running)
+        for other in others:
+            service.call(lambda _, other=other: other.put("key", 1), at=3)
+        service.call(lambda _: counter.add(), at=3)
+        assert "(Counter.add, a.put, b.put, c.put, d.put and 2 more)" in service.advance(8).status(1).diverged
 
 
 def test_unmarked_edit_stops_a_rolling_upgrade():

@@ -123,7 +123,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     command_index: the last command that it has executed. changed_index: the last entry that may have changed the state.
     replayed_index: the last command that it has executed although it is older than this start.
-    restored_index: the entry after which it has begun.
+    restored_index: the entry after which it has begun. migrated_index: the last one at which it has run a migration.
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
     state: saves and restores it.
     refusal: why calls are refused; None: they are not.
@@ -166,7 +166,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.runs_timers = True
         """False: as the leader, this node leaves timers pending."""
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
-        self.batch_count = 0
+        self.migrated_index = self.batch_count = 0
         self.chunk: Sequence[Batch] = ()
         self.refusal: str | None = None
         self.is_unusable = False
@@ -272,7 +272,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._suspended:
             return
         self._first_index, self._outcomes = index + 1, []
-        self.command_index = self.changed_index = self.replayed_index = 0
+        self.command_index = self.changed_index = self.replayed_index = self.migrated_index = 0
         self.restored_index, self._is_in_batch, self._run.moment = index, False, None
         self.is_unusable = False
         self.digests.restart()
@@ -451,7 +451,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if (version := program_of(self.time.version)) > program_of(before):
             if self.signature.has_objects:
                 with marked(batch.rules, Moment(batch, self.time.age_at(batch), draws=MIGRATION_DRAWS)):
-                    cast("Objects", self.machine).migrate(before, self.time.version)
+                    if cast("Objects", self.machine).migrate(before, self.time.version):
+                        self.migrated_index = batch.first_index
             self.changed_index = batch.last_index
             self._log("info", "machine_version", version=version, index=batch.first_index)
 

@@ -49,12 +49,16 @@ PIN_NS: Final = 60_000_000_000
 
 WARN_EVERY_NS: Final = 600_000_000_000
 
+DISPUTED: Final = "no majority agrees"
+"""The `Label.mismatch` of a state that is disputed, and not the result of a contradicted replay."""
+
 
 class Checkpoints:
     """The checkpoints of one node.
 
     may_save: false while the state may be the wrong result of a replay, or is being replaced.
     quarantine, mismatch: see `Label`.
+    is_disputed: the members have differed without a majority, and none has confirmed this state since.
     """
 
     def __init__(self, context: Context, opened: Opened) -> None:
@@ -64,7 +68,9 @@ class Checkpoints:
         self.may_save: Callable[[], bool] = lambda: True
         label = opened.origin.label or Label(context.program)
         self.quarantine = label.quarantine
-        self.mismatch = label.mismatch if context.raft.link_peers else None
+        mismatch = label.mismatch if context.raft.link_peers else None
+        self.is_disputed = mismatch == DISPUTED
+        self.mismatch = None if self.is_disputed else mismatch
         is_inherited = label.program != context.program
         self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
         self._outdated_index = opened.origin.outdated_index
@@ -105,7 +111,8 @@ class Checkpoints:
 
     @property
     def _label(self) -> Label:
-        mismatch = self.mismatch if self._context.raft.link_peers else None
+        mismatch = self.mismatch or (DISPUTED if self.is_disputed else None)
+        mismatch = mismatch if self._context.raft.link_peers else None
         return Label(self._context.program, self.quarantine, mismatch, self._base_index)
 
     def _is_complete(self) -> bool:
@@ -248,5 +255,6 @@ class Checkpoints:
         """The checkpoint of another member has replaced all of this node."""
         self.newest, self._former, self._lossy_index = checkpoint, (), 0
         self.quarantine = self.mismatch = None
+        self.is_disputed = False
         self._base_index = checkpoint.last_included_index
         self._saved_label = self._label

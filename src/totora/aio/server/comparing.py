@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from ...core.batch import Kind
@@ -129,8 +129,8 @@ class Comparer:
             self._agrees(index, note)
             return
         first, last = max(self.confirmed_index, self._applier.restored_index) + 1, note.mark_index
-        entries = f"entries {first:,} to {last:,}{self._commands(first, last)}"
-        difference = f"{entries} leave other values in {', '.join(names[:NAMES_MAX])}"
+        entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
+        difference = f"{entries} leave other values in {_listed(names)}"
         self._differs(index, note, pack({name: mine[name] for name in names}), difference)
 
     def _agrees(self, index: LogIndex, note: Note) -> None:
@@ -140,15 +140,32 @@ class Comparer:
     def _differs(self, index: LogIndex, note: Note, mine: bytes, difference: str) -> None:
         self._found(Finding(note, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))
 
-    def _commands(self, first: LogIndex, last: LogIndex) -> str:
-        """The names of the commands in these entries in parentheses, as far as the entries are in memory."""
-        log = self._context.raft.log
-        first = max(first, last - NAMED_ENTRIES_MAX, log.first_index)
-        batches = log.batches_from(first, log.tail_bytes, last) or self._applier.chunk
-        names = dict.fromkeys(
-            self._applier.name_of(payload)
+    def _commands(self, first: LogIndex, last: LogIndex, attributes: Sequence[str] = ()) -> str:
+        """The names of the commands in these entries in parentheses, as far as the entries are in memory.
+
+        attributes: those that differ. The commands of their objects come first.
+        """
+
+        def is_unrelated(command: str) -> bool:
+            owner = command.rpartition(".")[0]
+            return not any(each.startswith(f"{owner}.") or each == owner for each in attributes)
+
+        applier, log = self._applier, self._context.raft.log
+        start = max(first, last - NAMED_ENTRIES_MAX, log.first_index)
+        batches = log.batches_from(start, log.tail_bytes, last) or applier.chunk
+        commands = dict.fromkeys(
+            applier.name_of(payload)
             for batch in batches
             if batch.kind == Kind.ENTRIES
-            for payload in batch.payloads_between(first, last)
+            for payload in batch.payloads_between(start, last)
         )
-        return f" ({', '.join(list(names)[:NAMES_MAX])})" if names else ""
+        names = sorted(commands, key=is_unrelated)
+        if first <= applier.migrated_index <= last:
+            names.insert(0, "a migration")
+        is_complete = start == first and bool(batches) and batches[0].first_index <= first
+        return f" ({'' if is_complete else 'among them '}{_listed(names)})" if names else ""
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more

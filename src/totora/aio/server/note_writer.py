@@ -47,10 +47,11 @@ class NoteWriter:
 
     @property
     def _command_index(self) -> LogIndex:
-        """The last command that needs a mark. The members may have stopped before they compared a restored state."""
+        """The last command or migration that needs a mark. The members may have stopped before they compared a restored state."""
         applier, raft = self._applier, self._context.raft
-        if applier.command_index or not raft.link_peers or self._context.program == LIBRARY_ONLY:
-            return applier.command_index
+        index = max(applier.command_index, applier.migrated_index)
+        if index or not raft.link_peers or self._context.program == LIBRARY_ONLY:
+            return index
         return min(applier.restored_index, raft.log.summary.last_user_index)
 
     def request_results(self) -> None:

@@ -102,6 +102,8 @@ class Replica:
     def noted(self, batch: Batch) -> None:
         note = note_in(batch)
         if note is not None:
+            if not self.is_old(batch):
+                self.auditor.reached_new_entry(batch.first_index)
             self.auditor.comparer.compare(batch.first_index, note)
             self.expedite()
 
