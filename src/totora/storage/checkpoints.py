@@ -36,6 +36,7 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
     mismatch: how the replay that led to the state differed from the log's notes; None: it did not.
     base_index: the program has executed all entries after this one itself.
     is_complete: the file is known to restore all data of the program.
+    is_disputed: the members have differed without a majority, and none has confirmed this state since.
     """
 
     program: int
@@ -43,6 +44,7 @@ class Label(msgspec.Struct, frozen=True, array_like=True):
     mismatch: str | None = None
     base_index: LogIndex = 0
     is_complete: bool = False
+    is_disputed: bool = False
 
 
 class Labelled(NamedTuple):

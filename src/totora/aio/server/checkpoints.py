@@ -49,16 +49,12 @@ PIN_NS: Final = 60_000_000_000
 
 WARN_EVERY_NS: Final = 600_000_000_000
 
-DISPUTED: Final = "no majority agrees"
-"""The `Label.mismatch` of a state that is disputed, and not the result of a contradicted replay."""
-
 
 class Checkpoints:
     """The checkpoints of one node.
 
     may_save: false while the state may be the wrong result of a replay, or is being replaced.
-    quarantine, mismatch: see `Label`.
-    is_disputed: the members have differed without a majority, and none has confirmed this state since.
+    quarantine, mismatch, is_disputed: see `Label`.
     """
 
     def __init__(self, context: Context, opened: Opened) -> None:
@@ -68,9 +64,8 @@ class Checkpoints:
         self.may_save: Callable[[], bool] = lambda: True
         label = opened.origin.label or Label(context.program)
         self.quarantine = label.quarantine
-        mismatch = label.mismatch if context.raft.link_peers else None
-        self.is_disputed = mismatch == DISPUTED
-        self.mismatch = None if self.is_disputed else mismatch
+        self.mismatch = label.mismatch if context.raft.link_peers else None
+        self.is_disputed = label.is_disputed and bool(context.raft.link_peers)
         is_inherited = label.program != context.program
         self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
         self._outdated_index = opened.origin.outdated_index
@@ -111,9 +106,11 @@ class Checkpoints:
 
     @property
     def _label(self) -> Label:
-        mismatch = self.mismatch or (DISPUTED if self.is_disputed else None)
-        mismatch = mismatch if self._context.raft.link_peers else None
-        return Label(self._context.program, self.quarantine, mismatch, self._base_index)
+        has_peers = bool(self._context.raft.link_peers)
+        mismatch, is_disputed = (self.mismatch, self.is_disputed) if has_peers else (None, False)
+        return Label(
+            self._context.program, self.quarantine, mismatch, self._base_index, is_disputed=is_disputed
+        )
 
     def _is_complete(self) -> bool:
         """Whether a checkpoint is known to restore all data. That of a custom state machine is not."""
