@@ -312,7 +312,7 @@ class CountedTable:
     bookings: list[Booking]
 
     def __post_init__(self):
-        self.count = len(self.bookings)
+        self.count, self.words, self.alias = len(self.bookings), ("a", "b"), self.bookings
 
 
 def test_computed_attribute_that_would_keep_a_copy_is_a_loss():

@@ -1,6 +1,7 @@
 """A record that was stored without a field behaves like one that was created with its default."""
 
 from dataclasses import dataclass, field, make_dataclass
+from typing import Any
 
 import msgspec
 import pytest
@@ -9,12 +10,17 @@ from tests.machines.records import NAMED, RECORDS, in_state
 from tests.sim.bookings import Service
 from totora import Replicated, command, evolved
 from totora.machines import Buckets, Objects
+from totora.machines.encoding.unset_fields import completed, set_added_fields
 
 PAID, CURRENCY = ("paid", int), ("currency", str, "EUR")
 KINDS = {name: make for name, make in RECORDS.items() if name != "typed dict"} | {
     "frozen dataclass": lambda fields: make_dataclass("Row", fields, frozen=True),
     "dataclass with slots": lambda fields: make_dataclass("Row", fields, slots=True),
 }
+
+
+def with_currency(**options):
+    return evolved(added={"currency": 2})(make_dataclass("Row", [PAID, CURRENCY], **options))
 
 
 def inside(make):
@@ -41,7 +47,7 @@ def encoded(value):
 
 @pytest.mark.parametrize("place", PLACES.values(), ids=list(PLACES))
 def test_restored_and_passed_records_have_the_added_field(place):
-    old, new = make_dataclass("Row", [PAID]), make_dataclass("Row", [PAID, CURRENCY])
+    old, new = make_dataclass("Row", [PAID]), with_currency()
     (former, wrap_old), (now, wrap_new) = place(old), place(new)
     expected = encoded(wrap_new(new(5)))
     assert encoded(in_state(former, now, wrap_old(old(5)))) == expected
@@ -57,9 +63,7 @@ def test_restored_and_passed_records_have_the_added_field(place):
 
 
 def test_buckets_and_keys_have_the_added_field():
-    def shop(*fields):
-        row = make_dataclass("Row", fields, frozen=True)
-
+    def shop(row):
         class Shop(Replicated):
             rows: Buckets[frozenset[row]]
 
@@ -69,8 +73,8 @@ def test_buckets_and_keys_have_the_added_field():
 
         return Shop()
 
-    (old := shop(PAID)).put.direct()
-    Objects([new := shop(PAID, CURRENCY)]).restore(Objects([old]).snapshot())
+    (old := shop(make_dataclass("Row", [PAID], frozen=True))).put.direct()
+    Objects([new := shop(with_currency(frozen=True))]).restore(Objects([old]).snapshot())
     assert [vars(each) for each in new.rows["a"]] == [{"paid": 5, "currency": "EUR"}]
 
 
@@ -89,20 +93,48 @@ def test_field_that_a_snapshot_lacks_has_the_default_of_its_writer(later):
         assert in_state(old, new, msgspec.convert({"paid": 5}, old)) == new(5, "EUR")
 
 
+@evolved(added={"parent": 2})
 @dataclass
-class Link:
-    next: "Link | None"
-    color: str = field(default="red", init=False)
+class Folder:
+    children: "list[Folder]"
+    parent: "Folder | None" = None
+
+    def __post_init__(self):
+        for child in self.children:
+            child.parent = self
 
 
-def test_field_without_init_stays_unset():
-    assert vars(in_state(Link, Link, Link(None))) == {"next": None}
-    ring = Link(None)
-    ring.next = ring
-    assert list(vars(in_state(Link, Link, ring))) == ["next"]
+def test_decoded_value_may_have_a_cycle():
+    folder = msgspec.convert({"children": [{"children": []}]}, Folder)
+    assert "parent" in vars(completed(folder))
+    assert "parent" not in vars(folder)
+    set_added_fields(folder)
+    assert vars(folder)["parent"] is None
 
 
-def test_results_agree_after_a_field_was_added():
+@pytest.mark.parametrize("frozen", [False, True])
+@pytest.mark.parametrize("is_typed", [False, True])
+def test_other_unset_fields_are_set_only_in_results(frozen, is_typed):
+    """Commands can see which fields are set, for example in a partial update."""
+    row = make_dataclass("Row", [PAID, CURRENCY], frozen=frozen)
+
+    class Shop(Replicated):
+        rows: list[row]
+
+        @command
+        def put(self, value: row) -> row if is_typed else Any:
+            self.rows.append(value)
+            return value
+
+    machine = Objects([shop := Shop()])
+    result = machine.apply(Shop.put.messages["Shop.put"](msgspec.convert({"paid": 5}, row)))
+    assert vars(result) == {"paid": 5, "currency": "EUR"}
+    Objects([copy := Shop()]).restore(machine.snapshot())
+    assert vars(shop.rows[0]) == vars(copy.rows[0]) == {"paid": 5}
+
+
+@pytest.mark.parametrize("is_declared", [False, True])
+def test_results_agree_after_a_field_was_added(is_declared):
     def release(row):
         class Shop(Replicated):
             rows: dict[int, row]
@@ -111,22 +143,17 @@ def test_results_agree_after_a_field_was_added():
             def get(self, number: int) -> row:
                 return self.rows.setdefault(number, row(5))
 
-            @command
-            def put(self, number: int, value: row) -> None:
-                self.rows[number] = value
-
         return Shop
 
     old, new = (
         make_dataclass("Row", [PAID]),
-        evolved(added={"currency": 2})(make_dataclass("Row", [PAID, CURRENCY])),
+        with_currency() if is_declared else make_dataclass("Row", [PAID, CURRENCY]),
     )
     with Service() as service:
         service.deploy(release(old))
         for id in service.ids:
             service.stop(id).deploy(release(new), id).ask(id, "get", id)
-            service.ask(id, "put", -id, new(7))
         service.advance(8).stop(1).deploy(release(new), 1)
-        for number in -3, -2, -1, 1, 2, 3:
+        for number in 1, 2, 3:
             assert service.ask(1, "get", number).currency == "EUR"
         assert not service.advance(15).events("diverged")

@@ -27,8 +27,7 @@ from ..wire.types.schema_reader import schema_of, unsupported
 from ..wire.types.translation import ToStored
 from ..wire.types.type_info import has_models, types_in
 from .encoding.generics import arguments, filled_in
-from .encoding.layout import layout_of
-from .encoding.unset_fields import set_defaults
+from .encoding.unset_fields import completed, has_added_fields, may_be_incomplete, set_added_fields
 from .encoding.values import custom_types, format_type, may_change, refused, resolved
 from .own import is_ready_made
 from .replicated import Method, Replicated
@@ -88,10 +87,12 @@ class CallType:
         function = method.function if steps is None else _first_step(steps)
         if names := [parameter.name for parameter in parameters if parameter.kind == parameter.KEYWORD_ONLY]:
             function = _with_names(function, names)
-        if self.schema is not None:
-            function = _with_complete_records(function, self.message)
+        if self.schema is not None and has_added_fields(self.message):
+            function = _with_added_fields(function)
         if steps is None and may_change(self.returns):
             function = _copying_result(function, self.returns, tag, changes=method.changes)
+        if self.schema is not None and may_be_incomplete(self.returns):
+            function = _with_complete_result(function)
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns)
         self.run: Callable[..., Any] = MethodType(function, replica)
@@ -101,17 +102,22 @@ def _first_step(steps: Callable[..., Steps[Any]]) -> Callable[..., Any]:
     return lambda *values: advance(steps(*values))
 
 
-def _with_complete_records(function: Callable[..., Any], message: Any) -> Callable[..., Any]:
-    """Wrap a command so that the records in its arguments have all their fields, like those in a restored state."""
-    branches = enumerate(layout_of(message)[message].branches, 1)
-    layouts = [(at, branch.layout) for at, branch in branches if branch.layout.has_class_defaults]
-    if not layouts:
-        return function
+def _with_added_fields(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a command so that the records in its arguments have their added fields, like those in a restored state."""
+
+    def run(replica: Replicated, *values: Any) -> Any:
+        set_added_fields(values)
+        return function(replica, *values)
+
+    return run
+
+
+def _with_complete_result(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a command so that equal results have equal digests, whichever fields are unset on this replica."""
 
     def run(*values: Any) -> Any:
-        for at, layout in layouts:
-            set_defaults(values[at], layout)
-        return function(*values)
+        result, running = function(*values), running_here()
+        return result if running is not None and running.rules < MODEL_RULES else completed(result)
 
     return run
 
@@ -197,11 +203,8 @@ def _result_decoder(returns: Any, name: str) -> Callable[[bytes], Any]:
         raise unsupported(f"the result of {name}:", returns, error) from error
 
 
-def _compared_later(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a command so that its result is not compared with that of earlier releases.
-
-    They make an error of a model, and leave out the unset fields of a dataclass.
-    """
+def _returning_models(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a command so that its result is not compared with the error that earlier releases make of a model."""
 
     def run(*values: Any) -> Any:
         running = running_here()
@@ -224,8 +227,8 @@ def _copying_result(
     if returns is Any:
         return lambda *values: deepcopy(function(*values))
     decode = _result_decoder(returns, name)
-    if changes and (has_models(returns) or layout_of(returns).has_class_defaults):
-        function = _compared_later(function)
+    if changes and has_models(returns):
+        function = _returning_models(function)
 
     def run(*values: Any) -> Any:
         result = function(*values)

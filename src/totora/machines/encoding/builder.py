@@ -17,7 +17,6 @@ from msgspec import inspect as mi
 from ...wire.types.decoding import decoder_of
 from .layout import Layout, Variant
 from .pieces import items_of
-from .unset_fields import set_defaults
 
 __all__ = ["Builder", "Members", "set_field"]
 
@@ -70,8 +69,7 @@ class Builder:
         may_have_placeholder = self._is_tree and variant.is_recursive
         if not may_have_placeholder:
             try:
-                set_defaults(record := _decoder_of(variant.record)(data), Layout({variant.kind: variant}))
-                return record
+                return _decoder_of(variant.record)(data)
             except Exception as error:  # The code of the user may raise anything.
                 if isinstance(error, MemoryError) or not variant.may_reject:
                     raise
@@ -91,8 +89,6 @@ class Builder:
         for field, branch in zip(cast(Any, variant.info).fields, variant.branches, strict=True):
             if field.encode_name in stored:
                 yield field.name, self.value(stored[field.encode_name], branch.layout)
-            elif field.name in variant.unset_defaults:
-                continue
             elif field.required:
                 raise ValueError(f"Object missing required field `{field.encode_name}`")
             elif field.default_factory is not msgspec.NODEFAULT:

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, fields, is_dataclass
+from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import cached_property
-from inspect import getattr_static, isdatadescriptor
 from itertools import chain, repeat
 from operator import itemgetter
 from types import NoneType
@@ -127,28 +126,6 @@ class Variant:
         """Whether this is a `set` whose members may lead back to it."""
         return self.kind is set and any(each.record and each.is_recursive for each in self.within)
 
-    @cached_property
-    def class_defaults(self) -> dict[str, object]:
-        """The defaults that the constructor of a dataclass sets, but decoding does not (`unset_fields`)."""
-        return self._defaults_in_class(init=True)
-
-    @cached_property
-    def unset_defaults(self) -> dict[str, object]:
-        """The defaults that neither of them sets."""
-        return self._defaults_in_class(init=False)
-
-    def _defaults_in_class(self, *, init: bool) -> dict[str, object]:
-        kind = self.kind
-        names = [each.name for each in fields(kind) if each.init == init] if is_dataclass(kind) else []
-        found = {name: getattr_static(kind, name, UNSET) for name in names}
-        # Slots and properties are descriptors, which keep the value elsewhere.
-        return {name: each for name, each in found.items() if not (each is UNSET or isdatadescriptor(each))}
-
-    @cached_property
-    def branches_to_defaults(self) -> tuple[Branch, ...]:
-        """The branches that lead to `class_defaults`."""
-        return tuple(branch for branch in self.branches if branch.layout.has_class_defaults)
-
     def fits(self, values: Sequence[Any]) -> bool:
         """False for tuples of the wrong length, which the verification of a snapshot refuses."""
         return self.kind is not tuple or self.is_collection or set(map(len, values)) == {len(self.branches)}
@@ -167,11 +144,6 @@ class Layout(dict[type, Variant]):
     def is_recursive(self) -> bool:
         """Whether a value may have a cycle."""
         return any(variant.is_recursive for variant in self.values())
-
-    @cached_property
-    def has_class_defaults(self) -> bool:
-        """Whether decoding may leave fields unset, at any depth."""
-        return any(variant.class_defaults for variant in self.within())
 
 
 def positions_by_class(values: Sequence[Any]) -> dict[type, Sequence[int]]:

@@ -8,12 +8,12 @@ from __future__ import annotations
 import sys
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, is_dataclass
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
-from itertools import accumulate, islice
+from itertools import accumulate, chain, islice
 from typing import Any, Final
 
 import msgspec
@@ -23,7 +23,7 @@ from ...wire.types.decoding import decoder_of
 from ...wire.types.models import encode, is_model
 from ..encoding.builder import Builder, Members
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
-from ..encoding.values import in_order
+from ..encoding.values import in_order, objects_in
 from .corrections import FACTORIES, Correction, Path, Shared, conversion, variant_for
 
 __all__ = ["Scan"]
@@ -120,8 +120,8 @@ class Scan:
         self._seen: dict[int, tuple[Path | None, str]] = {}
         self._alive: list[object] = []
         """The objects in `_seen`, whose IDs must not be used again."""
-        self._computed: dict[str, str] = {}
-        """By the label of records, an attribute that they compute and that may refer to their contents."""
+        self._indexed: dict[tuple[str, str], set[int]] = {}
+        """By the label of records and an attribute that they compute, the IDs of the objects in it."""
 
     def steps(self, value: Any, layout: Layout, label: str, path: Path) -> Iterator[None]:
         """Scan a value in short steps. It must not contain itself, or change before the end."""
@@ -144,13 +144,15 @@ class Scan:
         first, first_label = self._seen[id(value)]
         if first is not None and path is not None:
             self.corrections.append(Shared(path, first))
-            for records, name in self._computed.items():
-                if label.startswith(f"{records}."):  # The correction follows `__post_init__`.
+            for (records, name), ids in self._indexed.items():
+                if id(value) in ids and label.startswith(
+                    f"{records}."
+                ):  # Corrections follow `__post_init__`.
                     self.lost.add(path[:2])
                     self.incomparable.add(path[:2])
                     self._report(
-                        f"{first_label} and {label} are one object, of which {records}.{name} may have a copy "
-                        "after a restart: make that a property, or a field that __post_init__ does not change"
+                        f"{first_label} and {label} are one object, of which {records}.{name} would have a copy "
+                        "after a restart: make that a property or a field"
                     )
         elif not isinstance(value, tuple | frozenset):
             self._report(
@@ -202,8 +204,8 @@ class Scan:
         if self.originals and variant.is_recursive:  # In a tree, such a record runs no code.
             return min(others, default=None)
         for name in sorted(others):
-            if any(_may_refer(getattr(record, name, None)) for record in records):
-                self._computed[chunk.label] = name
+            if ids := set(chain.from_iterable(_indexed_by(record, name, names) for record in records)):
+                self._indexed.setdefault((chunk.label, name), set()).update(ids)
         if not (others or variant.runs_code) or (copies := self._decoded(records, variant)) is None:
             return None
         return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
@@ -261,10 +263,10 @@ def _has_zone(value: datetime) -> bool:
     return value.tzinfo is not None and value.tzinfo is not UTC
 
 
-def _may_refer(value: object) -> bool:
-    """Whether a value is a record or a collection."""
-    is_collection = isinstance(value, Collection) and not isinstance(value, str | bytes)
-    return is_collection or is_dataclass(value) or isinstance(value, msgspec.Struct) or is_model(type(value))
+def _indexed_by(record: object, name: str, fields: Iterable[str]) -> Iterator[int]:
+    """The IDs of the objects in an attribute, without the inside of the record's fields, which is corrected in place."""
+    closed = {id(record), *(id(getattr(record, field, None)) for field in fields)}
+    return map(id, objects_in(getattr(record, name, None), closed))
 
 
 def _is_derived(kind: type, name: str) -> bool:
