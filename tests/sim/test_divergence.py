@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from tests.levels import by_level
-from tests.sim.bookings import Service, release
-from totora import RepairFailed, Replicated, Unavailable, command, migration
+from tests.sim.bookings import Extra, Service, release
+from totora import RepairFailed, ReplayMismatch, Replicated, Unavailable, command, migration
 from totora.aio.server.verdict import decide
 from totora.core.configuration import Configuration, Member
 from totora.core.messages import StateReport, StateView
@@ -132,6 +132,27 @@ def test_states_are_compared_after_a_migration(skew):
             )
         else:
             assert reports == [None] * 3
+
+
+def test_replayed_migration_is_compared():
+    def migrating(seats):
+        class Bookings(release()):
+            @migration(2)
+            def add_seats(self) -> None:
+                self.seats.append(seats)
+                self.extra = Extra()  # There are no checkpoints from here on.
+
+        return Bookings
+
+    with Service() as service:
+        service.deploy(release()).ask(1, "book", 8)
+        service.advance(8).stop(1, 2, 3).deploy(first := migrating(100)).advance(15)
+        assert service.stop(1, 2, 3).deploy(first).advance(8).seats() == [[8, 100]] * 3
+        assert not service.events("diverged")
+        assert service.stop(3).deploy(first, 3).seats() == [[8, 100]] * 3
+        service.stop(1, 2, 3)
+        with pytest.raises(ReplayMismatch, match=r"\(a migration\) leave other values in Bookings\.seats"):
+            service.deploy(migrating(200))
 
 
 def test_alarm_names_the_commands_of_the_differing_object_first():

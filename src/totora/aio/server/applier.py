@@ -102,7 +102,7 @@ class ApplyObserver(Protocol):
         ...
 
     def replaying(self) -> None:
-        """The next batch has commands that are older than this start of the node."""
+        """This batch has commands or a migration, and is older than this start of the node."""
         ...
 
     def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
@@ -122,7 +122,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     """The state machine of one node. It starts empty or with a snapshot, and executes the log from there on.
 
     command_index: the last command that it has executed. changed_index: the last entry that may have changed the state.
-    replayed_index: the last command that it has executed although it is older than this start.
+    replayed_index: the last command or migration that it has executed although it is older than this start.
     restored_index: the entry after which it has begun. migrated_index: the last one at which it has run a migration.
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
     state: saves and restores it.
@@ -407,6 +407,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._run.moment = Moment(batch, self.time.age_ns)
         self._payloads = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
         self._is_in_batch = True
+        self._report_replay(batch)
+
+    def _report_replay(self, batch: Batch) -> None:
+        """The code of the user runs for this batch, which may be older than this start."""
         if self._is_replaying and self.listener is not None:
             self._is_replaying = self.listener.is_old(batch)
             if self._is_replaying:
@@ -453,6 +457,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 with marked(batch.rules, Moment(batch, self.time.age_at(batch), draws=MIGRATION_DRAWS)):
                     if cast("Objects", self.machine).migrate(before, self.time.version):
                         self.migrated_index = batch.first_index
+                        self._report_replay(batch)
             self.changed_index = batch.last_index
             self._log("info", "machine_version", version=version, index=batch.first_index)
 
