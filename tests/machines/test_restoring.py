@@ -324,3 +324,22 @@ def test_computed_attribute_that_would_keep_a_copy_is_a_loss():
     assert restart(shop)[1] == []
     shop = holder(all=(list[Booking], [booking]), tables=(list[CountedTable], [CountedTable([booking])]))
     assert restart(shop)[1] == []
+
+
+@dataclass
+class Hall:
+    tables: list[CountedTable]
+
+    def __post_init__(self):
+        self.by_number = dict(enumerate(self.tables))
+        self.lists = [table.bookings for table in self.tables]
+        self.first = self.tables[0].bookings
+
+
+def test_index_of_objects_that_contain_a_shared_one_is_no_loss():
+    booking = Booking()
+    shop = holder(all=(list[Booking], [booking]), halls=(list[Hall], [Hall([CountedTable([booking])])]))
+    copy, losses = restart(shop)
+    (hall,) = copy.halls
+    assert hall.by_number[0].bookings[0] is hall.lists[0][0] is hall.first[0] is copy.all[0]
+    assert losses == []

@@ -117,6 +117,8 @@ def test_decoded_value_may_have_a_cycle():
 def test_other_unset_fields_are_set_only_in_results(frozen, is_typed):
     """Commands can see which fields are set, for example in a partial update."""
     row = make_dataclass("Row", [PAID, CURRENCY], frozen=frozen)
+    declared = with_currency()
+    assert vars(in_state(declared, declared, msgspec.convert({"paid": 5}, declared))) == {"paid": 5}
 
     class Shop(Replicated):
         rows: list[row]

@@ -27,7 +27,13 @@ from ..wire.types.schema_reader import schema_of, unsupported
 from ..wire.types.translation import ToStored
 from ..wire.types.type_info import has_models, types_in
 from .encoding.generics import arguments, filled_in
-from .encoding.unset_fields import completed, has_added_fields, may_be_incomplete, set_added_fields
+from .encoding.unset_fields import (
+    completed,
+    has_added_fields,
+    incomplete_records,
+    may_be_incomplete,
+    set_added_fields,
+)
 from .encoding.values import custom_types, format_type, may_change, refused, resolved
 from .own import is_ready_made
 from .replicated import Method, Replicated
@@ -116,7 +122,10 @@ def _with_complete_result(function: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a command so that equal results have equal digests, whichever fields are unset on this replica."""
 
     def run(*values: Any) -> Any:
-        result, running = function(*values), running_here()
+        result = function(*values)
+        if not incomplete_records(result):
+            return result
+        running = running_here()
         return result if running is not None and running.rules < MODEL_RULES else completed(result)
 
     return run

@@ -25,7 +25,6 @@ from .generics import arguments, filled_in
 from .large_dicts import large_part, model_pieces
 from .layout import layout_of
 from .pieces import LARGE_BYTES, join, split
-from .unset_fields import has_added_fields, set_added_fields
 from .values import (
     custom_types,
     empty,
@@ -71,7 +70,6 @@ class Attribute:
         "_decode_typed",
         "_default",
         "_from_stored",
-        "_has_added_fields",
         "_in_pieces",
         "_kinds",
         "_to_stored",
@@ -122,7 +120,6 @@ class Attribute:
         self.schema = schema_of(hint, self.label, allows_custom=True)
         self._to_stored = ToStored(self.schema)
         self._from_stored, self._decode_typed = FromStored(self.schema), decode
-        self._has_added_fields = has_added_fields(hint)
         self.problem = self._problem(hint, restored)
         self._kinds = {variant.kind for variant in self.layout.within()}
         self._in_pieces = not is_limited(hint) and all(
@@ -288,8 +285,6 @@ class Attribute:
                 f"{self.label} is annotated as {self._type}, and the snapshot contains something else: {error}; "
                 "annotate it as what commands put there"
             ) from error
-        if self._has_added_fields:
-            set_added_fields(decoded)
         if isinstance(state := getattr(replica, self.name), Buckets):
             if is_first and state:
                 state.clear()

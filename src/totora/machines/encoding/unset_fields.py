@@ -6,23 +6,26 @@ gives the default, but `vars` and all later encodings lack it. So equal records 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import is_dataclass
 from functools import lru_cache
 from inspect import getattr_static, isdatadescriptor
-from typing import Any, TypeVar
+from types import NoneType
+from typing import Any, Final, TypeVar
 
 from msgspec import UNSET
 from msgspec import inspect as mi
 
 from ...wire.types.evolution import evolution_of
-from ...wire.types.type_info import classes_in, fields_of, types_in
-from .values import objects_in
+from ...wire.types.type_info import class_of, classes_in, fields_of, types_in, walk
 
-__all__ = ["completed", "has_added_fields", "may_be_incomplete", "set_added_fields"]
+__all__ = ["completed", "has_added_fields", "incomplete_records", "may_be_incomplete", "set_added_fields"]
 
 T = TypeVar("T")
+
+_SCALARS: Final = frozenset((str, int, float, bool, bytes, NoneType))
 
 
 def has_added_fields(hint: Any) -> bool:
@@ -32,35 +35,69 @@ def has_added_fields(hint: Any) -> bool:
 
 def set_added_fields(value: object) -> None:
     """Set the fields that are declared as added, at every depth."""
-    _set_defaults(value, _added_defaults)
+    for record in incomplete_records(value):
+        _set(record, _added_defaults(record.__class__))
 
 
 def may_be_incomplete(hint: Any) -> bool:
-    """Whether values of this type may need `completed`."""
+    """Whether values of this type may contain a record with unset fields."""
     try:
-        is_untyped = any(isinstance(info, mi.AnyType | mi.CustomType) for info in types_in(hint))
+        return _have_defaults(types_in(hint))
     except NameError:
         return True
-    return is_untyped or any(map(_defaults, classes_in(hint)))
 
 
 def completed(value: T) -> T:
-    """The value, or a copy with all fields if it lacks some."""
-    if any(True for _ in _incomplete(value, _defaults)):
-        _set_defaults(value := deepcopy(value), _defaults)
+    """A copy of the value with all fields."""
+    for record in incomplete_records(value := deepcopy(value)):
+        _set(record, _defaults(record.__class__))
     return value
 
 
-def _set_defaults(value: object, defaults_of: Callable[[type], Mapping[str, object]]) -> None:
-    for record in _incomplete(value, defaults_of):
-        for name, default in defaults_of(type(record)).items():
-            vars(record).setdefault(name, default)
+def incomplete_records(root: object) -> list[Any]:
+    """The records with unset fields in a value, which may contain itself."""
+    found: list[Any] = []
+    seen: set[int] = set()
+    waiting: list[Any] = [root]
+    for value in waiting:
+        kind: type = value.__class__
+        if kind in _SCALARS:
+            continue
+        if (defaults := _defaults(kind)) and not defaults.keys() <= value.__dict__.keys():
+            found.append(value)
+        if (names := _fields_to_enter(kind)) == () or id(value) in seen:
+            continue
+        seen.add(id(value))
+        if names is not None:
+            waiting += [getattr(value, name, None) for name in names]
+        else:
+            waiting += [*value, *value.values()] if isinstance(value, Mapping) else value
+    return found
 
 
-def _incomplete(value: object, defaults_of: Callable[[type], Mapping[str, object]]) -> Iterator[object]:
-    for each in objects_in(value):
-        if (defaults := defaults_of(type(each))) and not defaults.keys() <= vars(each).keys():
-            yield each
+def _set(record: object, defaults: Mapping[str, object]) -> None:
+    for name, default in defaults.items():
+        vars(record).setdefault(name, default)
+
+
+@lru_cache(maxsize=1_024)
+def _fields_to_enter(kind: type) -> tuple[str, ...] | None:
+    """The fields whose annotations allow incomplete records. None: the class is a collection."""
+    if issubclass(kind, Mapping | list | tuple | set | frozenset):
+        return None
+    with suppress(NameError):
+        for info in types_in(kind)[:1]:
+            if fields := getattr(info, "fields", ()):
+                return tuple(field.name for field in fields if _have_defaults(walk(field.type)))
+    return fields_of(kind)
+
+
+def _have_defaults(infos: Iterable[mi.Type]) -> bool:
+    return any(
+        isinstance(info, mi.AnyType | mi.CustomType)
+        or (isinstance(info, mi.DataclassType) and bool(_defaults(class_of(info))))
+        for info in infos
+    )
 
 
 @lru_cache(maxsize=1_024)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import enum
 import reprlib
-from collections.abc import Collection, Container, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from copy import copy
-from itertools import chain, repeat
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
@@ -25,7 +24,6 @@ __all__ = [
     "in_order",
     "is_limited",
     "may_change",
-    "objects_in",
     "refused",
     "resolved",
     "shortened",
@@ -193,30 +191,6 @@ def in_order(value: Any) -> Any:
             if hasattr(value, name):
                 assign(value, name, in_order(getattr(value, name)))
     return value
-
-
-_SCALARS: Final = frozenset((str, int, float, bool, bytes, NoneType))
-_SEQUENCES: Final = (list, tuple, set, frozenset)
-
-
-def objects_in(root: object, closed: Container[int] = ()) -> Iterator[Any]:
-    """A value and all values inside it, each once, without numbers and texts. closed: the IDs of values not to enter."""
-    seen: set[int] = set()
-    waiting: list[Any] = [root]
-    while waiting:
-        value = waiting.pop()
-        if type(value) in _SCALARS or id(value) in seen:
-            continue
-        seen.add(id(value))
-        yield value
-        if id(value) in closed:
-            continue
-        if isinstance(value, dict):
-            waiting += chain(value, value.values())
-        elif isinstance(value, _SEQUENCES):
-            waiting += value
-        else:
-            waiting += map(getattr, repeat(value), fields_of(type(value)), repeat(None))
 
 
 def too_deep(label: str, value: Any) -> str:

@@ -23,7 +23,7 @@ from ...wire.types.decoding import decoder_of
 from ...wire.types.models import encode, is_model
 from ..encoding.builder import Builder, Members
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
-from ..encoding.values import in_order, objects_in
+from ..encoding.values import in_order
 from .corrections import FACTORIES, Correction, Path, Shared, conversion, variant_for
 
 __all__ = ["Scan"]
@@ -204,8 +204,8 @@ class Scan:
         if self.originals and variant.is_recursive:  # In a tree, such a record runs no code.
             return min(others, default=None)
         for name in sorted(others):
-            if ids := set(chain.from_iterable(_indexed_by(record, name, names) for record in records)):
-                self._indexed.setdefault((chunk.label, name), set()).update(ids)
+            ids = _indexed([getattr(record, name, None) for record in records])
+            self._indexed.setdefault((chunk.label, name), set()).update(ids)
         if not (others or variant.runs_code) or (copies := self._decoded(records, variant)) is None:
             return None
         return next((name for name in sorted(names | others) if _differs(name, records, copies)), None)
@@ -263,10 +263,16 @@ def _has_zone(value: datetime) -> bool:
     return value.tzinfo is not None and value.tzinfo is not UTC
 
 
-def _indexed_by(record: object, name: str, fields: Iterable[str]) -> Iterator[int]:
-    """The IDs of the objects in an attribute, without the inside of the record's fields, which is corrected in place."""
-    closed = {id(record), *(id(getattr(record, field, None)) for field in fields)}
-    return map(id, objects_in(getattr(record, name, None), closed))
+def _indexed(values: list[Any]) -> set[int]:
+    """The IDs of computed values and of their items. A collection with another owner is corrected in place."""
+    counts = _references(values)
+    own = [values[at] for at, count in enumerate(counts) if count <= _UNSHARED]
+    items = (
+        each.values() if isinstance(each, dict) else each
+        for each in own
+        if isinstance(each, dict | list | tuple)
+    )
+    return set(map(id, chain(values, *items)))
 
 
 def _is_derived(kind: type, name: str) -> bool:
@@ -276,6 +282,9 @@ def _is_derived(kind: type, name: str) -> bool:
 def _differs(name: str, *groups: Sequence[Any]) -> bool:
     """Whether an attribute differs between records and their copies by more than corrections restore."""
     one, other = ([getattr(record, name, msgspec.UNSET) for record in group] for group in groups)
+    # A missing attribute decides at once. Each value may refer to a large owner.
+    if any((a is msgspec.UNSET) != (b is msgspec.UNSET) for a, b in zip(one, other, strict=True)):
+        return True
     try:
         return one != other and encode(in_order(one)) != encode(in_order(other))
     except Exception:  # An attribute that is no field may be any object, with any `__eq__`.

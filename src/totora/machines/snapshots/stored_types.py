@@ -17,6 +17,7 @@ from ...wire.types.schema import Compound, Record, Schema
 from ...wire.types.translation import Rewriter, ToStored, is_default
 from ...wire.types.upgrade import Upgrade
 from ..encoding.state import PART, Attribute, state_of
+from ..encoding.unset_fields import has_added_fields
 from ..migrations import migrations_of
 from ..own import is_ready_made
 from ..replicated import Replicated
@@ -57,11 +58,16 @@ def schema_part(owner: str, catalog: Catalog, version: int) -> bytes:
 
 
 def checked(
-    parts: Iterable[bytes], objects: Mapping[str, Replicated], own: Catalog, assumed: Catalog
+    parts: Iterable[bytes],
+    objects: Mapping[str, Replicated],
+    own: Catalog,
+    assumed: Catalog,
+    extended: set[tuple[str, str]],
 ) -> Iterator[bytes]:
     """The parts of a snapshot, without its schemas and without the fields that this program lacks.
 
     assumed: describes the attributes if the snapshot has no schemas.
+    extended: gets the names of each object and attribute whose records lack fields that were added since.
 
     Raises ConfigurationError if a stored value would be lost or change its meaning.
     """
@@ -73,6 +79,8 @@ def checked(
             former, version = _compatible_catalog(stored, own)
             adapters = dict(_adapters(former, objects, version))
         elif adapter := adapters.get((name, stored)):
+            if adapter.has_added_fields:
+                extended.add((name, adapter.attribute))
             yield _ENCODE((name, stored, msgspec.Raw(adapter.adapt(bytes(value)))))
         elif name not in objects or not _is_discarded(objects[name], stored, value, former, own):
             yield part
@@ -151,6 +159,8 @@ class _Adapter(Rewriter):
     def __init__(self, former: Schema, attribute: Attribute, next_version: int) -> None:
         self._label, self._next_version = attribute.label, next_version
         self._comparison = SchemaComparison(former, attribute.schema, Use.STATE, next_version)
+        self.attribute = attribute.name
+        self.has_added_fields = bool(self._comparison.added) and has_added_fields(attribute.hint)
         self._rounding = self._comparison.rounded.get(None)
         """The change to float in the field that is being read."""
         to_stored = ToStored(former).rewrite
@@ -174,7 +184,12 @@ class _Adapter(Rewriter):
             return data
         if conflict is not None:
             raise self._refusal(conflict)
-        return self(data)
+        try:
+            return self(data)
+        except RecursionError:
+            raise ConfigurationError(
+                f"{self._label} is nested too deeply for this change of its type: keep the former fields and defaults"
+            ) from None
 
     def _refusal(self, found: Difference) -> ConfigurationError:
         remedy = (
