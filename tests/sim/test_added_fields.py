@@ -1,6 +1,9 @@
 """A record that was stored without a field behaves like one that was created with its default."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field, make_dataclass
+from decimal import Decimal
+from types import MappingProxyType
 from typing import Any
 
 import msgspec
@@ -159,3 +162,61 @@ def test_results_agree_after_a_field_was_added(is_declared):
         for number in 1, 2, 3:
             assert service.ask(1, "get", number).currency == "EUR"
         assert not service.advance(15).events("diverged")
+
+
+@dataclass(frozen=True)
+class Money:
+    amount: float
+
+
+@pytest.mark.parametrize(
+    ("hint", "default"),
+    [(float, 0), (Decimal, 0), (Sequence[str], ("a",)), (set[int], frozenset([1])), (Money, Money(1))],
+)
+def test_unset_default_of_another_class_counts_like_a_stored_one(hint, default):
+    row = make_dataclass("Row", [PAID, ("fee", hint, default)])
+
+    class Shop(Replicated):
+        rows: list[row]
+
+        @command
+        def first(self) -> row:
+            return self.rows[0]
+
+    def observed(value):
+        machine = Objects([shop := Shop()])
+        shop.rows = [value]
+        return machine.checksums(), encoded(machine.apply(Shop.first.messages["Shop.first"]()))
+
+    assert observed(msgspec.convert({"paid": 5}, row)) == observed(row(5))
+
+
+def test_default_that_does_not_fit_stays_unset():
+    row = make_dataclass("Row", [PAID, ("note", str, None)])
+    assert vars(completed(msgspec.convert({"paid": 5}, row))) == {"paid": 5}
+
+
+def test_result_that_cannot_be_copied_stays_incomplete():
+    row = make_dataclass("Row", [PAID, CURRENCY])
+    value = msgspec.convert({"paid": 5}, row)
+    value.view = MappingProxyType({})
+    assert completed(value) is value
+
+
+def test_prepare_sees_added_fields():
+    def shop(row):
+        class Shop(Replicated):
+            rows: list[row]
+
+            def prepare(self):
+                self.texts = list(map(encoded, self.rows))
+
+            @command
+            def put(self) -> None:
+                self.rows.append(row(5))
+
+        return Shop()
+
+    (old := shop(make_dataclass("Row", [PAID]))).put.direct()
+    Objects([new := shop(with_currency())]).restore(Objects([old]).snapshot())
+    assert new.texts == [b'{"paid":5,"currency":"EUR"}']

@@ -95,10 +95,10 @@ class CallType:
             function = _with_names(function, names)
         if self.schema is not None and has_added_fields(self.message):
             function = _with_added_fields(function)
-        if steps is None and may_change(self.returns):
-            function = _copying_result(function, self.returns, tag, changes=method.changes)
         if self.schema is not None and may_be_incomplete(self.returns):
             function = _with_complete_result(function)
+        if steps is None and may_change(self.returns):
+            function = _copying_result(function, self.returns, tag, changes=method.changes)
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns)
         self.run: Callable[..., Any] = MethodType(function, replica)

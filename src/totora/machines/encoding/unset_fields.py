@@ -13,15 +13,24 @@ from dataclasses import is_dataclass
 from functools import lru_cache
 from inspect import getattr_static, isdatadescriptor
 from types import NoneType
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, get_type_hints
 
 from msgspec import UNSET
 from msgspec import inspect as mi
 
+from ...wire.types.decoding import decoder_of
 from ...wire.types.evolution import evolution_of
+from ...wire.types.models import encode
 from ...wire.types.type_info import class_of, classes_in, fields_of, types_in, walk
 
-__all__ = ["completed", "has_added_fields", "incomplete_records", "may_be_incomplete", "set_added_fields"]
+__all__ = [
+    "class_defaults",
+    "completed",
+    "has_added_fields",
+    "incomplete_records",
+    "may_be_incomplete",
+    "set_added_fields",
+]
 
 T = TypeVar("T")
 
@@ -48,9 +57,15 @@ def may_be_incomplete(hint: Any) -> bool:
 
 
 def completed(value: T) -> T:
-    """A copy of the value with all fields."""
-    for record in incomplete_records(value := deepcopy(value)):
-        _set(record, _defaults(record.__class__))
+    """A copy of the value with all fields, or the value itself if it cannot be copied."""
+    try:
+        value = deepcopy(value)
+    except MemoryError:
+        raise
+    except Exception:  # An attribute that is no field may be any object.
+        return value
+    for record in incomplete_records(value):
+        _set(record, class_defaults(record.__class__))
     return value
 
 
@@ -63,7 +78,7 @@ def incomplete_records(root: object) -> list[Any]:
         kind: type = value.__class__
         if kind in _SCALARS:
             continue
-        if (defaults := _defaults(kind)) and not defaults.keys() <= value.__dict__.keys():
+        if (defaults := class_defaults(kind)) and not defaults.keys() <= value.__dict__.keys():
             found.append(value)
         if (names := _fields_to_enter(kind)) == () or id(value) in seen:
             continue
@@ -95,18 +110,31 @@ def _fields_to_enter(kind: type) -> tuple[str, ...] | None:
 def _have_defaults(infos: Iterable[mi.Type]) -> bool:
     return any(
         isinstance(info, mi.AnyType | mi.CustomType)
-        or (isinstance(info, mi.DataclassType) and bool(_defaults(class_of(info))))
+        or (isinstance(info, mi.DataclassType) and bool(class_defaults(class_of(info))))
         for info in infos
     )
 
 
 @lru_cache(maxsize=1_024)
-def _defaults(kind: type) -> Mapping[str, object]:
+def class_defaults(kind: type) -> Mapping[str, object]:
     """The defaults that are attributes of a dataclass. Slots and properties keep their values elsewhere."""
     found = {name: getattr_static(kind, name, UNSET) for name in fields_of(kind) if is_dataclass(kind)}
-    return {name: each for name, each in found.items() if not (each is UNSET or isdatadescriptor(each))}
+    return {
+        name: each
+        for name, each in found.items()
+        if not (each is UNSET or isdatadescriptor(each)) and _fits(kind, name, each)
+    }
+
+
+def _fits(kind: type, name: str, default: object) -> bool:
+    """False for a default such as that of `note: str = None`, with which the record could not be decoded."""
+    try:
+        decoder_of(get_type_hints(kind, include_extras=True)[name])(encode(default))
+    except (TypeError, ValueError, NameError, NotImplementedError, OverflowError):
+        return False
+    return True
 
 
 @lru_cache(maxsize=1_024)
 def _added_defaults(kind: type) -> Mapping[str, object]:
-    return {name: each for name, each in _defaults(kind).items() if name in evolution_of(kind).added}
+    return {name: each for name, each in class_defaults(kind).items() if name in evolution_of(kind).added}

@@ -8,6 +8,7 @@ value can be added in pieces, and two programs compare the fields that both of t
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import chain, count, islice, repeat
 from typing import Any, Final, NamedTuple
 from zlib import crc32
@@ -17,8 +18,11 @@ from msgspec import inspect as mi
 
 from ...wire.results import canonical_number
 from ...wire.types.field_types import as_text
+from ...wire.types.models import encode
 from ...wire.types.type_info import RecordInfo, children, types_in
+from ..encoding.builder import Builder
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
+from ..encoding.unset_fields import class_defaults
 
 __all__ = ["add_checksums", "differing", "fingerprint"]
 
@@ -126,7 +130,20 @@ def _inside(
             name = above.get(field, f"{name}{tag}.{branch.stored}")
             above = {**above, field: name}
             seeds = map(crc32, repeat(_ENCODE(branch.stored)), hashes)
-        yield _Column(name, branch.layout, branch.take(values), seeds, above, column.is_ordered)
+        yield _Column(
+            name, branch.layout, _as_decoded(variant, branch, values), seeds, above, column.is_ordered
+        )
+
+
+def _as_decoded(variant: Variant, branch: Branch, values: Sequence[Any]) -> Iterator[Any]:
+    """What a branch reaches. An unset field gives the default in its class, such as 0 where decoding gives 0.0."""
+    default = class_defaults(variant.kind).get(branch.name, msgspec.UNSET)
+    if default is not msgspec.UNSET:
+        with suppress(TypeError, ValueError):  # It does not fit the annotation.
+            decoded = Builder().value(encode(default), branch.layout)
+            if decoded is not default:
+                return (decoded if each is default else each for each in branch.take(values))
+    return branch.take(values)
 
 
 def _steps(variant: Variant, branch: Branch, collections: Sequence[Any], start: int) -> Iterator[bytes]:

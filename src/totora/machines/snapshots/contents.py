@@ -6,7 +6,7 @@ are `corrections`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Set
 from itertools import chain, pairwise
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
 from ..encoding.builder import Builder
 from ..encoding.state import PART, state_of
+from ..encoding.unset_fields import set_added_fields
 from ..replicated import Replicated
 from .capture import Capture
 from .corrections import PREFIX, Correction, Path, correct, decode_corrections
@@ -83,9 +84,16 @@ def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sor
     return taken
 
 
-def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: int) -> None:
+def restore(
+    objects: Mapping[str, Replicated],
+    parts: Iterator[bytes],
+    newest: int,
+    extended: Set[tuple[str, str]] = frozenset(),
+) -> None:
     """Replace the states of the objects with those in the snapshot. Attributes without data in the snapshot get their initial
     values.
+
+    extended: the objects and attributes whose records lack added fields. It is read after all parts.
 
     Raises ConfigurationError if the snapshot contains data that this program does not know.
     """
@@ -120,6 +128,8 @@ def restore(objects: Mapping[str, Replicated], parts: Iterator[bytes], newest: i
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
     correct(objects, corrections, first_parts, trees.unfilled)
+    for name, attribute in extended:
+        set_added_fields(getattr(objects[name], attribute))
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}
         prepare_restored(name, replica, restored, uncompared.get(name))
