@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, make_dataclass
 from decimal import Decimal
 from types import MappingProxyType
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 import pytest
@@ -40,6 +40,7 @@ PLACES = {
     "alone": lambda row: (row, lambda value: value),
     "list": lambda row: (list[row | None], lambda value: [None, value]),
     "dict": lambda row: (dict[int, tuple[int, row]], lambda value: {1: (2, value)}),
+    "tuple": lambda row: (tuple[row, ...], lambda value: (value,)),
     **{name: inside(make) for name, make in NAMED.items()},
 }
 
@@ -109,8 +110,7 @@ class Folder:
 
 def test_decoded_value_may_have_a_cycle():
     folder = msgspec.convert({"children": [{"children": []}]}, Folder)
-    assert "parent" in vars(completed(folder))
-    assert "parent" not in vars(folder)
+    assert completed(folder) is folder
     set_added_fields(folder)
     assert vars(folder)["parent"] is None
 
@@ -171,7 +171,14 @@ class Money:
 
 @pytest.mark.parametrize(
     ("hint", "default"),
-    [(float, 0), (Decimal, 0), (Sequence[str], ("a",)), (set[int], frozenset([1])), (Money, Money(1))],
+    [
+        (float, 0),
+        (Decimal, 0),
+        (Decimal | float, 0),
+        (Sequence[str], ("a",)),
+        (set[int], frozenset([1])),
+        (Money, Money(1)),
+    ],
 )
 def test_unset_default_of_another_class_counts_like_a_stored_one(hint, default):
     row = make_dataclass("Row", [PAID, ("fee", hint, default)])
@@ -194,13 +201,19 @@ def test_unset_default_of_another_class_counts_like_a_stored_one(hint, default):
 def test_default_that_does_not_fit_stays_unset():
     row = make_dataclass("Row", [PAID, ("note", str, None)])
     assert vars(completed(msgspec.convert({"paid": 5}, row))) == {"paid": 5}
+    generic = make_dataclass("Row", [PAID, ("value", TypeVar("T"), None)])
+    assert vars(completed(msgspec.convert({"paid": 5}, generic))) == {"paid": 5}
 
 
-def test_result_that_cannot_be_copied_stays_incomplete():
-    row = make_dataclass("Row", [PAID, CURRENCY])
-    value = msgspec.convert({"paid": 5}, row)
-    value.view = MappingProxyType({})
-    assert completed(value) is value
+@pytest.mark.parametrize("place", PLACES.values(), ids=list(PLACES))
+@pytest.mark.parametrize("frozen", [False, True])
+def test_only_the_fields_of_a_result_are_copied(place, frozen):
+    row = make_dataclass("Row", [PAID, CURRENCY], frozen=frozen)
+    value, wrap = msgspec.convert({"paid": 5}, row), place(row)[1]
+    vars(value)["cache"] = MappingProxyType({})  # It cannot be copied.
+    result = wrap(value)
+    before = encoded(result)
+    assert encoded(completed(result)) == encoded(wrap(row(5))) != before == encoded(result)
 
 
 def test_prepare_sees_added_fields():

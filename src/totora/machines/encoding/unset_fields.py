@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from copy import deepcopy
+from copy import copy
 from dataclasses import is_dataclass
 from functools import lru_cache
 from inspect import getattr_static, isdatadescriptor
 from types import NoneType
-from typing import Any, Final, TypeVar, get_type_hints
+from typing import Any, Final, TypeVar, cast, get_type_hints
 
 from msgspec import UNSET
 from msgspec import inspect as mi
@@ -22,10 +22,12 @@ from ...wire.types.decoding import decoder_of
 from ...wire.types.evolution import evolution_of
 from ...wire.types.models import encode
 from ...wire.types.type_info import class_of, classes_in, fields_of, types_in, walk
+from .builder import set_field
 
 __all__ = [
     "class_defaults",
     "completed",
+    "decoded_default",
     "has_added_fields",
     "incomplete_records",
     "may_be_incomplete",
@@ -57,16 +59,30 @@ def may_be_incomplete(hint: Any) -> bool:
 
 
 def completed(value: T) -> T:
-    """A copy of the value with all fields, or the value itself if it cannot be copied."""
+    """A copy of the value with all fields. One that contains itself stays as it is, because it has no encoding."""
     try:
-        value = deepcopy(value)
-    except MemoryError:
-        raise
-    except Exception:  # An attribute that is no field may be any object.
+        return cast(T, _completed(value))
+    except RecursionError:
         return value
-    for record in incomplete_records(value):
-        _set(record, class_defaults(record.__class__))
-    return value
+
+
+def _completed(value: Any) -> Any:
+    """Only fields are followed. Other attributes, such as caches, may differ between replicas."""
+    kind: Any = value.__class__
+    names, defaults = _fields_to_enter(kind), class_defaults(kind)
+    if names is not None:
+        if names or defaults:
+            _set(value := copy(value), defaults)
+        for name in names:
+            if (inner := _completed(former := getattr(value, name, None))) is not former:
+                set_field(value, name, inner)
+        return value
+    if isinstance(value, Mapping):
+        return dict(zip(map(_completed, value), map(_completed, value.values()), strict=True))
+    if isinstance(value, tuple):
+        return tuple.__new__(kind, map(_completed, value))
+    base = next(each for each in (list, set, frozenset) if isinstance(value, each))
+    return base(map(_completed, value))
 
 
 def incomplete_records(root: object) -> list[Any]:
@@ -122,17 +138,17 @@ def class_defaults(kind: type) -> Mapping[str, object]:
     return {
         name: each
         for name, each in found.items()
-        if not (each is UNSET or isdatadescriptor(each)) and _fits(kind, name, each)
+        if not (each is UNSET or isdatadescriptor(each)) and decoded_default(kind, name) is not UNSET
     }
 
 
-def _fits(kind: type, name: str, default: object) -> bool:
-    """False for a default such as that of `note: str = None`, with which the record could not be decoded."""
-    try:
-        decoder_of(get_type_hints(kind, include_extras=True)[name])(encode(default))
-    except (TypeError, ValueError, NameError, NotImplementedError, OverflowError):
-        return False
-    return True
+@lru_cache(maxsize=1_024)
+def decoded_default(kind: type, name: str) -> object:
+    """What decoding makes of a default. UNSET: it may not fit the annotation, as in `note: str = None`."""
+    with suppress(TypeError, ValueError, NameError, NotImplementedError, OverflowError):
+        if not isinstance(hint := get_type_hints(kind, include_extras=True)[name], TypeVar):
+            return decoder_of(hint)(encode(getattr_static(kind, name)))
+    return UNSET
 
 
 @lru_cache(maxsize=1_024)

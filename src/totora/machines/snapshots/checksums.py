@@ -8,7 +8,6 @@ value can be added in pieces, and two programs compare the fields that both of t
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from itertools import chain, count, islice, repeat
 from typing import Any, Final, NamedTuple
 from zlib import crc32
@@ -18,11 +17,9 @@ from msgspec import inspect as mi
 
 from ...wire.results import canonical_number
 from ...wire.types.field_types import as_text
-from ...wire.types.models import encode
 from ...wire.types.type_info import RecordInfo, children, types_in
-from ..encoding.builder import Builder
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
-from ..encoding.unset_fields import class_defaults
+from ..encoding.unset_fields import class_defaults, decoded_default
 
 __all__ = ["add_checksums", "differing", "fingerprint"]
 
@@ -138,12 +135,9 @@ def _inside(
 def _as_decoded(variant: Variant, branch: Branch, values: Sequence[Any]) -> Iterator[Any]:
     """What a branch reaches. An unset field gives the default in its class, such as 0 where decoding gives 0.0."""
     default = class_defaults(variant.kind).get(branch.name, msgspec.UNSET)
-    if default is not msgspec.UNSET:
-        with suppress(TypeError, ValueError):  # It does not fit the annotation.
-            decoded = Builder().value(encode(default), branch.layout)
-            if decoded is not default:
-                return (decoded if each is default else each for each in branch.take(values))
-    return branch.take(values)
+    if default is msgspec.UNSET or (decoded := decoded_default(variant.kind, branch.name)) is default:
+        return branch.take(values)
+    return (decoded if each is default else each for each in branch.take(values))
 
 
 def _steps(variant: Variant, branch: Branch, collections: Sequence[Any], start: int) -> Iterator[bytes]:
