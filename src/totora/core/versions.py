@@ -44,7 +44,7 @@ KIND_RULES: Final = 2
 """The first rules by which replicas compare only the types of errors."""
 
 MODEL_RULES: Final = 4
-"""The first rules by which replicas compare results that are pydantic models, and results have their unset fields."""
+"""The first rules by which replicas compare results that are pydantic models, and results get all their fields."""
 
 
 def common_version(state: State) -> int:

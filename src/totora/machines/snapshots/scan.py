@@ -144,10 +144,9 @@ class Scan:
         first, first_label = self._seen[id(value)]
         if first is not None and path is not None:
             self.corrections.append(Shared(path, first))
+            # `__post_init__` runs before the corrections.
             for (records, name), ids in self._indexed.items():
-                if id(value) in ids and label.startswith(
-                    f"{records}."
-                ):  # Corrections follow `__post_init__`.
+                if id(value) in ids and label.startswith(f"{records}."):
                     self.lost.add(path[:2])
                     self.incomparable.add(path[:2])
                     self._report(
