@@ -1,5 +1,6 @@
 """A record that was stored without a field behaves like one that was created with its default."""
 
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field, make_dataclass
 from decimal import Decimal
@@ -233,3 +234,15 @@ def test_prepare_sees_added_fields():
     (old := shop(make_dataclass("Row", [PAID]))).put.direct()
     Objects([new := shop(with_currency())]).restore(Objects([old]).snapshot())
     assert new.texts == [b'{"paid":5,"currency":"EUR"}']
+
+
+def test_collections_of_a_result_keep_their_classes():
+    kind = make_dataclass("Row", [PAID, CURRENCY], frozen=True)
+
+    def collections(row):
+        return [defaultdict(list, a=[row]), Counter({row: 2}), OrderedDict(a=row), {row}, frozenset([row])]
+
+    result = completed(collections(msgspec.convert({"paid": 5}, kind)))
+    assert list(map(type, result)) == list(map(type, collections(kind(5))))
+    assert msgspec.msgpack.encode(result) == msgspec.msgpack.encode(collections(kind(5)))
+    assert result[0]["missing"] == []

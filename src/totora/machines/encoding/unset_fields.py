@@ -12,6 +12,7 @@ from copy import copy
 from dataclasses import is_dataclass
 from functools import lru_cache
 from inspect import getattr_static, isdatadescriptor
+from operator import is_
 from types import NoneType
 from typing import Any, Final, TypeVar, cast, get_type_hints
 
@@ -67,22 +68,38 @@ def completed(value: T) -> T:
 
 
 def _completed(value: Any) -> Any:
-    """Only fields are followed. Other attributes, such as caches, may differ between replicas."""
+    """Copy only what leads to an unset field. Attributes that are no fields may differ between replicas."""
     kind: Any = value.__class__
-    names, defaults = _fields_to_enter(kind), class_defaults(kind)
-    if names is not None:
-        if names or defaults:
-            _set(value := copy(value), defaults)
-        for name in names:
-            if (inner := _completed(former := getattr(value, name, None))) is not former:
-                set_field(value, name, inner)
+    if (names := _fields_to_enter(kind)) is None:
+        return _completed_items(value)
+    fields = {name: getattr(value, name, None) for name in names}
+    changed = {name: new for name, old in fields.items() if (new := _completed(old)) is not old}
+    unset = {name: each for name, each in class_defaults(kind).items() if name not in vars(value)}
+    if unset or changed:
+        value = copy(value)
+        for name, each in (unset | changed).items():
+            set_field(value, name, each)
+    return value
+
+
+def _completed_items(value: Any) -> Any:
+    """A collection of the same class, such as `defaultdict`."""
+    is_mapping = isinstance(value, Mapping)
+    former = [*value, *value.values()] if is_mapping else list(value)
+    items = list(map(_completed, former))
+    if all(map(is_, items, former)):
         return value
-    if isinstance(value, Mapping):
-        return dict(zip(map(_completed, value), map(_completed, value.values()), strict=True))
-    if isinstance(value, tuple):
-        return tuple.__new__(kind, map(_completed, value))
-    base = next(each for each in (list, set, frozenset) if isinstance(value, each))
-    return base(map(_completed, value))
+    for base in tuple, frozenset:
+        if isinstance(value, base):
+            return cast(Any, base).__new__(value.__class__, items)
+    new: Any = {} if is_mapping and not isinstance(value, dict) else copy(value)
+    new.clear()
+    if is_mapping:
+        for key, item in zip(items[: len(value)], items[len(value) :], strict=True):
+            new[key] = item
+    else:
+        (new.update if isinstance(new, set) else new.extend)(items)
+    return new
 
 
 def incomplete_records(root: object) -> list[Any]:
@@ -114,7 +131,7 @@ def _set(record: object, defaults: Mapping[str, object]) -> None:
 @lru_cache(maxsize=1_024)
 def _fields_to_enter(kind: type) -> tuple[str, ...] | None:
     """The fields whose annotations allow incomplete records. None: the class is a collection."""
-    if issubclass(kind, Mapping | list | tuple | set | frozenset):
+    if issubclass(kind, Mapping | list | tuple | set | frozenset) and not is_dataclass(kind):
         return None
     with suppress(NameError):
         for info in types_in(kind)[:1]:
