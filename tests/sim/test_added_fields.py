@@ -246,3 +246,9 @@ def test_collections_of_a_result_keep_their_classes():
     assert list(map(type, result)) == list(map(type, collections(kind(5))))
     assert msgspec.msgpack.encode(result) == msgspec.msgpack.encode(collections(kind(5)))
     assert result[0]["missing"] == []
+
+
+def test_field_without_init_stays_out_of_a_result():
+    """It is unset on all replicas, and its default may belong to the host."""
+    row = make_dataclass("Row", [PAID, CURRENCY, ("host", str, field(default="one", init=False))])
+    assert vars(completed(msgspec.convert({"paid": 5}, row))) == vars(row(5))

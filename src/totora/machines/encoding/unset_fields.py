@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from copy import copy
-from dataclasses import is_dataclass
+from dataclasses import fields, is_dataclass
 from functools import lru_cache
 from inspect import getattr_static, isdatadescriptor
 from operator import is_
@@ -72,8 +72,8 @@ def _completed(value: Any) -> Any:
     kind: Any = value.__class__
     if (names := _fields_to_enter(kind)) is None:
         return _completed_items(value)
-    fields = {name: getattr(value, name, None) for name in names}
-    changed = {name: new for name, old in fields.items() if (new := _completed(old)) is not old}
+    inner = {name: getattr(value, name, None) for name in names}
+    changed = {name: new for name, old in inner.items() if (new := _completed(old)) is not old}
     unset = {name: each for name, each in class_defaults(kind).items() if name not in vars(value)}
     if unset or changed:
         value = copy(value)
@@ -135,8 +135,8 @@ def _fields_to_enter(kind: type) -> tuple[str, ...] | None:
         return None
     with suppress(NameError):
         for info in types_in(kind)[:1]:
-            if fields := getattr(info, "fields", ()):
-                return tuple(field.name for field in fields if _have_defaults(walk(field.type)))
+            if found := getattr(info, "fields", ()):
+                return tuple(field.name for field in found if _have_defaults(walk(field.type)))
     return fields_of(kind)
 
 
@@ -150,8 +150,9 @@ def _have_defaults(infos: Iterable[mi.Type]) -> bool:
 
 @lru_cache(maxsize=1_024)
 def class_defaults(kind: type) -> Mapping[str, object]:
-    """The defaults that are attributes of a dataclass. Slots and properties keep their values elsewhere."""
-    found = {name: getattr_static(kind, name, UNSET) for name in fields_of(kind) if is_dataclass(kind)}
+    """The defaults that the constructor of a dataclass sets, but decoding does not. Slots and properties get theirs."""
+    names = [field.name for field in fields(kind) if field.init] if is_dataclass(kind) else []
+    found = {name: getattr_static(kind, name, UNSET) for name in names}
     return {
         name: each
         for name, each in found.items()
