@@ -252,3 +252,24 @@ def test_field_without_init_stays_out_of_a_result():
     """It is unset on all replicas, and its default may belong to the host."""
     row = make_dataclass("Row", [PAID, CURRENCY, ("host", str, field(default="one", init=False))])
     assert vars(completed(msgspec.convert({"paid": 5}, row))) == vars(row(5))
+
+
+@pytest.mark.parametrize("edit", [{"slots": True}, {"init": True}])
+def test_field_without_init_may_become_an_encoded_one(edit):
+    def shop(*, slots=False, init=False):
+        row = make_dataclass("Row", [PAID, ("fee", float, field(default=0, init=init))], slots=slots)
+
+        class Shop(Replicated):
+            rows: list[row]
+
+            @command
+            def add(self) -> row:
+                self.rows.append(row(5))
+                return self.rows[-1]
+
+        (replica := Shop()).add.direct()
+        return Objects([replica])
+
+    old, new = shop(), shop(**edit)
+    assert old.checksums() == new.checksums()
+    assert old.signature.result_types != new.signature.result_types, "their results must not be compared"

@@ -31,6 +31,7 @@ __all__ = [
     "decoded_default",
     "has_added_fields",
     "incomplete_records",
+    "left_unset",
     "may_be_incomplete",
     "set_added_fields",
 ]
@@ -74,7 +75,7 @@ def _completed(value: Any) -> Any:
         return _completed_items(value)
     inner = {name: getattr(value, name, None) for name in names}
     changed = {name: new for name, old in inner.items() if (new := _completed(old)) is not old}
-    unset = {name: each for name, each in class_defaults(kind).items() if name not in vars(value)}
+    unset = {name: each for name, each in _constructor_defaults(kind).items() if name not in vars(value)}
     if unset or changed:
         value = copy(value)
         for name, each in (unset | changed).items():
@@ -111,7 +112,7 @@ def incomplete_records(root: object) -> list[Any]:
         kind: type = value.__class__
         if kind in _SCALARS:
             continue
-        if (defaults := class_defaults(kind)) and not defaults.keys() <= value.__dict__.keys():
+        if (defaults := _constructor_defaults(kind)) and not defaults.keys() <= value.__dict__.keys():
             found.append(value)
         if (names := _fields_to_enter(kind)) == () or id(value) in seen:
             continue
@@ -143,21 +144,36 @@ def _fields_to_enter(kind: type) -> tuple[str, ...] | None:
 def _have_defaults(infos: Iterable[mi.Type]) -> bool:
     return any(
         isinstance(info, mi.AnyType | mi.CustomType)
-        or (isinstance(info, mi.DataclassType) and bool(class_defaults(class_of(info))))
+        or (isinstance(info, mi.DataclassType) and bool(_constructor_defaults(class_of(info))))
         for info in infos
     )
 
 
 @lru_cache(maxsize=1_024)
 def class_defaults(kind: type) -> Mapping[str, object]:
-    """The defaults that the constructor of a dataclass sets, but decoding does not. Slots and properties get theirs."""
-    names = [field.name for field in fields(kind) if field.init] if is_dataclass(kind) else []
-    found = {name: getattr_static(kind, name, UNSET) for name in names}
+    """The defaults that are attributes of a dataclass. Slots and properties keep their values elsewhere."""
+    found = {name: getattr_static(kind, name, UNSET) for name in fields_of(kind) if is_dataclass(kind)}
     return {
         name: each
         for name, each in found.items()
         if not (each is UNSET or isdatadescriptor(each)) and decoded_default(kind, name) is not UNSET
     }
+
+
+@lru_cache(maxsize=1_024)
+def left_unset(kind: type) -> tuple[str, ...]:
+    """The fields that even the constructor leaves unset. Results lack them, because a default may belong to the host."""
+    defaults = class_defaults(kind)
+    return (
+        tuple(each.name for each in fields(kind) if each.name in defaults and not each.init)
+        if defaults
+        else ()
+    )
+
+
+@lru_cache(maxsize=1_024)
+def _constructor_defaults(kind: type) -> Mapping[str, object]:
+    return {name: each for name, each in class_defaults(kind).items() if name not in left_unset(kind)}
 
 
 @lru_cache(maxsize=1_024)
@@ -171,4 +187,6 @@ def decoded_default(kind: type, name: str) -> object:
 
 @lru_cache(maxsize=1_024)
 def _added_defaults(kind: type) -> Mapping[str, object]:
-    return {name: each for name, each in class_defaults(kind).items() if name in evolution_of(kind).added}
+    return {
+        name: each for name, each in _constructor_defaults(kind).items() if name in evolution_of(kind).added
+    }
