@@ -248,15 +248,9 @@ def test_collections_of_a_result_keep_their_classes():
     assert result[0]["missing"] == []
 
 
-def test_field_without_init_stays_out_of_a_result():
-    """It is unset on all replicas, and its default may belong to the host."""
-    row = make_dataclass("Row", [PAID, CURRENCY, ("host", str, field(default="one", init=False))])
-    assert vars(completed(msgspec.convert({"paid": 5}, row))) == vars(row(5))
-
-
 @pytest.mark.parametrize("edit", [{"slots": True}, {"init": True}])
-def test_field_without_init_may_become_an_encoded_one(edit):
-    def shop(*, slots=False, init=False):
+def test_field_without_init_counts_like_an_assigned_one(edit):
+    def observed(*, slots=False, init=False):
         row = make_dataclass("Row", [PAID, ("fee", float, field(default=0, init=init))], slots=slots)
 
         class Shop(Replicated):
@@ -267,9 +261,7 @@ def test_field_without_init_may_become_an_encoded_one(edit):
                 self.rows.append(row(5))
                 return self.rows[-1]
 
-        (replica := Shop()).add.direct()
-        return Objects([replica])
+        machine = Objects([Shop()])
+        return encoded(machine.apply(Shop.add.messages["Shop.add"]())), machine.checksums()
 
-    old, new = shop(), shop(**edit)
-    assert old.checksums() == new.checksums()
-    assert old.signature.result_types != new.signature.result_types, "their results must not be compared"
+    assert observed() == observed(**edit)

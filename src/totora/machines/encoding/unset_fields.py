@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from copy import copy
-from dataclasses import fields, is_dataclass
+from dataclasses import is_dataclass
 from functools import lru_cache
 from inspect import getattr_static, isdatadescriptor
 from operator import is_
@@ -31,7 +31,6 @@ __all__ = [
     "decoded_default",
     "has_added_fields",
     "incomplete_records",
-    "left_unset",
     "may_be_incomplete",
     "set_added_fields",
 ]
@@ -73,9 +72,9 @@ def _completed(value: Any) -> Any:
     kind: Any = value.__class__
     if (names := _fields_to_enter(kind)) is None:
         return _completed_items(value)
-    inner = {name: getattr(value, name, None) for name in names}
-    changed = {name: new for name, old in inner.items() if (new := _completed(old)) is not old}
-    unset = {name: each for name, each in _constructor_defaults(kind).items() if name not in vars(value)}
+    fields = {name: getattr(value, name, None) for name in names}
+    changed = {name: new for name, old in fields.items() if (new := _completed(old)) is not old}
+    unset = {name: each for name, each in class_defaults(kind).items() if name not in vars(value)}
     if unset or changed:
         value = copy(value)
         for name, each in (unset | changed).items():
@@ -112,7 +111,7 @@ def incomplete_records(root: object) -> list[Any]:
         kind: type = value.__class__
         if kind in _SCALARS:
             continue
-        if (defaults := _constructor_defaults(kind)) and not defaults.keys() <= value.__dict__.keys():
+        if (defaults := class_defaults(kind)) and not defaults.keys() <= value.__dict__.keys():
             found.append(value)
         if (names := _fields_to_enter(kind)) == () or id(value) in seen:
             continue
@@ -136,15 +135,15 @@ def _fields_to_enter(kind: type) -> tuple[str, ...] | None:
         return None
     with suppress(NameError):
         for info in types_in(kind)[:1]:
-            if found := getattr(info, "fields", ()):
-                return tuple(field.name for field in found if _have_defaults(walk(field.type)))
+            if fields := getattr(info, "fields", ()):
+                return tuple(field.name for field in fields if _have_defaults(walk(field.type)))
     return fields_of(kind)
 
 
 def _have_defaults(infos: Iterable[mi.Type]) -> bool:
     return any(
         isinstance(info, mi.AnyType | mi.CustomType)
-        or (isinstance(info, mi.DataclassType) and bool(_constructor_defaults(class_of(info))))
+        or (isinstance(info, mi.DataclassType) and bool(class_defaults(class_of(info))))
         for info in infos
     )
 
@@ -161,22 +160,6 @@ def class_defaults(kind: type) -> Mapping[str, object]:
 
 
 @lru_cache(maxsize=1_024)
-def left_unset(kind: type) -> tuple[str, ...]:
-    """The fields that even the constructor leaves unset. Results lack them, because a default may belong to the host."""
-    defaults = class_defaults(kind)
-    return (
-        tuple(each.name for each in fields(kind) if each.name in defaults and not each.init)
-        if defaults
-        else ()
-    )
-
-
-@lru_cache(maxsize=1_024)
-def _constructor_defaults(kind: type) -> Mapping[str, object]:
-    return {name: each for name, each in class_defaults(kind).items() if name not in left_unset(kind)}
-
-
-@lru_cache(maxsize=1_024)
 def decoded_default(kind: type, name: str) -> object:
     """What decoding makes of a default. UNSET: it may not fit the annotation, as in `note: str = None`."""
     with suppress(TypeError, ValueError, NameError, NotImplementedError, OverflowError):
@@ -187,6 +170,4 @@ def decoded_default(kind: type, name: str) -> object:
 
 @lru_cache(maxsize=1_024)
 def _added_defaults(kind: type) -> Mapping[str, object]:
-    return {
-        name: each for name, each in _constructor_defaults(kind).items() if name in evolution_of(kind).added
-    }
+    return {name: each for name, each in class_defaults(kind).items() if name in evolution_of(kind).added}

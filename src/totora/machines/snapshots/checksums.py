@@ -17,9 +17,9 @@ from msgspec import inspect as mi
 
 from ...wire.results import canonical_number
 from ...wire.types.field_types import as_text
-from ...wire.types.type_info import RecordInfo, children, class_of, types_in
+from ...wire.types.type_info import RecordInfo, children, types_in
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
-from ..encoding.unset_fields import class_defaults, decoded_default, left_unset
+from ..encoding.unset_fields import class_defaults, decoded_default
 
 __all__ = ["add_checksums", "differing", "fingerprint"]
 
@@ -51,8 +51,7 @@ def _described(info: mi.Type) -> str:
     options = getattr(getattr(info, "cls", None), "__struct_config__", None)
     encoding = [getattr(options, name, None) for name in ("tag", "tag_field", "array_like", "omit_defaults")]
     fields = [field.encode_name for field in getattr(info, "fields", ())]
-    unset = left_unset(class_of(info)) if isinstance(info, mi.DataclassType) else ()
-    return repr((type(info).__name__, len(list(children(info))), encoding, fields, *unset))
+    return repr((type(info).__name__, len(list(children(info))), encoding, fields))
 
 
 class _Column(NamedTuple):
