@@ -187,11 +187,13 @@ def _serve_ranges(node: Requests, client: Client, message: ReadRanges) -> None:
 
 
 def _serve_query(node: Requests, client: Client, message: AskMachine) -> None:
+    request_id = message.request_id  # A query that waits must not keep its encoding in memory as well.
+
     def respond(answer: object) -> None:
         if isinstance(answer, RaftError) and not isinstance(answer, QueryFailed):
-            node.reply(client, failure(message.request_id, answer))
+            node.reply(client, failure(request_id, answer))
         else:
-            node.reply(client, MachineAnswered(message.request_id, encode_answer(answer)))
+            node.reply(client, MachineAnswered(request_id, encode_answer(answer)))
 
     try:
         level = Level(message.max_age_ns, message.leased)
