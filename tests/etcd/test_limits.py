@@ -54,6 +54,19 @@ def responses(call):
     return [decode(kv.WatchResponse, each) for each in call.messages()]
 
 
+def test_lack_of_memory_for_a_response_is_logged(monkeypatch, caplog):
+    async def fail(*arguments):
+        raise MemoryError
+
+    async def scenario(member, client):
+        monkeypatch.setattr(services, "_answer_of", fail)
+        renewal = framed(kv.LeaseKeepAliveRequest(1))
+        assert await client.statuses("Lease/LeaseKeepAlive", [renewal]) == {"13"}
+
+    served(scenario)
+    assert "an unexpected error ended a request of etcd's API: MemoryError()" in caplog.messages
+
+
 def test_burst_of_large_puts():
     async def scenario(member, client):
         put = framed(kv.PutRequest(key=b"a", value=bytes(1_000_000)))

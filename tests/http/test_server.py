@@ -144,7 +144,7 @@ def test_error_of_the_handler_is_status_500(client: Client, caplog: pytest.LogCa
 
     run_on(False, scenario())
     assert [record.message for record in caplog.records] == [
-        "an unexpected error ended the request GET '/path'"
+        "an unexpected error ended the request GET '/path': RuntimeError('a fault in the handler')"
     ] * 2
 
 

@@ -26,13 +26,14 @@ EVENTS: Final[Mapping[str, str]] = {
     "link_lost": "lost its connection to node {peer}",
     "peer_trouble": "has a problem with {peer}: {why}",
     "peer_rolled_back": "found that node {peer} runs with an old copy of its data directory: {why}",
-    "stream_failed": "closed the connection to {peer} because of an unexpected error",
-    "http_failed": "an unexpected error ended the request {method} '{path}'",
-    "metrics_failed": "an unexpected error prevented the collection of metrics",
+    "stream_failed": "closed the connection to {peer} because of an unexpected error: {cause}",
+    "http_failed": "an unexpected error ended the request {method} '{path}': {cause}",
+    "etcd_failed": "an unexpected error ended a request of etcd's API: {cause}",
+    "metrics_failed": "an unexpected error prevented the collection of metrics: {cause}",
     "http_closed": "disconnected an HTTP client: {cause}",
     "http_refused": "refused an HTTP connection: {cause}",
     "http_paused": "accepts no HTTP connections for now: {cause}",
-    "datagram_failed": "dropped a datagram from {peer} because of an unexpected error",
+    "datagram_failed": "dropped a datagram from {peer} because of an unexpected error: {cause}",
     "certificate_expires": "the certificate of {names} expires on {expires}: renew it",
     "certificate_not_renewed": "the renewed certificate cannot be used, the former one is kept: {cause}",
     "snapshotted": "took a snapshot of {size_bytes:,} bytes up to entry {index:,}",
@@ -107,7 +108,9 @@ def _format_value(value: Any) -> Any:
 def log_event(
     level: int, event: str, fields: Mapping[str, Any], *, error: BaseException | None = None
 ) -> None:
-    """Log an event with the logger `totora`. error: also log its traceback."""
+    """Log an event with the logger `totora`. error: the field `cause`, and the traceback."""
     if _LOGGER.isEnabledFor(level):
+        if error is not None:
+            fields = {"cause": repr(error), **fields}
         extra = {"event": event, "fields": fields}
         _LOGGER.log(level, "%s", message_of(event, fields), extra=extra, exc_info=error)

@@ -82,8 +82,6 @@ class LogPrinter(logging.Handler):
 
     def _add_event(self, record: logging.LogRecord) -> None:
         fields: dict[str, Any] = {"node": self._id, **getattr(record, "fields", {})}
-        if record.exc_info is not None:
-            fields["cause"] = repr(record.exc_info[1])
         self._add(record.levelname.lower(), record.__dict__["event"], fields, record.getMessage())
 
     def finish(self) -> None:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import logging
+
+from ...aio.system.log_messages import log_event
 from ...errors import (
     EntryTooLarge,
     NodeStopped,
@@ -45,4 +48,5 @@ def refusal_of(error: BaseException | Answer) -> EtcdError:
         case RaftError():
             return EtcdError(Code.UNKNOWN, f"etcdserver: {error}")
         case _:
+            log_event(logging.ERROR, "etcd_failed", {}, error=error)
             return EtcdError(Code.INTERNAL, "etcdserver: internal error")
