@@ -14,7 +14,8 @@ from typing import Any, Final, cast
 import msgspec
 from msgspec import inspect as mi
 
-from ...wire.types.decoding import decoder_of
+from ...wire.types.decoding import decoder_of, model_with
+from ...wire.types.models import UNSET_KEY, is_model
 from .layout import Layout, Variant
 from .pieces import items_of
 
@@ -78,6 +79,9 @@ class Builder:
             return {name: value for name, value in fields.items() if value is not msgspec.UNSET}
         if issubclass(kind, tuple):
             return tuple.__new__(kind, fields.values())
+        if is_model(kind):
+            unset = _DECODE(stored[UNSET_KEY]) if UNSET_KEY in stored else ()
+            return model_with(kind, {name: fields[name] for name in fields.keys() & stored.keys()}, unset)
         record = _blank(kind)
         for name, value in fields.items():
             set_field(record, name, value)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final, TypeAlias, TypedDict, cast
@@ -16,7 +16,7 @@ from .model_unions import ModelUnion, with_unions
 from .models import UNSET_KEY, encode, field_values, first_names, is_model, model_hints
 from .type_info import field_types, model_problem
 
-__all__ = ["decoder_of", "instance_check"]
+__all__ = ["decoder_of", "instance_check", "model_with"]
 
 _Hook: TypeAlias = Callable[[Any, Any], Any]
 
@@ -94,7 +94,12 @@ def _restore(model: Any, data: Any, hook: _Hook) -> Any:
         found = _fields_decoder(model, hook)(_ENCODE(data))  # msgspec has decoded them without their types.
     except msgspec.ValidationError as error:  # msgspec adds the outer path only to other errors.
         raise ValueError(str(error).replace(" - at `$", f" in `{model.__name__}")) from None
-    unset, names = found.pop(UNSET_KEY, ()), first_names(model)
+    return model_with(model, found, found.pop(UNSET_KEY, ()))
+
+
+def model_with(model: Any, found: dict[str, Any], unset: Container[str]) -> Any:
+    """A model with these stored fields. unset: the first names of those that are not in `model_fields_set`."""
+    names = first_names(model)
     state = {
         "__dict__": {name: found[name] if name in found else _default(model, name) for name in names},
         "__pydantic_fields_set__": {name for name in found if names[name] not in unset},
