@@ -11,6 +11,7 @@ from tests.cli.shell import totora
 from tests.levels import by_level
 from tests.upgrades.deployment import Deployment, history
 from tests.upgrades.edits import EDITS, Edit, method, objects_of
+from tests.upgrades.folders import saved
 from tests.upgrades.guide import documented
 from totora import (
     ConfigurationError,
@@ -27,12 +28,6 @@ from totora.machines import Objects
 from totora.sim.world import World
 
 OLD, CHANGED = EDITS["change a command that returns nothing"].releases("dataclass")
-
-
-def saved(disk, folder):
-    for name, inode in disk.names.items():
-        (folder / name).write_bytes(inode.data)
-    return folder
 
 
 def directory(folder, ending="stop", releases=(OLD,)):

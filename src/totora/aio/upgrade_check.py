@@ -58,7 +58,8 @@ class UpgradeReport:
 
     index: the last entry of the data.
     unchecked: why its state may differ from the acknowledged one; None: it is the same.
-    warnings: problems that do not prevent a start, such as a state that no snapshot can contain.
+    warnings: problems that do not prevent a start, such as a state that no snapshot can contain, or a stored
+        value that `__post_init__` rejects.
     """
 
     index: LogIndex
@@ -102,6 +103,7 @@ def check_upgrade(
             node._applier.runs_timers = (
                 False  # Otherwise the state would depend on the time and duration of the check.
             )
+            node._applier.state.values.checks_all = True
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
             unchecked = _unchecked(found, node._applier)
         try:
@@ -115,6 +117,8 @@ def check_upgrade(
             raise
     if unchecked is not None and not allow_unchecked:
         raise ConfigurationError(f"the program starts, but {unchecked}")
+    if node._applier is not None:
+        warnings += node._applier.state.values.problems()
     return UpgradeReport(index, unchecked, warnings)
 
 

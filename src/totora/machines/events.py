@@ -21,7 +21,7 @@ from .own import group_of
 from .replicated import Replicated, moment_of, query
 from .waiting import not_yet, wake
 
-__all__ = ["EVENTS", "EventLog", "EventReader", "skip_positions"]
+__all__ = ["EVENTS", "EventLog", "EventReader", "event_logs_of", "skip_positions"]
 
 EVENTS: Final = "(events)"
 """The name of the `EventReader`. No class can have it."""
@@ -52,7 +52,7 @@ class EventLog(Declaration):
 
     def __init__(self, event_type: Any, history: int) -> None:
         _require_limit(history)
-        self._event_type: Final = event_type
+        self.event_type: Final = event_type
         self._limit: Final = history
         # In a record, models could not be in a union, and a snapshot would encode all of them in one step.
         hint = GenericAlias(tuple, (GenericAlias(list, event_type), History))
@@ -71,7 +71,7 @@ class EventLog(Declaration):
 
     @cached_property
     def codec(self) -> EntryCodec[Any]:
-        return EntryCodec(self._event_type, name="the type of the events")
+        return EntryCodec(self.event_type, name="the type of the events")
 
     def history(self, replica: Replicated) -> History:
         found: History = getattr(replica, self.attribute)[1]
@@ -129,10 +129,15 @@ class EventLog(Declaration):
         return start, tuple(page_of(map(self.codec.encode, events), len))
 
 
+def event_logs_of(replica: Replicated) -> list[EventLog]:
+    """The events that the class of an object declares."""
+    return [each for each in declarations_of(type(replica)).values() if isinstance(each, EventLog)]
+
+
 def skip_positions(replica: Replicated, next_position: int) -> None:
     """The cluster was restored from a backup. Readers may have seen events that it lacks, so none of them can continue."""
-    for log in declarations_of(type(replica)).values():
-        if isinstance(log, EventLog) and (history := log.history(replica)).last:
+    for log in event_logs_of(replica):
+        if (history := log.history(replica)).last:
             log.events(replica).clear()
             history.sizes, history.size_bytes = [], 0
             history.last = history.dropped = max(history.last + 1, next_position - 1)

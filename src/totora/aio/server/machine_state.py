@@ -23,6 +23,7 @@ from ...wire.entries import EntryCodec
 from ..api.execution import marked
 from .calls import KeptResults
 from .parts import CustomCapture, StateParts, parts_of
+from .stored_values import StoredValues
 from .timekeeping import MachineTime
 
 if TYPE_CHECKING:
@@ -41,6 +42,7 @@ class MachineState:
     kept: the results of the latest commands. A restore replaces this object.
     size_bytes: the size of the state in the last snapshot.
     not_restored: the attributes and fields that differed from their saved values after the last restore.
+    values: those that its objects decode later.
     """
 
     def __init__(
@@ -56,6 +58,7 @@ class MachineState:
         self.kept = KeptResults()
         self.size_bytes = 0
         self.not_restored: list[str] = []
+        self.values: Final = StoredValues(cast("Objects", machine) if signature.has_objects else None)
 
     def require_restorable(self, log: Callable[..., None], *, is_new: bool) -> None:
         """Warn about state that a snapshot may not restore.

@@ -147,6 +147,12 @@ class Replica:
         self._write_note()
         self._arm()
 
+    @property
+    def _has_user_classes(self) -> bool:
+        """Whether a later program may have other code for this data: in its objects, or in the records that they store."""
+        values = (each for types in self._applier.signature.objects.values() for each in types.values)
+        return self.context.program != LIBRARY_ONLY or any(each.schema.records for each in values)
+
     def checkpoint_for_backup(self, resolve: Callable[[Snapshot | None], None]) -> None:
         """Provide the committed state, so that a later program can restore the backup. None: the log suffices.
 
@@ -163,7 +169,7 @@ class Replica:
 
         # After an upgrade, the snapshot and the log may need code that a release with a `Baseline` deletes.
         is_needed = program_of(self._applier.time.version) > 1 or (
-            context.program != LIBRARY_ONLY and raft.log.summary.last_user_index > context.snapshot_index
+            self._has_user_classes and raft.log.summary.last_user_index > context.snapshot_index
         )
         if is_needed and raft.log.summary.rules >= CHECKED_RULES:
             self.checkpoints.request(raft.commit_index, taken)
@@ -207,7 +213,7 @@ class Replica:
                 lambda done: self._applier.at(raft.commit_index, partial(pause, done)), DRAIN_NS
             )
         has_followers = raft.role_name == "leader" and bool(context.engine.linked)
-        if has_followers and context.program != LIBRARY_ONLY and self.checkpoints.has_changes:
+        if has_followers and self._has_user_classes and self.checkpoints.has_changes:
             await (
                 exchange_commit_index()
             )  # Their last checkpoints must include what this node has acknowledged.

@@ -11,6 +11,8 @@ from ...core.summary import Snapshot
 from ...storage.checkpoints import CheckpointFiles, Label, Labelled, state_of
 from ...storage.snapshots import SnapshotFiles
 from ...types import LogIndex
+from ...wire.types.catalog import Catalog
+from .stored_values import StoredValues
 
 __all__ = ["Origin", "Replay", "Restore", "Restorer", "explained", "index_of"]
 
@@ -24,12 +26,14 @@ class Restore(NamedTuple):
     restore: takes the parts of a snapshot, which was verified before.
     program: the fingerprint of its program. has_snapshots: it can read checkpoints.
     may_refuse: whether `restore` may refuse these parts, because another program has written them.
+    values: those that its objects decode later.
     """
 
     restore: Callable[[Iterator[bytes]], None]
     program: int
     has_snapshots: bool = False
     may_refuse: Callable[[Iterator[bytes]], bool] = lambda parts: False
+    values: StoredValues = StoredValues(None)
 
 
 class Replay(NamedTuple):
@@ -83,14 +87,21 @@ class Restorer:
         self._machine = machine
         self._snapshot, self._snapshots, self._files = snapshot, snapshots, files
 
-    def restore_newest(self, usable: list[Labelled]) -> Origin:
-        """usable: the checkpoints, newest first. Raises the errors of the state machine."""
-        origin, snapshot = self._restore_newest(usable), self._snapshot
+    def restore_newest(self, usable: list[Labelled], former: Catalog | None) -> Origin:
+        """Raises the errors of the state machine, and ConfigurationError if an edit would change stored values.
+
+        usable: the checkpoints, newest first.
+        former: the catalog of the directory.
+        """
+        edited = self._machine.values.edited_since(former)
+        # The fingerprint may miss such an edit, and the values can only be checked in a restored state.
+        origin, snapshot = self._restore_newest(usable, may_replay=not edited), self._snapshot
+        self._machine.values.require_kept(self._files.disk.path, edited)
         if origin.checkpoint and snapshot and self._machine.may_refuse(self._snapshots.parts(snapshot)):
             return origin._replace(outdated_index=snapshot.last_included_index)
         return origin
 
-    def _restore_newest(self, usable: list[Labelled]) -> Origin:
+    def _restore_newest(self, usable: list[Labelled], *, may_replay: bool) -> Origin:
         if not usable:
             return Origin(self._restore(None))
         newest, last_of = usable[0], dict[int, Labelled]()
@@ -99,7 +110,8 @@ class Restorer:
         own = last_of.pop(self._machine.program, None)
         former = tuple(each.checkpoint for each in last_of.values())[:FORMER_PROGRAMS_MAX]
         if own is newest and self._replaces_snapshot(newest.checkpoint):
-            if (replay := self._plan_replay(newest, usable)) is None:
+            replay = self._plan_replay(newest, usable) if may_replay else None
+            if replay is None:
                 with explained(self._files):
                     self._restore(newest.checkpoint)
             return Origin(newest.checkpoint, newest.label, former, replay)

@@ -29,6 +29,7 @@ __all__ = [
     "LIBRARIES",
     "LIBRARY_ONLY",
     "Walk",
+    "describe",
     "fingerprint_of",
     "is_library",
     "is_reserved",
@@ -120,7 +121,7 @@ class Walk:
             self.facts.add(f"{code.co_name} {code.co_firstlineno}")
             self._add_parameters(function, parameters)
         elif not (self._source_of(module) and is_reserved(code.co_name)):  # Skip what `dataclass` adds.
-            self.facts.add(_describe(code))
+            self.facts.add(describe(code))
             self._add_parameters(function, parameters if self._source_of(module) else parameters | used)
         variables = [*parameters.values(), *used.values()]
         for value in used.values():
@@ -135,7 +136,7 @@ class Walk:
     def _add_parameters(self, owner: type | FunctionType, values: Mapping[str, object]) -> None:
         """Add the constants of a definition that a function or `exec` has made, because no source shows them."""
         if "<locals>" in owner.__qualname__ or not self._source_of(str(owner.__module__)):
-            described = ((name, _describe(value)) for name, value in values.items())
+            described = ((name, describe(value)) for name, value in values.items())
             self.facts.update(f"{owner.__qualname__} {name} {text}" for name, text in described if text)
 
     def _add_module(self, name: str) -> bool:
@@ -263,15 +264,15 @@ def names_in(code: CodeType) -> Iterator[str]:
             yield from names_in(constant)
 
 
-def _describe(value: Any) -> str:
+def describe(value: Any) -> str:
     """Code or a constant as a text that is the same in every process. Empty for other values."""
     kind: type = type(value)
     if kind is CodeType:
-        return _describe((value.co_name, value.co_code, value.co_names, value.co_consts))
+        return describe((value.co_name, value.co_code, value.co_names, value.co_consts))
     if kind is tuple:
-        return f"({','.join(map(_describe, value))})"
+        return f"({','.join(map(describe, value))})"
     if kind is frozenset:
-        return ",".join(sorted(map(_describe, value)))
+        return ",".join(sorted(map(describe, value)))
     if kind is int:
         return hex(value)  # `repr` limits the number of digits.
     return repr(value) if kind in _CONSTANTS else ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
@@ -19,6 +20,9 @@ CATALOG_BYTES_MAX: Final = 16 << 20
 
 VALUE_TYPES_MAX: Final = 64
 """The number of value types that are remembered for one object: the first, and the latest ones."""
+
+DECODING_CODES_MAX: Final = 32
+"""The number of checksums that `Catalog.decoding` remembers for one name: the latest ones."""
 
 
 class Command(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -102,12 +106,15 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
     objects: by name. Empty: there are none, or release 0.2.0 stored only their commands.
     version: the latest version of the program; 0: it has no state machine.
     baseline: the earliest version that it can execute.
+    decoding: the checksums of the code with which programs have decoded stored values, by the name of these values
+        (`aio.server.stored_values`). Only data directories and backups have them.
     """
 
     commands: dict[str, Command] = msgspec.field(default_factory=dict)
     objects: dict[str, ObjectTypes] = msgspec.field(default_factory=dict)
     version: int = 0
     baseline: int = 1
+    decoding: dict[str, tuple[int, ...]] = msgspec.field(default_factory=dict)
 
     def objects_in(self, version: int) -> dict[str, ObjectTypes]:
         """The objects, without those that a later version adds."""
@@ -132,6 +139,15 @@ class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
         before = former.objects_in(version)
         objects = {name: each.after(before.get(name, each)) for name, each in self.objects.items()}
         return replace(self, commands=commands, objects=objects)
+
+    def with_decoding(self, former: Catalog | None, checksums: Mapping[str, int]) -> Catalog:
+        """This catalog, with the checksums of the former one, and then those of this program."""
+        known = {} if former is None else former.decoding
+        decoding = {
+            name: (*(each for each in known.get(name, ()) if each != own), own)[-DECODING_CODES_MAX:]
+            for name, own in checksums.items()
+        }
+        return replace(self, decoding=decoding)
 
     def encode(self) -> bytes:
         return zlib.compress(msgspec.msgpack.encode(self))
