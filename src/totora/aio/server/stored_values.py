@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from ...errors import ConfigurationError
 from ...machines.builtin.dead_letters import DeadLetters
@@ -22,6 +22,7 @@ from ...machines.events import EventLog, event_logs_of
 from ...machines.objects import Objects
 from ...machines.own import name_of_call
 from ...machines.replicated import Replicated
+from ...machines.timers import TIMERS, Timers
 from ...wire.types.catalog import Catalog
 from ...wire.types.decoding import decoder_of
 from ...wire.types.models import encode
@@ -121,7 +122,7 @@ def _sources_of(objects: Objects) -> Iterator[tuple[str, _Source]]:
     def source(description: str, remedy: str, hint: Any, *rest: Any) -> _Source:
         return _Source(description, remedy, hint, DecodingCode(hint), *rest)
 
-    for name, replica in objects.listed.items():
+    for name, replica in objects.objects.items():
         if (own := replica.__totora__).values is not None:
             remedy = "correct or delete such values with the previous release, or run that code before you store one"
             read = FromStored(own.values.schema), partial(_values_in, replica)
@@ -137,7 +138,7 @@ def _sources_of(objects: Objects) -> Iterator[tuple[str, _Source]]:
     for name, kind in objects.stored.commands.items():
         if kind.schema is not None:
             remedy = "let such timers run or cancel them with the previous release, or move that code into the command"
-            calls = FromStored(kind.schema), partial(_calls_in, objects, name)
+            calls = FromStored(kind.schema), partial(_calls_in, cast(Timers, objects.objects[TIMERS]), name)
             yield f"timers {name}", source(f"the pending timers of {name}", remedy, kind.message, *calls)
 
 
@@ -159,5 +160,5 @@ def _events_in(replica: Replicated, log: EventLog) -> _Values:
         yield "position", position, encode(event)
 
 
-def _calls_in(objects: Objects, command: str) -> _Values:
-    return (("timer", id, call) for id, call in objects.timers.calls.items() if name_of_call(call) == command)
+def _calls_in(timers: Timers, command: str) -> _Values:
+    return (("timer", id, call) for id, call in timers.calls.items() if name_of_call(call) == command)

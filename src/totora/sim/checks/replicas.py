@@ -260,6 +260,11 @@ class _Restorable(_Replica):
         """Only read for replicated objects."""
         return dict(self.machine.objects)
 
+    @property
+    def stored(self) -> Any:
+        """Only read for replicated objects."""
+        return self.machine.stored
+
     def restore(self, parts: Iterator[bytes]) -> None:
         self.applied = int.from_bytes(next(parts), "big")
         self.machine.restore(parts)
