@@ -265,3 +265,9 @@ def test_field_without_init_counts_like_an_assigned_one(edit):
         return encoded(machine.apply(Shop.add.messages["Shop.add"]())), machine.checksums()
 
     assert observed() == observed(**edit)
+
+
+def test_added_field_without_init_is_encoded_as_in_a_new_record():
+    fee = ("fee", int, field(default=0, init=False))
+    old, new = make_dataclass("Row", [PAID]), evolved(added={"fee": 2})(make_dataclass("Row", [PAID, fee]))
+    assert encoded(in_state(old, new, old(5))) == encoded(new(5))

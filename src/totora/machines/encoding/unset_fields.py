@@ -170,4 +170,9 @@ def decoded_default(kind: type, name: str) -> object:
 
 @lru_cache(maxsize=1_024)
 def _added_defaults(kind: type) -> Mapping[str, object]:
-    return {name: each for name, each in class_defaults(kind).items() if name in evolution_of(kind).added}
+    """A field with `init=False` stays unset, as in a record that a command creates."""
+    return {
+        name: each
+        for name, each in class_defaults(kind).items()
+        if name in evolution_of(kind).added and cast(Any, kind).__dataclass_fields__[name].init
+    }
