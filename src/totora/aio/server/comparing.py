@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from ...core.batch import Kind
 from ...core.messages import StateView
+from ...machines.snapshots.checksums import STRICT
 from ...types import LogIndex
 from .checkpoints import Checkpoints
 from .context import Context
@@ -22,11 +23,16 @@ NAMED_ENTRIES_MAX: Final = 1_000
 
 
 class Finding(NamedTuple):
-    """The outcome of a comparison with a note. difference: a description; None: there is no difference."""
+    """The outcome of a comparison with a note.
+
+    difference: a description; None: there is no difference.
+    may_differ: after the replay of a changed program, only strict checksums differ.
+    """
 
     note: Note
     view: StateView
     difference: str | None
+    may_differ: bool = False
 
 
 class Comparer:
@@ -123,19 +129,21 @@ class Comparer:
         self._recorded, self.checksums = None, {}
         # Equal states of a custom state machine may have different snapshots. That must not stop an unchanged program.
         is_comparable = self._applier.signature.has_objects or (self.is_replayed and self.is_changed)
-        names = differing_names(mine, note.checksums) if is_comparable else []
+        differing = differing_names(mine, note.checksums) if is_comparable else []
+        names = [name for name in differing if not name.startswith(STRICT)]
         if not names:
+            may_differ = bool(differing) and self.is_replayed and self.is_changed
             self.confirmed_index = note.mark_index
-            self._agrees(index, note)
+            self._agrees(index, note, may_differ=may_differ)
             return
         first, last = max(self.confirmed_index, self._applier.restored_index) + 1, note.mark_index
         entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
         difference = f"{entries} leave other values in {_listed(names)}"
         self._differs(index, note, pack({name: mine[name] for name in names}), difference)
 
-    def _agrees(self, index: LogIndex, note: Note) -> None:
+    def _agrees(self, index: LogIndex, note: Note, *, may_differ: bool = False) -> None:
         is_replayed = note.is_replayed and self._applier.replayed_index > 0
-        self._found(Finding(note, StateView(index, 0, is_replayed), None))
+        self._found(Finding(note, StateView(index, 0, is_replayed), None, may_differ))
 
     def _differs(self, index: LogIndex, note: Note, mine: bytes, difference: str) -> None:
         self._found(Finding(note, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))

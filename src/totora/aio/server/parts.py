@@ -37,7 +37,7 @@ class CustomCapture:
         parts = machine.snapshot()
         # A generator has not even begun: each of its parts would belong to a later state.
         self._parts = iter(list(parts)) if isgeneratorfunction(machine.snapshot) else parts
-        self.checksums = {"its snapshot": 0}
+        self.checksums = self.noted_checksums = {"its snapshot": 0}
 
     def step(self) -> bool:
         return False

@@ -209,7 +209,8 @@ class StateSaver:
     def _finished(self, job: SaveJob, snapshot: Snapshot | None, error: BaseException | None) -> None:
         job.snapshot = snapshot
         if self._job is job and job.state is not None and self._applier is not None:
-            job.checksums, self._applier.state.size_bytes = job.state.capture.checksums, job.state.size_bytes
+            job.checksums = job.state.capture.noted_checksums
+            self._applier.state.size_bytes = job.state.size_bytes
             former, self.loss = self.loss, next(iter(job.state.capture.losses), None)
             if former is None and self.loss is not None:
                 self._log("warning", "not_restorable", cause=self.loss)

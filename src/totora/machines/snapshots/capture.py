@@ -19,7 +19,7 @@ from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
-from .checksums import add_checksums
+from .checksums import STRICT, add_checksums
 from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
@@ -44,6 +44,8 @@ class Capture:
         self._scan = Scan()
         self.sums: Final[dict[Path, dict[str, int]]] = {}
         """The checksums of each attribute, after all parts were verified."""
+        self._strict_sums = {"corrections": 0}
+        """The checksums of what `sums` lacks: corrections, the order of dictionaries, and uncompared bytes."""
         self._trees: dict[Path, str] = {}
         """The attributes with cycles, each with the suffix of its checksums."""
         self._uncompared: set[Path] = set()
@@ -76,17 +78,18 @@ class Capture:
         name, stored, value = PART.decode(part)
         kind = type(self.objects[name])
         attribute = state_of(kind).stored.get(stored)
+        label, strict = "corrections" if attribute is None else f"{name}.{stored}", self._strict_sums
         if attribute is None or stored in getattr(kind, "__totora_uncompared__", ()):
+            strict[label] = crc32(part, strict.get(label, 0))
             return
-        sums, label = self.sums.setdefault((name, stored), {}), f"{name}.{stored}"
+        sums, orders = self.sums.setdefault((name, stored), {}), {} if is_ready_made(kind) else strict
         label += self._trees.get((name, stored), "")
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
         for start, piece in attribute.pieces(name, value, is_tree=is_tree):
             if not by_bytes:
                 for suffix, each in attribute.compared(piece):
-                    add_checksums(
-                        sums, label + suffix, attribute.layout, each, start if self._is_ordered else None
-                    )
+                    position = start if self._is_ordered else None
+                    add_checksums(sums, label + suffix, attribute.layout, each, position, orders)
         if by_bytes:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 
@@ -119,6 +122,12 @@ class Capture:
     def all_checksums(self) -> dict[str, int]:
         """The same, including those that may differ between equal replicas (`Scan.incomparable`)."""
         return self._checksums_without(set())
+
+    @property
+    def noted_checksums(self) -> dict[str, int]:
+        """`checksums`, and the strict ones. A difference in the latter is only a reason for doubt."""
+        strict = self.all_checksums | self._strict_sums
+        return self.checksums | {STRICT + name: checksum for name, checksum in strict.items()}
 
     def _checksums_without(self, paths: set[Path]) -> dict[str, int]:
         kept = (sums for path, sums in self.sums.items() if path not in paths)

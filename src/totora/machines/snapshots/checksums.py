@@ -3,6 +3,8 @@
 Each attribute and each field has its own checksum: the sum of the hashes of its values, each hashed together
 with the keys and positions that lead to it. So the order of sets, dictionaries and fields does not count, a
 value can be added in pieces, and two programs compare the fields that both of them have.
+
+Strict checksums also cover what may differ between equal replicas, such as the order of dictionaries.
 """
 
 from __future__ import annotations
@@ -21,9 +23,12 @@ from ...wire.types.type_info import RecordInfo, children, types_in
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.unset_fields import class_defaults, decoded_default
 
-__all__ = ["add_checksums", "differing", "fingerprint"]
+__all__ = ["STRICT", "add_checksums", "differing", "fingerprint"]
 
 CHUNK_VALUES_MAX: Final = 4_096
+
+STRICT: Final = "~"
+"""The names of strict checksums begin with this. So they come last, and are cut off first."""
 
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
@@ -70,29 +75,31 @@ class _Column(NamedTuple):
     is_ordered: bool
 
 
-def add_checksums(sums: dict[str, int], name: str, layout: Layout, value: Any, start: int | None = 0) -> None:
+def add_checksums(
+    sums: dict[str, int], name: str, layout: Layout, value: Any, start: int | None, orders: dict[str, int]
+) -> None:
     """Add a decoded value, or a piece of a collection, to the checksums.
 
     start: the number of items before this piece. None: the order of lists does not count, at any depth.
+    orders: gets the checksums of the order of dictionaries.
     """
     sums.setdefault(name, 0)
     root = _Column(name, layout, iter([value]), iter([0]), {}, start is not None)
     variant = layout.get(type(value))
-    stack = (
-        list(_inside(root, variant, [value], [0], start or 0))
-        if variant and variant.is_collection
-        else [root]
-    )
+    stack = [root]
+    if variant and variant.is_collection:
+        stack = list(_inside(root, variant, [value], [0], start or 0))
+        _add_order(orders, name, variant, [value], start or 0)
     while stack:
         column = stack[-1]
         if values := list(islice(column.values, CHUNK_VALUES_MAX)):
-            stack += _add_chunk(sums, column, values, list(islice(column.seeds, len(values))))
+            stack += _add_chunk(sums, orders, column, values, list(islice(column.seeds, len(values))))
         else:
             stack.pop()
 
 
 def _add_chunk(
-    sums: dict[str, int], column: _Column, values: list[Any], seeds: list[int]
+    sums: dict[str, int], orders: dict[str, int], column: _Column, values: list[Any], seeds: list[int]
 ) -> Iterator[_Column]:
     """Add the values themselves, and yield the columns inside them."""
     for kind, positions in positions_by_class(values).items():
@@ -100,7 +107,19 @@ def _add_chunk(
         hashes = list(map(crc32, _encoded(group, variant), map(seeds.__getitem__, positions)))
         sums[column.name] = (sums.get(column.name, 0) + sum(hashes)) & 0xFFFF_FFFF
         if variant is not None:
+            _add_order(orders, column.name, variant, group)
             yield from _inside(column, variant, group, hashes)
+
+
+def _add_order(
+    orders: dict[str, int], name: str, variant: Variant, values: Sequence[Any], start: int = 0
+) -> None:
+    """If these are dictionaries, add the hash of each key with its position."""
+    for branch in variant.branches:
+        if branch.access is Access.VALUES:
+            positions = chain.from_iterable(range(start, start + len(each)) for each in values)
+            total = sum(map(crc32, _steps(variant, branch, values, start), positions))
+            orders[f"{name} order"] = (orders.get(f"{name} order", 0) + total) & 0xFFFF_FFFF
 
 
 def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterator[bytes]:

@@ -1,0 +1,187 @@
+"""An edited program executes old commands, and only the strict checksums show their other effect."""
+
+from contextlib import suppress
+
+import pytest
+
+from tests.levels import by_level
+from tests.upgrades.deployment import SETTINGS, WINDOW_S
+from tests.upgrades.edits import objects_of
+from totora import Unavailable
+from totora.machines import Objects
+from totora.sim import World
+
+SOURCE = """
+from collections import defaultdict
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any
+from totora import Context, Replicated, command, query
+
+@dataclass
+class Row:
+    cents: dict[str, int]
+
+class Shop(Replicated):
+    data: {hint}
+
+    @command
+    def put(self, key: str, cents: int) -> None:
+        {body}
+
+    @command
+    def pay(self, cents: int) -> None:
+        self.data.append(cents)
+
+    @query
+    def view(self) -> str:
+        return repr(self.data) + repr([each is self.data[0] for each in self.data if type(each) is Row])
+
+def objects():
+    return [Shop()]
+"""
+
+COUNT = "self.data.setdefault(key, defaultdict(int))['eur'] += "
+ROW = "self.data or self.data.append(Row({})); "
+CASES = {
+    "defaultdict with a zero": (
+        "dict[str, dict[str, int]]",
+        COUNT + "cents - 1",
+        COUNT + "max(cents - 5, 0)",
+    ),
+    "defaultdict with a zero in one": ("dict[str, dict[str, int]]", COUNT + "cents - 1", COUNT + "cents"),
+    "set in Any": ("dict[str, Any]", "self.data[key] = [{1}, cents]", "self.data[key] = [{1}, cents - 1]"),
+    "class in Any": ("dict[str, Any]", "self.data[key] = Decimal(cents)", "self.data[key] = str(cents)"),
+    "order of a dict": ("dict[str, int]", "self.data[key] = 1", "self.data.pop(key, 0); self.data[key] = 1"),
+    "order of an inner dict": (
+        "list[Row]",
+        ROW + "self.data[0].cents[key] = 1",
+        ROW + "self.data[0].cents.pop(key, 0); self.data[0].cents[key] = 1",
+    ),
+    "shared object": ("list[Row]", ROW + "self.data.append(self.data[0])", ROW + "self.data.append(Row({}))"),
+    "argument of a timer": (
+        "list[int]",
+        "Context(self).after(50, self.pay, cents)",
+        "Context(self).after(50, self.pay, cents - 1)",
+    ),
+}
+
+
+async def start(world, source, *ids):
+    for id in ids:
+        await world.hosts[id].stop()
+        machine = Objects(objects_of(source))
+        world.machine = lambda machine=machine: machine
+        machine.bind(await world.hosts[id].start())
+
+
+def shop(world, id):
+    return world.hosts[id].machine.objects["Shop"]
+
+
+async def work(world):
+    await world.elected()
+    for key, cents in ("ann", 100), ("bob", 1), ("ann", 1):
+        await shop(world, 1).put(key, cents)
+    await world.sleep(WINDOW_S)
+
+
+async def view(world, id):
+    for _ in range(WINDOW_S):
+        with suppress(Unavailable):
+            return await shop(world, id).view()
+        await world.sleep(1)
+    raise AssertionError(world.hosts[id].running.status())
+
+
+async def miss_commands(world, old, new):
+    await start(world, old, 1, 2, 3)
+    await world.elected()
+    await world.hosts[3].stop()
+    await work(world)
+    await start(world, new, 3)
+    return 3
+
+
+async def miss_a_release(world, old, new):
+    await start(world, old, 1, 2)
+    await work(world)
+    await start(world, new, 1, 2, 3)
+    return 3
+
+
+async def join(world, old, new):
+    await start(world, old, 1, 2, 3)
+    await work(world)
+    await start(world, new, 1, 2, 3)
+    await world.elected()
+    await start(world, new, 4)
+    await world.hosts[1].running.members.add(4, world.addresses[4])
+    return 4
+
+
+def repairs(situation, old, new):
+    """All nodes answer with the same state from the start, without an alarm. Returns those that took another one."""
+
+    async def scenario(world):
+        late = await situation(world, old, new)
+        assert await view(world, late) == await view(world, 1)
+        await world.sleep(60)
+        assert await view(world, late) == await view(world, 1)
+        await world.stop_all()
+
+    world = World(1, joiners=1, settings=SETTINGS)
+    world.run(scenario)
+    assert not [fields for _, _, event, fields in world.log if event in ("diverged", "repair_failed")]
+    return [fields["node"] for _, _, event, fields in world.log if event == "repaired"]
+
+
+@pytest.mark.parametrize("situation", by_level(quick=[join], ci=[miss_commands, miss_a_release, join]))
+@pytest.mark.parametrize("name", CASES)
+def test_node_takes_the_acknowledged_state(name, situation):
+    hint, *bodies = CASES[name]
+    old, new = (SOURCE.format(hint=hint, body=body) for body in bodies)
+    assert repairs(situation, old, new) == [4 if situation is join else 3]
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_edit_with_the_same_effect_needs_no_download(name):
+    hint, body, _ = CASES[name]
+    old, new = (SOURCE.format(hint=hint, body=each) for each in (body, body + "; unused = 5"))
+    assert repairs(miss_commands, old, new) == []
+
+
+def test_node_serves_its_own_state_if_the_download_fails():
+    hint, *bodies = CASES["order of a dict"]
+
+    async def scenario(world):
+        await miss_commands(world, *(SOURCE.format(hint=hint, body=body) for body in bodies))
+        repair = world.hosts[3].running._runtime._replica.auditor.repair
+        repair.offered = lambda *_: repair.give_up("the member has stopped")
+        assert await view(world, 3) == "{'bob': 1, 'ann': 1}[]"
+        await world.stop_all()
+
+    world = World(1, settings=SETTINGS)
+    world.run(scenario)
+    assert [event for _, level, event, _ in world.log if event.startswith("repair")] == ["repair_failed"]
+
+
+def test_nodes_start_if_none_has_the_acknowledged_state():
+    """The difference may be harmless, so it refuses nothing."""
+    hint, *bodies = CASES["order of a dict"]
+    old, new = (SOURCE.format(hint=hint, body=body) for body in bodies)
+
+    async def crash_all(world, old, new):
+        await start(world, old, 1, 2, 3)
+        await work(world)
+        for id in 1, 2, 3:
+            disk = world.hosts[id].disk
+            world.hosts[id].kill()
+            disk.fault = lambda *_: None
+            for name in disk.list():
+                if name.endswith(".checkpoint"):
+                    disk.remove(name)
+        await start(world, new, 1, 2, 3)
+        return 3
+
+    assert 1 not in repairs(crash_all, old, new)
