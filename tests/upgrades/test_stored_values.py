@@ -1,6 +1,7 @@
 """An edited `__post_init__` neither rejects nor changes values that are stored as bytes and decoded later."""
 
 import sys
+from dataclasses import make_dataclass
 from functools import cache
 from itertools import count, product
 from types import ModuleType
@@ -12,6 +13,7 @@ from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, Deployment
 from tests.upgrades.folders import saved
 from totora import ConfigurationError, Context, Replicated, check_upgrade, command
+from totora.aio.system.decoding_code import DecodingCode
 from totora.machines import Objects
 from totora.sim import World
 from totora.storage.identity import _write, read_identity
@@ -338,3 +340,17 @@ def test_catalog_keeps_the_latest_checksums():
     assert list(catalog.decoding) == ["prices"]
     assert len(set(catalog.decoding["prices"])) == DECODING_CODES_MAX
     assert catalog.decoding["prices"][-2:] == (99, 90)
+
+
+@pytest.mark.parametrize("decorator", ["", "@cache", "@contextmanager"])
+@pytest.mark.parametrize("call", ["normalize(self)", "helpers.normalize(self)"])
+def test_functions_of_other_modules_of_the_user_count(decorator, call, monkeypatch):
+    def checksum(body):
+        helpers, scope = ModuleType("helpers"), {"__name__": "shop"}
+        monkeypatch.setitem(sys.modules, "helpers", helpers)
+        imports = "from contextlib import contextmanager\nfrom functools import cache\n"
+        exec(f"{imports}{decorator}\ndef normalize(row): {body}", vars(helpers))  # noqa: S102
+        exec(f"import helpers\nfrom helpers import *\ndef hook(self): {call}", scope)  # noqa: S102
+        return DecodingCode(make_dataclass("Row", [], namespace={"__post_init__": scope["hook"]})).checksum
+
+    assert checksum("pass") == checksum("pass") != checksum("row.lower()")

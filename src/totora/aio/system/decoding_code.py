@@ -9,12 +9,12 @@ from contextlib import suppress
 from functools import lru_cache
 from tokenize import TokenError
 from traceback import walk_tb
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
 from ...wire.types.models import is_model
 from ...wire.types.type_info import classes_in
-from .program import describe, names_in, wrapped_by
+from .program import describe, is_of_user, names_in, wrapped_by
 
 __all__ = ["DecodingCode"]
 
@@ -48,7 +48,7 @@ class DecodingCode:
 
 
 def _functions_of(kind: type) -> list[FunctionType]:
-    """The hooks and validators of a class, and the methods and functions of their packages that they name."""
+    """The hooks and validators of a class, and the methods and functions of the user that they name."""
     validators = (field.validator for field in getattr(kind, "__attrs_attrs__", ()) if field.validator)
     waiting: list[Any] = [each if inspect.isfunction(each) else type(each).__call__ for each in validators]
     waiting += (vars(base).get(name) for base in kind.__mro__ for name in _HOOKS)
@@ -58,15 +58,29 @@ def _functions_of(kind: type) -> list[FunctionType]:
         waiting += wrapped_by(member)
         if type(member) is FunctionType and member not in found:
             found[member] = None
-            names, package = set(names_in(member.__code__)), _package_of(member)
+            names = set(names_in(member.__code__))
             waiting += (vars(base).get(name) for base in kind.__mro__ for name in names)
-            used = map(member.__globals__.get, names)
-            waiting += (each for each in used if type(each) is FunctionType and _package_of(each) == package)
+            waiting += _functions_named(member, names)
     return [each for each in found if each.__name__ not in ("__init__", "__setattr__", "__eq__")]
 
 
-def _package_of(function: FunctionType) -> str:
-    return str(function.__globals__.get("__name__")).partition(".")[0]
+def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[FunctionType]:
+    """The functions of the user with these names in the globals of the caller, or in the modules among those."""
+    packages, seen = {_module_of(caller).partition(".")[0]}, set[int]()
+    waiting: list[Any] = list(map(caller.__globals__.get, names))
+    for value in waiting:
+        if id(value) in seen:
+            continue
+        seen.add(id(value))
+        waiting += wrapped_by(value)
+        if type(value) is ModuleType and is_of_user(value.__name__, packages):
+            waiting += map(vars(value).get, names)
+        elif type(value) is FunctionType and is_of_user(_module_of(value), packages):
+            yield value
+
+
+def _module_of(function: FunctionType) -> str:
+    return str(function.__globals__.get("__name__"))
 
 
 @lru_cache(maxsize=1_024)

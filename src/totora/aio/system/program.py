@@ -11,7 +11,7 @@ import dis
 import re
 import sys
 import zlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass
 from functools import cache, lru_cache
@@ -32,6 +32,7 @@ __all__ = [
     "describe",
     "fingerprint_of",
     "is_library",
+    "is_of_user",
     "is_reserved",
     "names_in",
     "wrapped_by",
@@ -153,10 +154,14 @@ class Walk:
         return True
 
     def _is_of_user(self, module: str) -> bool:
-        return not is_library(module) and (
-            module.partition(".")[0] in self._packages
-            or _INSTALLED.isdisjoint(Path(_locate(module).file).parts)
-        )
+        return is_of_user(module, self._packages)
+
+
+def is_of_user(module: str, packages: Container[str]) -> bool:
+    """Whether a module belongs to the program. An installed one does only if it is in one of these packages."""
+    return not is_library(module) and (
+        module.partition(".")[0] in packages or _INSTALLED.isdisjoint(Path(_locate(module).file).parts)
+    )
 
 
 def is_library(module: str) -> bool:
