@@ -1,7 +1,11 @@
 """Checksums of states and results are equal on correct replicas, and differ otherwise."""
 
+from collections import namedtuple
+from dataclasses import make_dataclass
+from itertools import product
 from typing import Any
 
+import msgspec
 import pytest
 
 from tests.machines.holders import CONTAINERS, RECORDS, Folder, holder, restart
@@ -22,6 +26,17 @@ def ordered(*members, kind=set):
     return made
 
 
+def named_tuple(fields):
+    kind = namedtuple("Seat", [each[0] for each in fields], defaults=[each[2] for each in fields if each[2:]])
+    kind.__annotations__ = {each[0]: each[1] for each in fields}
+    return kind
+
+
+KEYS = {
+    "dataclass": lambda fields: make_dataclass("Seat", fields, frozen=True),
+    "struct": lambda fields: msgspec.defstruct("Seat", fields, frozen=True),
+    "named tuple": named_tuple,
+}
 EQUAL = [
     (float, 1, 1.0),
     (float, float("nan"), -float("nan")),
@@ -41,6 +56,7 @@ DIFFERENT = [
     (dict[str, int], {"a": 1, "b": 2}, {"a": 2, "b": 1}),
     (dict[str, set[int]], {"a": {1}, "b": set()}, {"a": set(), "b": {1}}),
     (dict[str, Any], {"a": None}, {"a": []}),
+    (dict[frozenset[int], int], {frozenset([1]): 1, frozenset(): 2}, {frozenset([1]): 2, frozenset(): 1}),
 ]
 
 
@@ -61,6 +77,29 @@ def test_added_fields_are_not_compared(record):
     assert len(differing(before, checksums(rows=(list[new], [new(paid=6, note="x")])))) == 1
     assert fingerprint(old) == fingerprint(RECORDS[record]([("paid", int)])) != fingerprint(new)
     assert fingerprint(Any, [old]) != fingerprint(Any, [new])
+
+
+@pytest.mark.parametrize("make", KEYS.values(), ids=list(KEYS))
+def test_values_are_compared_with_records_as_their_keys(make):
+    def seats(fields, *guests):
+        kind = make(fields)
+        number = dict(each[:2] for each in fields)["row"]
+        keys = (kind(row=number(row), tags=frozenset([0, 64])) for row in (1, 2))
+        return checksums(
+            seats=(dict[tuple[kind, int], str], dict(zip(product(keys, [0]), guests, strict=True)))
+        )
+
+    fields = [("row", int), ("tags", frozenset[int])]
+    before = seats(fields, "ann", "bob")
+    assert differing(before, seats(fields, "bob", "ann"))
+    assert before == seats([fields[1], ("row", float)], "ann", "bob") or make is KEYS["named tuple"]
+    assert not differing(before, seats([*fields, ("note", str, "")], "ann", "bob"))
+
+
+def test_unset_field_of_a_key_counts_as_its_default():
+    kind = KEYS["dataclass"]([("row", int), ("fee", int, 0)])
+    unset, complete = msgspec.convert({"row": 1}, kind), kind(1, 0)
+    assert checksums(a=(dict[kind, int], {unset: 1})) == checksums(a=(dict[kind, int], {complete: 1}))
 
 
 def test_keys_may_become_floats():

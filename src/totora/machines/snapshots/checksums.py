@@ -140,6 +140,8 @@ def _inside(
             owners = chain.from_iterable(map(repeat, hashes, map(len, values)))
             has_steps = column.is_ordered or branch.access is not Access.ITEMS
             seeds = map(crc32, _steps(variant, branch, values, start), owners) if has_steps else owners
+            if branch.access is Access.VALUES:
+                name += _key_suffix(variant.branches[0].layout)
         else:
             tag = "" if variant.tag is None else f".{variant.tag}"
             field = variant.record or branch, branch.stored
@@ -160,15 +162,31 @@ def _as_decoded(variant: Variant, branch: Branch, values: Sequence[Any]) -> Iter
 
 
 def _steps(variant: Variant, branch: Branch, collections: Sequence[Any], start: int) -> Iterator[bytes]:
-    """The encoded key or position of each item, if it has one with a stable encoding."""
+    """The encoded key or position of each item, if it has one."""
     if branch.access is Access.ITEMS:
         return map(_ENCODE, chain.from_iterable(islice(count(start), len(each)) for each in collections))
     keys = variant.branches[0]
-    if branch.access is Access.VALUES and not any(
-        each.record is not None or each.kind is frozenset for each in keys.layout.within()
-    ):
-        found = keys.take(collections)
-        if float in keys.layout:
-            found = (canonical_number(key) if type(key) is float else key for key in found)
-        return map(_ENCODE, found)
-    return repeat(b"")
+    if branch.access is not Access.VALUES:
+        return repeat(b"")
+    if any(each.record is not None or each.kind in (float, frozenset) for each in keys.layout.within()):
+        return map(_encoded_key, keys.take(collections), repeat(keys.layout))
+    return map(_ENCODE, keys.take(collections))
+
+
+def _encoded_key(key: Any, layout: Layout) -> bytes:
+    """Equal keys have equal encodings, whatever the order of their fields and members."""
+    variant = layout.get(type(key))
+    if variant is None or not variant.branches:
+        return _ENCODE(canonical_number(key) if type(key) is float else key)
+    parts = [
+        _ENCODE(branch.stored) + _encoded_key(each, branch.layout)
+        for branch in variant.branches
+        for each in _as_decoded(variant, branch, [key])
+    ]
+    return _ENCODE([variant.tag, parts if variant.branches[0].access is Access.ITEMS else sorted(parts)])
+
+
+def _key_suffix(keys: Layout) -> str:
+    """The fields of the keys, so that values are compared only between programs in which these are the same."""
+    names = (str(branch.stored) for each in keys.within() if each.record for branch in each.branches)
+    return f"[{fields}]" if (fields := ", ".join(sorted(names))) else ""
