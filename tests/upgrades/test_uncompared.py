@@ -132,7 +132,7 @@ def repairs(situation, old, new):
 
     world = World(1, joiners=1, settings=SETTINGS)
     world.run(scenario)
-    assert not [fields for _, _, event, fields in world.log if event in ("diverged", "repair_failed")]
+    assert not [fields for _, _, event, fields in world.log if event == "diverged"]
     return [fields["node"] for _, _, event, fields in world.log if event == "repaired"]
 
 
@@ -151,19 +151,59 @@ def test_edit_with_the_same_effect_needs_no_download(name):
     assert repairs(miss_commands, old, new) == []
 
 
-def test_node_serves_its_own_state_if_the_download_fails():
+@pytest.mark.parametrize(
+    ("failing", "answer", "events"),
+    [
+        (1, "{'ann': 1, 'bob': 1}[]", ["repair_failed", "repaired"]),
+        (2, "{'bob': 1, 'ann': 1}[]", ["repair_failed"] * 3),
+    ],
+)
+def test_node_keeps_its_state_only_if_the_download_from_each_member_fails(failing, answer, events):
     hint, *bodies = CASES["order of a dict"]
 
     async def scenario(world):
         await miss_commands(world, *(SOURCE.format(hint=hint, body=body) for body in bodies))
         repair = world.hosts[3].running._runtime._replica.auditor.repair
-        repair.offered = lambda *_: repair.give_up("the member has stopped")
-        assert await view(world, 3) == "{'bob': 1, 'ann': 1}[]"
+        offered, failed = repair.offered, set()
+
+        def fail(peer, checkpoint):
+            if len(failed) == failing:
+                offered(peer, checkpoint)
+            elif peer == repair.source:
+                failed.add(peer)
+                repair.give_up("the member has stopped")
+
+        repair.offered = fail
+        assert await view(world, 3) == answer
         await world.stop_all()
 
     world = World(1, settings=SETTINGS)
     world.run(scenario)
-    assert [event for _, level, event, _ in world.log if event.startswith("repair")] == ["repair_failed"]
+    assert [event for _, _, event, _ in world.log if event.startswith("repair")] == events
+
+
+def test_node_can_go_back_after_it_has_taken_a_state():
+    old, new = (
+        SOURCE.format(hint=f"dict[str, {number}]", body=body)
+        for number, body in zip(("int", "float"), CASES["order of a dict"][1:], strict=True)
+    )
+
+    async def scenario(world):
+        await start(world, old, 1, 2, 3)
+        await work(world)
+        await world.hosts[3].running.snapshot()
+        await miss_commands(world, old, new)
+        await view(world, 3)
+        await shop(world, 1).put("cleo", 1)
+        await world.sleep(WINDOW_S)
+        await start(world, old, 3)
+        assert await view(world, 3) == await view(world, 1)
+        await world.stop_all()
+
+    world = World(1, settings=SETTINGS)
+    world.run(scenario)
+    events = [event for _, _, event, fields in world.log if fields["node"] == 3]
+    assert (events.count("repaired"), events.count("snapshotted")) == (1, 1)
 
 
 def test_nodes_start_if_none_has_the_acknowledged_state():

@@ -54,6 +54,7 @@ class Checkpoints:
     """The checkpoints of one node.
 
     may_save: false while the state may be the wrong result of a replay, or is being replaced.
+    former: the last ones of earlier programs.
     quarantine, mismatch, is_disputed: see `Label`.
     """
 
@@ -71,7 +72,7 @@ class Checkpoints:
         self._outdated_index = opened.origin.outdated_index
         self._saved_label: Label | None = self._label
         self.newest = opened.checkpoint
-        self._former = opened.origin.former_checkpoints
+        self.former = opened.origin.former_checkpoints
         self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
         self._pinned: dict[Snapshot, int] = {}
         self._requests = deque[tuple[LogIndex, Callable[[Snapshot | None], None]]]()
@@ -195,7 +196,7 @@ class Checkpoints:
         context, now = self._context, self._context.clock.now_ns()
         self._pinned = {each: until_ns for each, until_ns in self._pinned.items() if until_ns > now}
         keep, durable_index = {newest, *self._pinned}, context.raft.log.durable_index
-        keep.update(each for each in self._former if each.last_included_index >= context.raft.log.base_index)
+        keep.update(each for each in self.former if each.last_included_index >= context.raft.log.base_index)
 
         def remove() -> None:
             # After a crash, a checkpoint is only usable if the log has its last entry.
@@ -248,9 +249,9 @@ class Checkpoints:
         """Take a checkpoint soon, even if nothing changes."""
         self._saved_label = None
 
-    def replaced(self, checkpoint: Snapshot) -> None:
-        """The checkpoint of another member has replaced all of this node."""
-        self.newest, self._former, self._lossy_index = checkpoint, (), 0
+    def replaced(self, checkpoint: Snapshot, former: tuple[Snapshot, ...]) -> None:
+        """The checkpoint of another member has replaced all of this node, except these of earlier programs."""
+        self.newest, self.former, self._lossy_index = checkpoint, former, 0
         self.quarantine = self.mismatch = None
         self.is_disputed = False
         self._base_index = checkpoint.last_included_index

@@ -67,6 +67,8 @@ class Repair:
         self._done = done
         self._copies = CheckpointFiles(checkpoints.files.disk, "replaced")
         self._copy: Snapshot | None = None
+        self._former: tuple[Snapshot, ...] = ()
+        """The checkpoints of earlier programs that this repair keeps."""
         self._may_stop = self.was_undone = False
         self.source: NodeId | None = None
         self.wanted_index: LogIndex = 0
@@ -75,10 +77,12 @@ class Repair:
     def start(self, source: NodeId, *, was_served: bool, may_stop: bool = False) -> None:
         """Begin a repair.
 
-        was_served: callers have seen the present state, so it is only replaced if its copy succeeds.
+        was_served: callers have seen the present state, so it is only replaced if its copy succeeds. Otherwise only
+            the replay is in doubt, and the node can still go back to an earlier program.
         may_stop: the node must not continue with the present state, so an error of the restore stops it.
         """
         self.source, self._may_stop = source, may_stop
+        self._former = () if was_served else self._checkpoints.former
         self._applier.at(0, partial(self._save_copy, is_required=was_served))
 
     def _save_copy(self, *, is_required: bool) -> None:
@@ -152,7 +156,7 @@ class Repair:
                 raise
             self._applier.state.restore(state_of(copies.parts(fallback)))
             return str(error) or type(error).__name__
-        files.keep_only([checkpoint])
+        files.keep_only([checkpoint, *self._former])
         return None
 
     def _undone(self, index: LogIndex, failure: str) -> None:
@@ -163,7 +167,7 @@ class Repair:
 
     def _restored(self, checkpoint: Snapshot, status: RepairStatus) -> None:
         self.source, self.was_undone = None, False
-        self._checkpoints.replaced(checkpoint)
+        self._checkpoints.replaced(checkpoint, self._former)
         self._applier.restored(status.index)
         self._context.log("warning", "repaired", peer=status.source, index=status.index, copy=status.copy)
         self._done(status)
