@@ -342,13 +342,15 @@ def test_catalog_keeps_the_latest_checksums():
     assert catalog.decoding["prices"][-2:] == (99, 90)
 
 
-@pytest.mark.parametrize("decorator", ["", "@cache", "@contextmanager"])
+@pytest.mark.parametrize(
+    "decorator", ["", "@cache", "@contextmanager", "@partial", "@(lambda inner: lambda row: inner(row))"]
+)
 @pytest.mark.parametrize("call", ["normalize(self)", "helpers.normalize(self)"])
 def test_functions_of_other_modules_of_the_user_count(decorator, call, monkeypatch):
     def checksum(body):
         helpers, scope = ModuleType("helpers"), {"__name__": "shop"}
         monkeypatch.setitem(sys.modules, "helpers", helpers)
-        imports = "from contextlib import contextmanager\nfrom functools import cache\n"
+        imports = "from contextlib import contextmanager\nfrom functools import cache, partial\n"
         exec(f"{imports}{decorator}\ndef normalize(row): {body}", vars(helpers))  # noqa: S102
         exec(f"import helpers\nfrom helpers import *\ndef hook(self): {call}", scope)  # noqa: S102
         return DecodingCode(make_dataclass("Row", [], namespace={"__post_init__": scope["hook"]})).checksum

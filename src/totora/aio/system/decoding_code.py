@@ -6,7 +6,7 @@ import inspect
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from tokenize import TokenError
 from traceback import walk_tb
 from types import CodeType, FunctionType, ModuleType
@@ -67,16 +67,25 @@ def _functions_of(kind: type) -> list[FunctionType]:
 def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[FunctionType]:
     """The functions of the user with these names in the globals of the caller, or in the modules among those."""
     packages, seen = {_module_of(caller).partition(".")[0]}, set[int]()
-    waiting: list[Any] = list(map(caller.__globals__.get, names))
+    waiting: list[Any] = [*map(caller.__globals__.get, names), *_enclosed_in(caller)]
     for value in waiting:
         if id(value) in seen:
             continue
         seen.add(id(value))
-        waiting += wrapped_by(value)
+        waiting += (*wrapped_by(value), *_enclosed_in(value))
         if type(value) is ModuleType and is_of_user(value.__name__, packages):
             waiting += map(vars(value).get, names)
         elif type(value) is FunctionType and is_of_user(_module_of(value), packages):
             yield value
+
+
+def _enclosed_in(value: Any) -> Iterator[object]:
+    """The function of a `partial`, or the variables of a closure, such as the function that a decorator calls."""
+    if type(value) is partial:
+        yield value.func
+    for cell in (value.__closure__ or ()) if type(value) is FunctionType else ():
+        with suppress(ValueError):  # The cell is empty.
+            yield cell.cell_contents
 
 
 def _module_of(function: FunctionType) -> str:
