@@ -102,8 +102,25 @@ def test_unset_field_of_a_key_counts_as_its_default():
     assert checksums(a=(dict[kind, int], {unset: 1})) == checksums(a=(dict[kind, int], {complete: 1}))
 
 
-def test_keys_may_become_floats():
-    assert checksums(a=(dict[int, str], {1: "a"})) == checksums(a=(dict[float, str], {1.0: "a"}))
+def test_key_may_have_an_unset_field_or_none():
+    sized = KEYS["struct"]([("size", int | msgspec.UnsetType, msgspec.UNSET)])
+    for kind, keys in (sized, [sized(), sized(1)]), (empty := KEYS["struct"]([]), [empty()]):
+        one, other = (
+            checksums(a=(dict[kind, int], dict(zip(keys, each, strict=False)))) for each in ((1, 2), (2, 1))
+        )
+        assert differing(one, other)
+
+
+@pytest.mark.parametrize(("wider", "one"), [(float, 1.0), (int | float, 1), (Any, 1), (int | None, 1)])
+def test_keys_may_get_a_wider_type(wider, one):
+    for hint, key in (
+        (lambda it: it, lambda it: it),
+        (lambda it: tuple[str, it], lambda it: ("a", it)),
+        (lambda it: tuple[tuple[it, ...], ...], lambda it: ((), (it, it))),
+        (lambda it: frozenset[it], lambda it: frozenset([it])),
+    ):
+        before = checksums(a=(dict[hint(int), str], {key(1): "a"}))
+        assert before == checksums(a=(dict[hint(wider), str], {key(one): "a"}))
 
 
 def test_empty_buckets_are_compared():

@@ -10,7 +10,7 @@ Strict checksums also cover what may differ between equal replicas, such as the 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, count, islice, repeat
+from itertools import chain, islice, repeat
 from typing import Any, Final, NamedTuple
 from zlib import crc32
 
@@ -86,10 +86,11 @@ def add_checksums(
     sums.setdefault(name, 0)
     root = _Column(name, layout, iter([value]), iter([0]), {}, start is not None)
     variant = layout.get(type(value))
-    stack = [root]
-    if variant and variant.is_collection:
-        stack = list(_inside(root, variant, [value], [0], start or 0))
-        _add_order(orders, name, variant, [value], start or 0)
+    stack = (
+        list(_inside(orders, root, variant, [value], [0], start or 0))
+        if variant and variant.is_collection
+        else [root]
+    )
     while stack:
         column = stack[-1]
         if values := list(islice(column.values, CHUNK_VALUES_MAX)):
@@ -107,19 +108,7 @@ def _add_chunk(
         hashes = list(map(crc32, _encoded(group, variant), map(seeds.__getitem__, positions)))
         sums[column.name] = (sums.get(column.name, 0) + sum(hashes)) & 0xFFFF_FFFF
         if variant is not None:
-            _add_order(orders, column.name, variant, group)
-            yield from _inside(column, variant, group, hashes)
-
-
-def _add_order(
-    orders: dict[str, int], name: str, variant: Variant, values: Sequence[Any], start: int = 0
-) -> None:
-    """If these are dictionaries, add the hash of each key with its position."""
-    for branch in variant.branches:
-        if branch.access is Access.VALUES:
-            positions = chain.from_iterable(range(start, start + len(each)) for each in values)
-            total = sum(map(crc32, _steps(variant, branch, values, start), positions))
-            orders[f"{name} order"] = (orders.get(f"{name} order", 0) + total) & 0xFFFF_FFFF
+            yield from _inside(orders, column, variant, group, hashes)
 
 
 def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterator[bytes]:
@@ -132,16 +121,26 @@ def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterator[bytes]:
 
 
 def _inside(
-    column: _Column, variant: Variant, values: Sequence[Any], hashes: Sequence[int], start: int = 0
+    orders: dict[str, int],
+    column: _Column,
+    variant: Variant,
+    values: Sequence[Any],
+    hashes: Sequence[int],
+    start: int = 0,
 ) -> Iterator[_Column]:
     for branch in variant.branches:
         name, above = column.name, column.above
         if branch.stored is None:
             owners = chain.from_iterable(map(repeat, hashes, map(len, values)))
-            has_steps = column.is_ordered or branch.access is not Access.ITEMS
-            seeds = map(crc32, _steps(variant, branch, values, start), owners) if has_steps else owners
+            positions = chain.from_iterable(range(start, start + len(each)) for each in values)
+            seeds: Iterator[int] = owners
             if branch.access is Access.VALUES:
+                keys = _encoded_keys(variant.branches[0], values)
                 name += _key_suffix(variant.branches[0].layout)
+                order = orders.get(f"{name} order", 0) + sum(map(crc32, keys, positions))
+                orders[f"{name} order"], seeds = order & 0xFFFF_FFFF, map(crc32, keys, owners)
+            elif branch.access is Access.ITEMS and column.is_ordered:
+                seeds = map(crc32, map(_ENCODE, positions), owners)
         else:
             tag = "" if variant.tag is None else f".{variant.tag}"
             field = variant.record or branch, branch.stored
@@ -161,29 +160,39 @@ def _as_decoded(variant: Variant, branch: Branch, values: Sequence[Any]) -> Iter
     return (decoded if each is default else each for each in branch.take(values))
 
 
-def _steps(variant: Variant, branch: Branch, collections: Sequence[Any], start: int) -> Iterator[bytes]:
-    """The encoded key or position of each item, if it has one."""
-    if branch.access is Access.ITEMS:
-        return map(_ENCODE, chain.from_iterable(islice(count(start), len(each)) for each in collections))
-    keys = variant.branches[0]
-    if branch.access is not Access.VALUES:
-        return repeat(b"")
-    if any(each.record is not None or each.kind in (float, frozenset) for each in keys.layout.within()):
-        return map(_encoded_key, keys.take(collections), repeat(keys.layout))
-    return map(_ENCODE, keys.take(collections))
+def _encoded_keys(branch: Branch, dictionaries: Sequence[Any]) -> list[bytes]:
+    keys = list(branch.take(dictionaries))
+    if any(each.record is not None or each.kind in (float, frozenset) for each in branch.layout.within()):
+        keys = _canonical_keys(keys, branch.layout)
+    return list(map(_ENCODE, keys))
 
 
-def _encoded_key(key: Any, layout: Layout) -> bytes:
-    """Equal keys have equal encodings, whatever the order of their fields and members."""
-    variant = layout.get(type(key))
-    if variant is None or not variant.branches:
-        return _ENCODE(canonical_number(key) if type(key) is float else key)
-    parts = [
-        _ENCODE(branch.stored) + _encoded_key(each, branch.layout)
-        for branch in variant.branches
-        for each in _as_decoded(variant, branch, [key])
-    ]
-    return _ENCODE([variant.tag, parts if variant.branches[0].access is Access.ITEMS else sorted(parts)])
+def _canonical_keys(keys: list[Any], layout: Layout) -> list[Any]:
+    """Plain values whose encodings are equal for equal keys, whatever the order of their fields and members."""
+    found: list[Any] = [None] * len(keys)
+    for kind, positions in positions_by_class(keys).items() if keys else ():
+        group = list(map(keys.__getitem__, positions))
+        if (variant := layout.get(kind)) is not None:
+            for position, each in zip(positions, _canonical_group(group, variant), strict=False):
+                found[position] = each
+    return found
+
+
+def _canonical_group(keys: list[Any], variant: Variant) -> Iterable[Any]:
+    """The same for values of one class. Scalars, and tuples of them, have their usual encodings."""
+    branches = variant.branches
+    if variant.record is not None:
+        branches = tuple(sorted(branches, key=lambda branch: str(branch.stored)))
+    columns = [_canonical_keys(list(_as_decoded(variant, each, keys)), each.layout) for each in branches]
+    if variant.record is not None:
+        return zip(repeat(variant.tag), *columns)
+    if variant.is_collection:
+        items = iter(columns[0])
+        lists = (list(islice(items, len(key))) for key in keys)
+        return lists if branches[0].access is Access.ITEMS else (sorted(map(_ENCODE, each)) for each in lists)
+    if columns:
+        return zip(*columns, strict=True)
+    return map(canonical_number, keys) if variant.kind is float else keys
 
 
 def _key_suffix(keys: Layout) -> str:
