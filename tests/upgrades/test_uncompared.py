@@ -8,6 +8,7 @@ from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S
 from tests.upgrades.edits import objects_of
 from totora import Unavailable
+from totora.aio.server.notes import Note
 from totora.machines import Objects
 from totora.sim import World
 
@@ -204,6 +205,49 @@ def test_node_can_go_back_after_it_has_taken_a_state():
     world.run(scenario)
     events = [event for _, _, event, fields in world.log if fields["node"] == 3]
     assert (events.count("repaired"), events.count("snapshotted")) == (1, 1)
+
+
+def test_mark_does_not_cancel_the_copy_of_the_own_state():
+    hint, *bodies = CASES["order of a dict"]
+
+    async def scenario(world):
+        await miss_commands(world, *(SOURCE.format(hint=hint, body=body) for body in bodies))
+        replica = world.hosts[3].running._runtime._replica
+        saver, comparer, repair = replica.context.saver, replica.auditor.comparer, replica.auditor.repair
+        save_copy = repair._save_copy
+
+        def save_during_a_replay(**options):
+            save_copy(**options)
+            assert saver.is_busy
+            comparer.confirmed_index = 0
+            comparer.compare(replica.context.applier.applied_index, Note(is_mark=True))
+
+        repair._save_copy = save_during_a_replay
+        assert await view(world, 3) == await view(world, 1)
+        await world.stop_all()
+
+    world = World(1, settings=SETTINGS)
+    world.run(scenario)
+    (copy,) = (fields.get("copy") for _, _, event, fields in world.log if event.startswith("repair"))
+    assert copy.endswith(".replaced")
+
+
+def test_other_results_of_idempotency_keys_need_no_download():
+    old = SOURCE.format(hint="list[int]", body="return Row({})").replace(
+        "cents: int) -> None", "cents: int) -> Row", 1
+    )
+    new = old.replace("    cents: dict[str, int]", "    cents: dict[str, int]\n    note: str = ''").replace(
+        "@dataclass", "from totora import evolved\n@evolved(added={'note': 2})\n@dataclass"
+    )
+
+    async def miss_a_keyed_call(world, old, new):
+        await start(world, old, 1, 2)
+        await world.elected()
+        await shop(world, 1).put.using(key="order 1")("ann", 5)
+        await start(world, new, 3)
+        return 3
+
+    assert repairs(miss_a_keyed_call, old, new) == []
 
 
 def test_nodes_start_if_none_has_the_acknowledged_state():

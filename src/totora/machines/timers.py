@@ -46,6 +46,7 @@ class Timers(Replicated):
     """
 
     __totora_uncompared__: ClassVar[tuple[str, ...]] = ("calls", "_size_bytes")
+    __totora_strict__: ClassVar[tuple[str, ...]] = ("calls",)
 
     dues: dict[int, int]
     calls: dict[int, bytes]

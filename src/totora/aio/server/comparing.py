@@ -38,7 +38,7 @@ class Finding(NamedTuple):
 class Comparer:
     """The comparisons of one node.
 
-    found: called with the outcome of each one.
+    found: called with the outcome of each one. is_repairing: whether the state is about to be replaced.
     is_changed: the node has started with a state of another program, or has replayed its commands.
     mark_index: the last mark. checksums: of the state there, until the leader's have arrived.
     confirmed_index: the last entry at which the state was equal to the leader's.
@@ -49,12 +49,13 @@ class Comparer:
         context: Context,
         checkpoints: Checkpoints,
         found: Callable[[Finding], None],
+        is_repairing: Callable[[], bool],
         *,
         is_changed: bool,
     ) -> None:
         self._context, self._applier = context, context.applier
         self._checkpoints = checkpoints
-        self._found = found
+        self._found, self._is_repairing = found, is_repairing
         self.is_changed = is_changed
         self.mark_index: LogIndex = 0
         self.confirmed_index: LogIndex = 0
@@ -104,7 +105,8 @@ class Comparer:
         self.mark_index, self.checksums, self._recorded = index, {}, None
         is_outdated = any(note.mark_index > index for note in filter(None, map(note_in, applier.upcoming)))
         is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
-        is_occupied = self._context.saver.is_busy and not is_urgent
+        # An urgent job cancels the current one, which must not be the copy that a repair may return to.
+        is_occupied = self._context.saver.is_busy and (self._is_repairing() or not is_urgent)
         if is_outdated or is_occupied or not applier.takes_snapshots:
             return
 

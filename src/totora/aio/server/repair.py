@@ -74,16 +74,19 @@ class Repair:
         self.wanted_index: LogIndex = 0
         self.offers = deque[Snapshot](maxlen=OFFERS_MAX)
 
-    def start(self, source: NodeId, *, was_served: bool, may_stop: bool = False) -> None:
+    def start(
+        self, source: NodeId, *, was_served: bool, may_stop: bool = False, may_be_right: bool = False
+    ) -> None:
         """Begin a repair.
 
         was_served: callers have seen the present state, so it is only replaced if its copy succeeds. Otherwise only
             the replay is in doubt, and the node can still go back to an earlier program.
+        may_be_right: no difference is known, so the copy must succeed too.
         may_stop: the node must not continue with the present state, so an error of the restore stops it.
         """
         self.source, self._may_stop = source, may_stop
         self._former = () if was_served else self._checkpoints.former
-        self._applier.at(0, partial(self._save_copy, is_required=was_served))
+        self._applier.at(0, partial(self._save_copy, is_required=was_served or may_be_right))
 
     def _save_copy(self, *, is_required: bool) -> None:
         files = self._copies

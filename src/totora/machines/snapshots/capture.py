@@ -45,7 +45,7 @@ class Capture:
         self.sums: Final[dict[Path, dict[str, int]]] = {}
         """The checksums of each attribute, after all parts were verified."""
         self._strict_sums = {"corrections": 0}
-        """The checksums of what `sums` lacks: corrections, the order of dictionaries, and uncompared bytes."""
+        """The checksums of what `sums` lacks: corrections, the order of dictionaries, and the calls of timers."""
         self._trees: dict[Path, str] = {}
         """The attributes with cycles, each with the suffix of its checksums."""
         self._uncompared: set[Path] = set()
@@ -79,8 +79,9 @@ class Capture:
         kind = type(self.objects[name])
         attribute = state_of(kind).stored.get(stored)
         label, strict = "corrections" if attribute is None else f"{name}.{stored}", self._strict_sums
-        if attribute is None or stored in getattr(kind, "__totora_uncompared__", ()):
+        if attribute is None or stored in getattr(kind, "__totora_strict__", ()):
             strict[label] = crc32(part, strict.get(label, 0))
+        if attribute is None or stored in getattr(kind, "__totora_uncompared__", ()):
             return
         sums, orders = self.sums.setdefault((name, stored), {}), {} if is_ready_made(kind) else strict
         label += self._trees.get((name, stored), "")
