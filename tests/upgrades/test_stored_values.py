@@ -343,7 +343,16 @@ def test_catalog_keeps_the_latest_checksums():
 
 
 @pytest.mark.parametrize(
-    "decorator", ["", "@cache", "@contextmanager", "@partial", "@(lambda inner: lambda row: inner(row))"]
+    "decorator",
+    [
+        "",
+        "@cache",
+        "@contextmanager",
+        "@partial",
+        "@(lambda inner: partial(map, inner))",
+        "@(lambda inner: lambda row, call=inner: call(row))",
+        "@(lambda inner: lambda row: inner(row))",
+    ],
 )
 @pytest.mark.parametrize("call", ["normalize(self)", "helpers.normalize(self)"])
 def test_functions_of_other_modules_of_the_user_count(decorator, call, monkeypatch):

@@ -80,12 +80,14 @@ def _functions_named(caller: FunctionType, names: set[str]) -> Iterator[Function
 
 
 def _enclosed_in(value: Any) -> Iterator[object]:
-    """The function of a `partial`, or the variables of a closure, such as the function that a decorator calls."""
+    """What a `partial` or a function holds, such as the function that a decorator calls."""
     if type(value) is partial:
-        yield value.func
-    for cell in (value.__closure__ or ()) if type(value) is FunctionType else ():
-        with suppress(ValueError):  # The cell is empty.
-            yield cell.cell_contents
+        yield from (value.func, *value.args, *value.keywords.values())
+    elif type(value) is FunctionType:
+        yield from (*(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values())
+        for cell in value.__closure__ or ():
+            with suppress(ValueError):  # The cell is empty.
+                yield cell.cell_contents
 
 
 def _module_of(function: FunctionType) -> str:
