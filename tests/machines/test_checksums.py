@@ -2,6 +2,7 @@
 
 from collections import namedtuple
 from dataclasses import make_dataclass
+from functools import reduce
 from itertools import product
 from typing import Any
 
@@ -94,6 +95,24 @@ def test_values_are_compared_with_records_as_their_keys(make):
     assert differing(before, seats(fields, "bob", "ann"))
     assert before == seats([fields[1], ("row", float)], "ann", "bob") or make is KEYS["named tuple"]
     assert not differing(before, seats([*fields, ("note", str, "")], "ann", "bob"))
+    assert differing(before, seats([*fields, ("note", str, "")], "ann", "cleo"))
+
+
+def test_key_in_a_recursive_type_may_get_a_field():
+    def folders(*fields):
+        key = KEYS["dataclass"]([("name", str), *fields])
+        kind = make_dataclass("Tree", [("children", dict)])
+        kind.__annotations__["children"] = dict[key, kind]
+        return checksums(root=(list[kind], [kind({key("a"): kind({key("b"): kind({})})})]))
+
+    assert not differing(folders(), folders(("note", str, "")))
+
+
+def test_key_may_be_deeply_nested():
+    kind = KEYS["struct"]([("parent", None)])
+    kind.__annotations__["parent"] = kind | None
+    key = reduce(lambda parent, _: kind(parent), range(400), None)
+    assert checksums(a=(dict[kind, int], {key: 1}))
 
 
 def test_unset_field_of_a_key_counts_as_its_default():

@@ -20,8 +20,8 @@ from msgspec import inspect as mi
 from ...wire.results import canonical_number
 from ...wire.types.field_types import as_text
 from ...wire.types.type_info import RecordInfo, children, types_in
-from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
-from ..encoding.unset_fields import class_defaults, decoded_default
+from ..encoding.layout import Access, Layout, Variant, positions_by_class
+from .keys import as_decoded, encoded_keys, key_fields
 
 __all__ = ["STRICT", "add_checksums", "differing", "fingerprint"]
 
@@ -64,7 +64,7 @@ class _Column(NamedTuple):
 
     seeds: for each value, the hash of the way to it.
     above: the names of the fields on that way. A type that contains itself uses them again.
-    is_ordered: positions in lists are part of that way.
+    is_ordered: positions in lists are part of that way. has_key_fields: so are the fields of records that are keys.
     """
 
     name: str
@@ -73,6 +73,7 @@ class _Column(NamedTuple):
     seeds: Iterator[int]
     above: Mapping[object, str]
     is_ordered: bool
+    has_key_fields: bool
 
 
 def add_checksums(
@@ -83,11 +84,18 @@ def add_checksums(
     start: the number of items before this piece. None: the order of lists does not count, at any depth.
     orders: gets the checksums of the order of dictionaries.
     """
-    sums.setdefault(name, 0)
-    root = _Column(name, layout, iter([value]), iter([0]), {}, start is not None)
-    variant = layout.get(type(value))
+    for fields in sorted({"", ", ".join(key_fields(layout))}):
+        # The checksums with the fields of keys have them in their names, because an edit may add one.
+        label = f"{name}[{fields}]" if fields else name
+        root = _Column(label, layout, iter([value]), iter([0]), {}, start is not None, bool(fields))
+        _add_root(sums, orders, root, value, start or 0)
+
+
+def _add_root(sums: dict[str, int], orders: dict[str, int], root: _Column, value: Any, start: int) -> None:
+    sums.setdefault(root.name, 0)
+    variant = root.layout.get(type(value))
     stack = (
-        list(_inside(orders, root, variant, [value], [0], start or 0))
+        list(_inside(orders, root, variant, [value], [0], start))
         if variant and variant.is_collection
         else [root]
     )
@@ -135,8 +143,7 @@ def _inside(
             positions = chain.from_iterable(range(start, start + len(each)) for each in values)
             seeds: Iterator[int] = owners
             if branch.access is Access.VALUES:
-                keys = _encoded_keys(variant.branches[0], values)
-                name += _key_suffix(variant.branches[0].layout)
+                keys = encoded_keys(variant.branches[0], values, has_fields=column.has_key_fields)
                 order = orders.get(f"{name} order", 0) + sum(map(crc32, keys, positions))
                 orders[f"{name} order"], seeds = order & 0xFFFF_FFFF, map(crc32, keys, owners)
             elif branch.access is Access.ITEMS and column.is_ordered:
@@ -147,55 +154,5 @@ def _inside(
             name = above.get(field, f"{name}{tag}.{branch.stored}")
             above = {**above, field: name}
             seeds = map(crc32, repeat(_ENCODE(branch.stored)), hashes)
-        yield _Column(
-            name, branch.layout, _as_decoded(variant, branch, values), seeds, above, column.is_ordered
-        )
-
-
-def _as_decoded(variant: Variant, branch: Branch, values: Sequence[Any]) -> Iterator[Any]:
-    """What a branch reaches. An unset field gives the default in its class, such as 0 where decoding gives 0.0."""
-    default = class_defaults(variant.kind).get(branch.name, msgspec.UNSET)
-    if default is msgspec.UNSET or (decoded := decoded_default(variant.kind, branch.name)) is default:
-        return branch.take(values)
-    return (decoded if each is default else each for each in branch.take(values))
-
-
-def _encoded_keys(branch: Branch, dictionaries: Sequence[Any]) -> list[bytes]:
-    keys = list(branch.take(dictionaries))
-    if any(each.record is not None or each.kind in (float, frozenset) for each in branch.layout.within()):
-        keys = _canonical_keys(keys, branch.layout)
-    return list(map(_ENCODE, keys))
-
-
-def _canonical_keys(keys: list[Any], layout: Layout) -> list[Any]:
-    """Plain values whose encodings are equal for equal keys, whatever the order of their fields and members."""
-    found: list[Any] = [None] * len(keys)
-    for kind, positions in positions_by_class(keys).items() if keys else ():
-        group = list(map(keys.__getitem__, positions))
-        if (variant := layout.get(kind)) is not None:
-            for position, each in zip(positions, _canonical_group(group, variant), strict=False):
-                found[position] = each
-    return found
-
-
-def _canonical_group(keys: list[Any], variant: Variant) -> Iterable[Any]:
-    """The same for values of one class. Scalars, and tuples of them, have their usual encodings."""
-    branches = variant.branches
-    if variant.record is not None:
-        branches = tuple(sorted(branches, key=lambda branch: str(branch.stored)))
-    columns = [_canonical_keys(list(_as_decoded(variant, each, keys)), each.layout) for each in branches]
-    if variant.record is not None:
-        return zip(repeat(variant.tag), *columns)
-    if variant.is_collection:
-        items = iter(columns[0])
-        lists = (list(islice(items, len(key))) for key in keys)
-        return lists if branches[0].access is Access.ITEMS else (sorted(map(_ENCODE, each)) for each in lists)
-    if columns:
-        return zip(*columns, strict=True)
-    return map(canonical_number, keys) if variant.kind is float else keys
-
-
-def _key_suffix(keys: Layout) -> str:
-    """The fields of the keys, so that values are compared only between programs in which these are the same."""
-    names = (str(branch.stored) for each in keys.within() if each.record for branch in each.branches)
-    return f"[{fields}]" if (fields := ", ".join(sorted(names))) else ""
+        inner = as_decoded(variant, branch, values)
+        yield _Column(name, branch.layout, inner, seeds, above, column.is_ordered, column.has_key_fields)
