@@ -29,3 +29,33 @@ def test_state_with_cycles(how):
     old = Edit(cycles).releases("dataclass")[-1]
     outcome = SITUATIONS[how]((old, old.replace("FEE = 100", "FEE = 200")))
     assert outcome == documented()["change a constant that a command uses"][how]
+
+
+@pytest.mark.parametrize("is_set", [False, True])
+@pytest.mark.parametrize(("hall", "outcome"), [("guest", "refused"), ("'main'", "kept")])
+@pytest.mark.parametrize(
+    "edit",
+    [
+        {"    hall: str\n": "    hall: str = field(compare=False)\n"},
+        {
+            "    hall: str\n": "",
+            ", hall=HALL": "",
+            "@dataclass(f": "@evolved(removed={'hall': 2})\n@dataclass(f",
+        },
+    ],
+    ids=["compare=False", "removed"],
+)
+def test_edit_that_merges_keys_is_refused(edit, hall, outcome, is_set):
+    seat = "Seat(row=1, hall=HALL)"
+    with_keys = {
+        "FEE = 100\n": "FEE = 100\n\n@dataclass(frozen=True)\nclass Seat:\n    row: int\n    hall: str\n",
+        "    calls: int\n": f"    calls: int\n    taken: {'list[set[Seat]]' if is_set else 'dict[Seat, str]'}\n",
+        "        self.calls += 1\n": "        "
+        + (
+            f"self.taken[:] = [set([{seat}]).union(*self.taken)]\n"
+            if is_set
+            else f"self.taken[{seat}] = guest\n"
+        ),
+    }
+    releases = Edit(edit, earlier=with_keys).releases("dataclass")[1:]
+    assert SITUATIONS["clean stop"](tuple(each.replace("HALL", hall) for each in releases)) == outcome

@@ -1,7 +1,8 @@
 """The last part of a snapshot of objects: the checksums of the state, and the program that wrote it.
 
 A restore runs code of the user: `__post_init__` and `prepare()`. After an edit of that code, or in another
-environment, it could change stored values without any command. The footer shows this.
+environment, it could change stored values without any command. So could an edit that makes different keys equal.
+The footer shows this.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import Final
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
+from ..encoding.layout import Access, Variant
 from ..encoding.state import PART, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
@@ -54,11 +56,12 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
     """
     writer, saved = _read_footer(last_part)
     objects = {name: each for name, each in objects.items() if not is_ready_made(type(each))}
-    # The code of one object may change the others too.
-    if not writer or not any(_runs_code(type(each)) for each in objects.values()):
-        return []
+    kinds = list(map(type, objects.values()))
+    runs_code = any(map(_runs_code, kinds))  # The code of one object may change the others too.
     if writer == program:
-        return changed_since(objects, last_part)
+        return changed_since(objects, last_part) if runs_code else []
+    if not writer or not (runs_code or any(map(_hashes_records, kinds))):
+        return []
     try:
         capture = Capture(objects).verify_all()
     except SnapshotFailed as error:
@@ -69,7 +72,7 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
         raise ConfigurationError(
             f"this program changes the stored values of {names[0]} when it restores them: change them in a "
             "@migration, not in __post_init__ or prepare(). If it is an index, prepare() need not "
-            "rebuild it, because the snapshot contains it"
+            "rebuild it, because the snapshot contains it. Keys and members of sets must stay different"
         )
     return []
 
@@ -83,7 +86,15 @@ def changed_by_prepare(objects: Mapping[str, Replicated]) -> list[str]:
 
 def _runs_code(kind: type[Replicated]) -> bool:
     """Whether a restore of this class runs code of the user."""
-    variants = [
-        each for attribute in state_of(kind).attributes.values() for each in attribute.layout.within()
-    ]
-    return kind.prepare is not Replicated.prepare or any(each.runs_code for each in variants)
+    return kind.prepare is not Replicated.prepare or any(each.runs_code for each in _variants_in(kind))
+
+
+def _hashes_records(kind: type[Replicated]) -> bool:
+    """Whether records are keys or members of sets, so that decoding merges those that have become equal."""
+    branches = (branch for each in _variants_in(kind) for branch in each.branches)
+    hashed = (branch.layout for branch in branches if branch.access in (Access.KEYS, Access.MEMBERS))
+    return any(each.record is not None for layout in hashed for each in layout.within())
+
+
+def _variants_in(kind: type[Replicated]) -> list[Variant]:
+    return [each for attribute in state_of(kind).attributes.values() for each in attribute.layout.within()]
