@@ -61,7 +61,11 @@ def _canonical_group(keys: list[Any], variant: Variant, depth: int) -> Iterable[
     if variant.is_collection:
         items = iter(columns[0])
         lists = (list(islice(items, len(key))) for key in keys)
-        return lists if branches[0].access is Access.ITEMS else (sorted(map(_ENCODE, each)) for each in lists)
+        return (
+            lists
+            if variant.branches[0].access is Access.ITEMS
+            else (sorted(map(_ENCODE, each)) for each in lists)
+        )
     if columns:
         return zip(*columns, strict=True)
     return map(canonical_number, keys) if variant.kind is float else keys
