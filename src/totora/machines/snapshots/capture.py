@@ -112,11 +112,11 @@ class Capture:
     @property
     def checksums(self) -> dict[str, int]:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
-        return self._checksums_without(self._scan.incomparable | self._uncompared)
+        return self._checksums_without(self._scan.incomparable | self._scan.with_defaults | self._uncompared)
 
     @property
     def saved_checksums(self) -> dict[str, int]:
-        """The same for the footer. They include uncompared attributes, whose items an edit must not change."""
+        """The same for the footer. They include what only differs between replicas, because an edit must not change it."""
         return self._checksums_without(self._scan.incomparable)
 
     @property

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ..encoding.layout import Access, Variant
+from ..encoding.layout import Access, Layout
 from ..encoding.state import PART, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
@@ -56,11 +56,13 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
     """
     writer, saved = _read_footer(last_part)
     objects = {name: each for name, each in objects.items() if not is_ready_made(type(each))}
-    kinds = list(map(type, objects.values()))
-    runs_code = any(map(_runs_code, kinds))  # The code of one object may change the others too.
+    # The code of one object may change the others too.
+    runs_code = any(_runs_code(type(each)) for each in objects.values())
     if writer == program:
         return changed_since(objects, last_part) if runs_code else []
-    if not writer or not (runs_code or any(map(_hashes_records, kinds))):
+    if not runs_code:
+        objects, saved = _with_hashed_records(objects, saved)
+    if not (writer and objects):
         return []
     try:
         capture = Capture(objects).verify_all()
@@ -86,15 +88,29 @@ def changed_by_prepare(objects: Mapping[str, Replicated]) -> list[str]:
 
 def _runs_code(kind: type[Replicated]) -> bool:
     """Whether a restore of this class runs code of the user."""
-    return kind.prepare is not Replicated.prepare or any(each.runs_code for each in _variants_in(kind))
+    variants = [
+        each for attribute in state_of(kind).attributes.values() for each in attribute.layout.within()
+    ]
+    return kind.prepare is not Replicated.prepare or any(each.runs_code for each in variants)
 
 
-def _hashes_records(kind: type[Replicated]) -> bool:
+def _with_hashed_records(
+    objects: Mapping[str, Replicated], saved: dict[str, int]
+) -> tuple[dict[str, Replicated], dict[str, int]]:
+    """The objects that have an attribute with `_hashes_records`, and the checksums of these attributes."""
+    paths = [
+        (name, attribute.stored)
+        for name, each in objects.items()
+        for attribute in state_of(type(each)).attributes.values()
+        if _hashes_records(attribute.layout)
+    ]
+    prefixes = tuple(f"{name}.{stored}{end}" for name, stored in paths for end in ".[@")
+    checksums = {name: checksum for name, checksum in saved.items() if f"{name}.".startswith(prefixes)}
+    return {name: objects[name] for name, _ in paths}, checksums
+
+
+def _hashes_records(layout: Layout) -> bool:
     """Whether records are keys or members of sets, so that decoding merges those that have become equal."""
-    branches = (branch for each in _variants_in(kind) for branch in each.branches)
+    branches = (branch for each in layout.within() for branch in each.branches)
     hashed = (branch.layout for branch in branches if branch.access in (Access.KEYS, Access.MEMBERS))
-    return any(each.record is not None for layout in hashed for each in layout.within())
-
-
-def _variants_in(kind: type[Replicated]) -> list[Variant]:
-    return [each for attribute in state_of(kind).attributes.values() for each in attribute.layout.within()]
+    return any(each.record is not None for inner in hashed for each in inner.within())

@@ -106,6 +106,7 @@ class Scan:
     losses: a sentence for each kind of value that no correction restores.
     lost: the objects and attributes that have such values.
     incomparable: the objects and attributes whose decoded values may differ between equal replicas.
+    with_defaults: those with a `defaultdict` to which a query may have added a key on one replica.
     has_models: whether a value is a pydantic model. has_rejected: whether the code of a record rejects it.
     originals: for the ID of each copy in the value that is being scanned, the object that it stands for.
     """
@@ -115,6 +116,7 @@ class Scan:
         self.losses: Final[list[str]] = []
         self.lost: Final[set[Path]] = set()
         self.incomparable: Final[set[Path]] = set()
+        self.with_defaults: Final[set[Path]] = set()
         self.originals: dict[int, object] = {}
         self.has_models = self.has_rejected = False
         self._seen: dict[int, tuple[Path | None, str]] = {}
@@ -162,7 +164,7 @@ class Scan:
     def check_defaults(self, values: Iterable[defaultdict[Any, Any]], path: Path) -> None:
         """A query that reads a missing key adds it on one node only. Do not compare what may have such a key."""
         if not all(each.default_factory in FACTORIES.values() and all(each.values()) for each in values):
-            self.incomparable.add(path[:2])
+            self.with_defaults.add(path[:2])
 
     def _check(self, chunk: _Chunk) -> Sequence[Branch]:
         """Check the values themselves. Returns the branches to the values inside them."""
