@@ -32,7 +32,7 @@ from bench.workloads.leased import BarriersWorkload, LocksWorkload, QueueWorkloa
 from bench.workloads.workload import TTL_NS, Operation, Workload
 from support.ports import free_addresses
 from totora import Node, Settings
-from totora.aio.server import checkpoints
+from totora.aio.server.replica import checkpoints
 from totora.aio.system.loops import new_event_loop
 from totora.machines.objects import Objects
 from totora.machines.steps import portions

@@ -20,7 +20,7 @@ from bench.harness.folders import scratch
 from bench.harness.options import argument_parser
 from bench.harness.usage import peak_memory_bytes
 from totora import Settings
-from totora.aio.server.opening import Opened, open_store
+from totora.aio.server.replica.opening import Opened, open_store
 from totora.aio.system.real import real_ports
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import Configuration, Member

@@ -33,7 +33,7 @@ from totora import (
     RaftError,
     Unavailable,
 )
-from totora.aio.server import applier
+from totora.aio.server.apply import applier
 from totora.aio.server.runtime import Runtime
 from totora.core.messages import Message, ProposeAccepted
 from totora.session.groups import Appended

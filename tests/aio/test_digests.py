@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from totora import CommandFailed
-from totora.aio.server.notes import KEPT_MAX, Digests, Note, differing_names, note_in, pack
+from totora.aio.server.apply.notes import KEPT_MAX, Digests, Note, differing_names, note_in, pack
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.wire.results import encode_with_digests
 

@@ -21,11 +21,11 @@ from tests.nodes import QUICK
 from totora import ConfigurationError, Discovery, Node, NodeStopped, Settings, id_of_host
 from totora.aio.server.discovery import UNIDENTIFIED_MAX, BootstrapRunner
 from totora.core.configuration import Member
+from totora.schema.entry_types import NodeTypes
 from totora.types import Address, NodeId
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.wire.handshake import Refusal
 from totora.wire.presence import discovery_hello
-from totora.wire.types.entry_types import NodeTypes
 
 SHORT = replace(QUICK, handshake_timeout_s=2.5)
 

@@ -17,7 +17,7 @@ from support.waiting import eventually, run
 from tests.nodes import QUICK
 from totora import Client, Node, Replicated, command
 from totora.errors import ConfigurationError
-from totora.wire.types.entry_types import EntryTypes
+from totora.schema.entry_types import EntryTypes
 
 FINGERPRINT: Final = b"of the cluster"
 

@@ -13,7 +13,8 @@ from support.waiting import HANG_S, eventually, run
 from tests.timeouts import times_out
 from totora import DecodeFailed, Node, RaftError, Replicated, Settings, Stale, Unavailable, command, query
 from totora.aio.api.steps import RUN_MAX
-from totora.aio.server import applier, replica
+from totora.aio.server.apply import applier
+from totora.aio.server.replica import replica
 from totora.machines import steps
 from totora.machines.containers import pages
 from totora.machines.steps import Steps, in_steps
@@ -162,7 +163,7 @@ def test_commands_wait_for_a_query_until_its_timeout():
     ],
 )
 def test_long_operation_is_named_in_the_status(method, name, times_out, monkeypatch):
-    monkeypatch.setattr("totora.aio.server.delays.SLOW_NS", applier.SLOW_NS)
+    monkeypatch.setattr("totora.aio.server.health.delays.SLOW_NS", applier.SLOW_NS)
 
     async def scenario():
         async with node_of(pair := Pair("pair")) as node:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from totora.aio.server.calls import KeptResults
+from totora.aio.server.apply.calls import KeptResults
 from totora.errors import CommandFailed
 from totora.wire.results import encode_results
 

@@ -77,7 +77,7 @@ def test_watcher_wakes_once_per_commit() -> None:
         await world.sleep(1)
         calls = await calls_of(host)
         assert calls["aio/api/commits.py Watchers.committed"] == COMMITS
-        for what in ("aio/api/commits.py Watchers.wait", "aio/server/reading.py LogReader.page"):
+        for what in ("aio/api/commits.py Watchers.wait", "aio/server/apply/reading.py LogReader.page"):
             assert WATCHERS * (COMMITS - 1) <= calls[what] <= WATCHERS * COMMITS
         assert of_watching(calls) <= 14 * WATCHERS * COMMITS
         for each in watching:

@@ -17,9 +17,10 @@ from tests.http.clients import Client2, connected
 from totora import Node, Replicated, Settings
 from totora.aio.api.eager import eager
 from totora.etcd import Etcd
-from totora.etcd.server import passwords, readiness
+from totora.etcd.server import readiness
+from totora.etcd.server.auth import passwords
+from totora.etcd.server.auth.tokens import Tokens
 from totora.etcd.server.methods import BY_NAME, METHODS, Right
-from totora.etcd.server.tokens import Tokens
 from totora.etcd.wire.gateway_json import from_json, plain
 from totora.etcd.wire.protobuf import decode, encode
 

@@ -16,7 +16,8 @@ from tests.http.clients import Client1, connected
 from totora import Node
 from totora.aio.settled_state import between_commands
 from totora.etcd import Etcd, PutRequest
-from totora.etcd.server import passwords, snapshots
+from totora.etcd.server import snapshots
+from totora.etcd.server.auth import passwords
 from totora.etcd.wire.cluster import SnapshotRequest, SnapshotResponse
 from totora.objects import Batteries
 

@@ -19,7 +19,8 @@ from tests.levels import by_level
 from totora import Unavailable
 from totora.core.versions import RULES
 from totora.etcd import EtcdError
-from totora.etcd.server import events, readiness, sender, services, watches
+from totora.etcd.server import readiness, sender, services
+from totora.etcd.server.watching import events, watches
 from totora.etcd.store import Store, limits
 from totora.etcd.wire import kv, transcoding
 from totora.etcd.wire.gateway_json import plain

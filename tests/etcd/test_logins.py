@@ -21,7 +21,7 @@ from tests.etcd.serving import Member, ask, serving
 from tests.http.clients import Client1, connected
 from totora import Client, ConfigurationError, EntryTooLarge
 from totora.etcd import Etcd, EtcdError, PutRequest
-from totora.etcd.server import passwords
+from totora.etcd.server.auth import passwords
 from totora.etcd.server.listener import Port, serve
 from totora.etcd.store import requests
 from totora.etcd.store.users import TOKENS_MAX

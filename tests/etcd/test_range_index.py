@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from totora.etcd.server import range_index
-from totora.etcd.server.range_index import NO_END, RangeIndex
+from totora.etcd.server.watching import range_index
+from totora.etcd.server.watching.range_index import NO_END, RangeIndex
 
 KEYS = [b"", *(bytes((first, second)) for first in b"abc" for second in b"\0xy\xff"), b"b", b"c", b"\xff"]
 

@@ -15,7 +15,7 @@ from tests.etcd.recorded.requests import ask, put, state
 from tests.etcd.serving import call, serving
 from tests.levels import by_level
 from totora.aio.api.execution import marked
-from totora.etcd.server import watches
+from totora.etcd.server.watching import watches
 from totora.etcd.store import Store, answers, checksum, decoding
 from totora.etcd.store.feed import Feed
 from totora.etcd.wire import auth, cluster, kv

@@ -11,7 +11,8 @@ from support.waiting import run
 from tests.etcd.serving import GRPC, Stream, serving, subscribed
 from tests.http.clients import Client2, connected
 from totora.etcd import Etcd, EtcdError, Event, EventType, PutRequest
-from totora.etcd.server import services, watches
+from totora.etcd.server import services
+from totora.etcd.server.watching import watches
 from totora.etcd.wire.kv import (
     FilterType,
     WatchCancelRequest,

@@ -14,7 +14,7 @@ from tests.machines.holders import Booking, Paid, holder, restart
 from totora import ConfigurationError, SnapshotFailed, evolved
 from totora.machines import Buckets, Objects
 from totora.machines.encoding.state import PART
-from totora.wire.types.type_info import fields_of
+from totora.schema.type_info import fields_of
 
 
 @evolved(renamed={"parent": "above"})

@@ -34,18 +34,18 @@ from totora import (
 )
 from totora.aio.api.execution import Execution
 from totora.aio.api.machine_api import codec_of
-from totora.aio.system.completeness import Completeness
+from totora.aio.user_code.completeness import Completeness
 from totora.errors import SnapshotFailed, VersionTooNew
 from totora.machines import Buckets, Objects
 from totora.machines.encoding.state import state_of
 from totora.machines.running import RUNNING
 from totora.objects import Dict, Set
+from totora.schema import models
+from totora.schema.compatibility import difference
+from totora.schema.schema_reader import schema_of
 from totora.wire.entries import EntryCodec
 from totora.wire.exceptions import decode_exception, encode_exception
 from totora.wire.results import encode_with_digests
-from totora.wire.types import models
-from totora.wire.types.compatibility import difference
-from totora.wire.types.schema_reader import schema_of
 
 T = TypeVar("T")
 Color = enum.Enum("Color", "RED")

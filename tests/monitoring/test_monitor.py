@@ -36,7 +36,9 @@ def values(monitor: Monitor) -> dict[str, float]:
 
 
 def test_metrics_count_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("totora.aio.server.measures.PAUSE_NS", 0)  # All writes could fit between two samples.
+    monkeypatch.setattr(
+        "totora.aio.server.health.measures.PAUSE_NS", 0
+    )  # All writes could fit between two samples.
 
     async def scenario() -> None:
         async with cluster(3, tmp_path, Settings(**TIMEOUTS)) as members:

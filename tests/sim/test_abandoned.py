@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from totora import LeaseLost, NotYet, RaftError, Unavailable
-from totora.aio.server import applier
+from totora.aio.server.apply import applier
 from totora.machines.objects import Objects
 from totora.objects import Locks, Queue
 from totora.sim import Cluster

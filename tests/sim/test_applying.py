@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from totora import Settings
-from totora.aio.server import applier
+from totora.aio.server.apply import applier
 from totora.core.batch import Kind
 from totora.sim import Cluster
 from totora.sim.workloads.key_value import Get, KeyValue, Put

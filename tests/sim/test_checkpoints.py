@@ -7,7 +7,8 @@ import pytest
 from tests.levels import by_level
 from tests.sim.bookings import Service, release
 from totora import Baseline, ReplayMismatch, Replicated, command
-from totora.aio.server import calls, checkpoints
+from totora.aio.server.apply import calls
+from totora.aio.server.replica import checkpoints
 from totora.machines.objects import Objects
 from totora.sim.world import Host
 

@@ -359,7 +359,7 @@ def test_restarted_replica_is_compared_with_earlier_run() -> None:
 
 def test_divergent_commands_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Seeded bug: one node applies a command twice."""
-    from totora.aio.server.applier import Applier
+    from totora.aio.server.apply.applier import Applier
 
     apply, twice = Applier._apply, list[object]()
 
@@ -597,7 +597,7 @@ def test_faults_run_concurrently_with_script() -> None:
 
 def test_nothing_is_left_pending() -> None:
     """This applies to all running tasks and however the script ends."""
-    from totora.aio.system import interception
+    from totora.aio.user_code import interception
 
     cluster = Cluster(3, seed=1)
 

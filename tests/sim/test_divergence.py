@@ -8,7 +8,7 @@ import pytest
 from tests.levels import by_level
 from tests.sim.bookings import Extra, Service, release
 from totora import RepairFailed, ReplayMismatch, Replicated, Unavailable, command, migration
-from totora.aio.server.verdict import decide
+from totora.aio.server.replica.verdict import decide
 from totora.core.configuration import Configuration, Member
 from totora.core.messages import StateReport, StateView
 from totora.machines.objects import Objects

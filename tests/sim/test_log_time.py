@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from totora.aio.server.timekeeping import INTERVAL_MIN_NS, STEP_NS, wait_ns
+from totora.aio.server.apply.timekeeping import INTERVAL_MIN_NS, STEP_NS, wait_ns
 from totora.config import Settings
 from totora.errors import NotYet
 from totora.sim import Cluster

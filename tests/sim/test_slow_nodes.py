@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from tests.levels import by_level
-from totora.aio.server.delays import CALL_NAMES_MAX
+from totora.aio.server.health.delays import CALL_NAMES_MAX
 from totora.config import Settings
 from totora.core import versions
 from totora.core.messages import HealthReport

@@ -6,7 +6,7 @@ import pickle
 import pytest
 
 from totora import NotYet, Replicated, Settings, command, not_yet, query, wake
-from totora.aio.server.calls import Calls
+from totora.aio.server.apply.calls import Calls
 from totora.etcd import Etcd
 from totora.etcd.store import keys
 from totora.machines.builtin import dictionary

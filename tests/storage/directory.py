@@ -15,13 +15,13 @@ from totora.core.configuration import Configuration
 from totora.core.effects import HardState, Persist
 from totora.core.log import Recovered
 from totora.errors import StorageError
+from totora.schema.entry_types import EntryTypes
 from totora.sim.env.disk import Inode, MemoryDisk, MemoryFile
 from totora.storage.identity import DataDirectory, open_directory
 from totora.storage.record import RECORD_HEADER_BYTES, RecordType
 from totora.storage.segment import FIRST_RECORD, FOOTER_PAIR_BYTES, SegmentHeader, is_shortage, read_header
 from totora.storage.wal import WriteAheadLog
 from totora.wire.entries import EntryCodec
-from totora.wire.types.entry_types import EntryTypes
 
 SEGMENT_BYTES: Final = 8 << 10
 ENTRIES: Final = EntryCodec(bytes)
@@ -68,7 +68,7 @@ def segments_of(files: dict[str, bytes] | MemoryDisk) -> list[str]:
 
 @dataclass
 class Opened:
-    """The objects that `totora.aio.server.opening` opens for a node."""
+    """The objects that `totora.aio.server.replica.opening` opens for a node."""
 
     directory: DataDirectory
     log: WriteAheadLog

@@ -31,10 +31,10 @@ from tests.storage.model import CONFIGURATION
 from totora.aio.system.disk import RealDisk
 from totora.core.configuration import Configuration, Member
 from totora.errors import ConfigurationError, RaftError, StorageError
+from totora.schema.entry_types import EntryTypes
 from totora.sim.env.disk import MemoryDisk
 from totora.storage.identity import open_directory, read_identity, require_same_list
 from totora.wire.entries import EntryCodec
-from totora.wire.types.entry_types import EntryTypes
 
 FILES, MODEL = closed_directory()
 

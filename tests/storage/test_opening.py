@@ -13,8 +13,8 @@ import pytest
 from tests.storage.compacted import PARTS, Past, bytes_of, compacted_past
 from tests.storage.directory import ENTRIES, SEGMENT_BYTES, TYPES, WatchedDisk, disk_of, files_of
 from tests.storage.model import CONFIGURATION, batch
-from totora.aio.server.opening import Opened, open_store
-from totora.aio.server.restoring import Restore
+from totora.aio.server.replica.opening import Opened, open_store
+from totora.aio.server.replica.restoring import Restore
 from totora.config import Settings
 from totora.errors import StorageError
 from totora.ports import Disk

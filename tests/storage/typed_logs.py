@@ -11,7 +11,7 @@ import msgspec
 
 from tests.storage.directory import WatchedDisk
 from tests.storage.model import CONFIGURATION
-from totora.aio.server.opening import Opened, open_store
+from totora.aio.server.replica.opening import Opened, open_store
 from totora.config import Settings
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.effects import HardState, Persist

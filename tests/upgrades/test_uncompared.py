@@ -8,7 +8,7 @@ from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S
 from tests.upgrades.edits import objects_of
 from totora import Unavailable
-from totora.aio.server.notes import Note
+from totora.aio.server.apply.notes import Note
 from totora.machines import Objects
 from totora.sim import World
 

@@ -13,6 +13,7 @@ from totora.core import messages as m
 from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import Change, Wanted
 from totora.core.summary import Snapshot
+from totora.schema.entry_types import CommandDigests
 from totora.types import Membership, MemberStatus, NodeStatus, PeerStatus, RepairStatus, SnapshotStatus
 from totora.wire import client as c
 from totora.wire import codec
@@ -20,7 +21,6 @@ from totora.wire.codec import WireMessage
 from totora.wire.frames import FRAME_BYTES_MAX, FrameReader
 from totora.wire.handshake import Hello, Refusal, Welcome
 from totora.wire.results import Raised, Results
-from totora.wire.types.entry_types import CommandDigests
 
 __all__ = [
     "HANDSHAKES",

@@ -10,10 +10,10 @@ import pytest
 from totora.core.configuration import Configuration, Member
 from totora.core.version_numbers import library_version
 from totora.errors import InvalidRequest
+from totora.schema.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
 from totora.wire.entries import EntryCodec
 from totora.wire.frames import HANDSHAKE_BYTES_MAX
 from totora.wire.handshake import Hello, Local, Refusal, Welcome, check_hello, encode_handshake
-from totora.wire.types.entry_types import COMMANDS_NAMED_MAX, EntryTypes, NodeTypes
 
 
 def command(name: str, *fields: tuple[Any, ...], doc: str = "") -> Any:

@@ -15,6 +15,7 @@ from tests.levels import by_level
 from tests.wire.samples import HANDSHAKES, SAMPLES, any_message, bits_flipped, framed
 from totora.core.configuration import Configuration, Member
 from totora.errors import ProtocolError
+from totora.schema.entry_types import NodeTypes
 from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from totora.wire.handshake import (
     VERSION_MAX,
@@ -31,7 +32,6 @@ from totora.wire.handshake import (
     encode_handshake,
     hash_of_list,
 )
-from totora.wire.types.entry_types import NodeTypes
 
 EXAMPLES: Final = by_level(quick=25, ci=100)
 

@@ -16,6 +16,7 @@ from tests.levels import by_level
 from tests.wire.samples import bits_flipped
 from totora.core.configuration import Configuration, Member
 from totora.errors import ProtocolError
+from totora.schema.entry_types import NodeTypes
 from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from totora.wire.handshake import (
     Hello,
@@ -35,7 +36,6 @@ from totora.wire.presence import (
     encode_presence,
     present_of,
 )
-from totora.wire.types.entry_types import NodeTypes
 
 EXAMPLES: Final = by_level(quick=50, ci=500)
 TYPE: Final = NodeTypes(b"t" * 16)

@@ -8,9 +8,9 @@ import pytest
 
 from tests.wire.schema_types import EVERYTHING
 from totora import ConfigurationError, VersionTooNew, evolved
+from totora.schema.compatibility import difference
+from totora.schema.schema_reader import schema_of
 from totora.wire.entries import EntryCodec
-from totora.wire.types.compatibility import difference
-from totora.wire.types.schema_reader import schema_of
 
 
 @evolved(added={"DELETE": 2})

@@ -9,8 +9,8 @@ from msgspec import inspect as mi
 from pydantic import create_model
 
 from totora.machines.encoding.values import custom_types, refused
-from totora.wire.types.schema_reader import schema_of
-from totora.wire.types.type_info import fields_of, types_in
+from totora.schema.schema_reader import schema_of
+from totora.schema.type_info import fields_of, types_in
 
 RECORDS = {
     "dataclass": make_dataclass,

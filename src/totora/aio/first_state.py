@@ -18,7 +18,7 @@ from ..machines.objects import Objects
 from ..storage.restoring import start_from_snapshot
 from ..types import Address, LogIndex, NodeId
 from .api.machine_api import codec_of
-from .server.applier import AnyApplier, Applier
+from .server.apply.applier import AnyApplier, Applier
 from .system.disk import RealDisk
 
 __all__ = ["write_first_state"]

@@ -185,9 +185,9 @@ class Service:
 
     def _start_test(self, stack: ExitStack) -> None:
         """The node executes the objects themselves: commands may use other objects by their global names."""
-        from .mistakes import warning_of_mistakes
         from .node import Node  # Clients do not load the server.
         from .server.advancing import client_ports
+        from .user_code.mistakes import warning_of_mistakes
 
         if self._test is not None:
             raise ConfigurationError("service.testing() is active already: use one block at a time")

@@ -34,12 +34,12 @@ from ..storage.rescue import rescue
 from ..storage.restoring import plan, restore
 from ..types import Address, LogIndex, NodeId
 from .node import Node
-from .server.applier import Applier
-from .server.notes import note_in
+from .server.apply.applier import Applier
+from .server.apply.notes import note_in
 from .service import Service
 from .system.disk import RealDisk
-from .system.program import LIBRARY_ONLY
 from .system.real import real_ports
+from .user_code.program import LIBRARY_ONLY
 
 __all__ = ["UpgradeReport", "check_upgrade"]
 

@@ -18,14 +18,14 @@ import msgspec
 from ..core.version_numbers import joined
 from ..core.versions import MODEL_RULES
 from ..errors import ConfigurationError
-from ..wire.types.decoding import decoder_of
-from ..wire.types.evolution import evolved
-from ..wire.types.model_unions import with_unions
-from ..wire.types.models import encode, is_model
-from ..wire.types.schema import Schema
-from ..wire.types.schema_reader import schema_of, unsupported
-from ..wire.types.translation import ToStored
-from ..wire.types.type_info import has_models, types_in
+from ..schema.decoding import decoder_of
+from ..schema.evolution import evolved
+from ..schema.model_unions import with_unions
+from ..schema.models import encode, is_model
+from ..schema.schema import Schema
+from ..schema.schema_reader import schema_of, unsupported
+from ..schema.translation import ToStored
+from ..schema.type_info import has_models, types_in
 from .encoding.generics import arguments, filled_in
 from .encoding.unset_fields import (
     completed,

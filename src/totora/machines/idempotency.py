@@ -16,9 +16,9 @@ from typing import ClassVar, Final
 import msgspec
 
 from ..errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
+from ..schema.compatibility import Difference, SchemaComparison, Use
+from ..schema.schema import Schema
 from ..wire.results import KeptOutcome, Results, encode_with_digests
-from ..wire.types.compatibility import Difference, SchemaComparison, Use
-from ..wire.types.schema import Schema
 from .local_failures import is_local
 from .own import group_of, name_of_call
 from .replicated import Replicated, command

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from ..errors import ConfigurationError
-from ..wire.types.evolution import require_version
+from ..schema.evolution import require_version
 from .parameters import function_signature
 
 __all__ = ["migration", "migrations_of"]

@@ -9,10 +9,10 @@ from typing import Any, Protocol, get_args, get_type_hints, runtime_checkable
 import msgspec
 
 from ..errors import ConfigurationError
-from ..wire.types.catalog import ObjectTypes
-from ..wire.types.schema_reader import schema_of
-from ..wire.types.type_info import classes_in
-from ..wire.types.value_forms import Form
+from ..schema.catalog import ObjectTypes
+from ..schema.schema_reader import schema_of
+from ..schema.type_info import classes_in
+from ..schema.value_forms import Form
 from .snapshots.checksums import fingerprint
 
 __all__ = ["Described", "Signature", "signature_of", "versions_of"]

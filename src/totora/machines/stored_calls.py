@@ -11,10 +11,10 @@ import msgspec
 
 from ..core.version_numbers import includes, joined, library_of, library_version, program_of
 from ..errors import ConfigurationError, InvalidRequest, VersionTooNew
+from ..schema.models import UNSET_KEY, encode
+from ..schema.translation import ToStored
 from ..wire.entries import EntryCodec, EntryReader
 from ..wire.results import canonical_number
-from ..wire.types.models import UNSET_KEY, encode
-from ..wire.types.translation import ToStored
 from .call_types import CallType, result_schema
 from .encoding.values import in_order
 from .idempotency import KEYS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from ..aio.server.metrics import Metric, Sample
+from ..aio.server.health.metrics import Metric, Sample
 
 __all__ = ["OPENMETRICS", "TEXT", "to_openmetrics", "to_text"]
 

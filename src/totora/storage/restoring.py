@@ -23,8 +23,8 @@ from ..core.skipping import resume_index, skip
 from ..core.summary import LogSummary
 from ..errors import ConfigurationError
 from ..ports import Disk
+from ..schema.entry_types import EntryTypes
 from ..types import Address, LogIndex, NodeId, Random, Term
-from ..wire.types.entry_types import EntryTypes
 from .backup import Backup, BackupContents
 from .checkpoints import CheckpointFiles
 from .identity import FORMAT_VERSION, IDENTITY, LOCK, Identity, _Member, _write, _written

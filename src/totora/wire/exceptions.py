@@ -15,9 +15,9 @@ from typing import Any, Final, get_type_hints
 import msgspec
 
 from ..errors import RemoteError, describe_error
-from .types.decoding import decoder_of
-from .types.models import encode
-from .types.type_info import classes_in
+from ..schema.decoding import decoder_of
+from ..schema.models import encode
+from ..schema.type_info import classes_in
 
 __all__ = ["ANY_EXCEPTION", "Raised", "decode_exception", "encode_exception", "place_of"]
 

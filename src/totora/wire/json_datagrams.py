@@ -22,9 +22,9 @@ import msgspec
 from ..core.batch import Batch
 from ..core.messages import AppendEntries, Message
 from ..errors import ProtocolError
+from ..schema.entry_types import CommandDigests
 from ..types import Address, NodeId, Number
 from .handshake import MAGIC, Hello, Refusal, RefusalCode
-from .types.entry_types import CommandDigests
 
 __all__ = ["DATAGRAM_BYTES_MAX", "Datagram", "decode_datagram", "encode_datagram"]
 

@@ -16,6 +16,7 @@ import msgspec
 from ..config import check_member
 from ..core.configuration import Member
 from ..errors import ConfigurationError, ProtocolError
+from ..schema.entry_types import NodeTypes
 from ..types import NodeId, Number
 from .frames import frame
 from .handshake import (
@@ -30,7 +31,6 @@ from .handshake import (
     type_refusal,
     version_refusal,
 )
-from .types.entry_types import NodeTypes
 
 __all__ = [
     "MemberMatch",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.server.applier import Applier
+from totora.aio.server.apply.applier import Applier
 from totora.core import replication, versions
 from totora.core.raft import Raft
 

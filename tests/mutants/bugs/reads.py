@@ -6,9 +6,9 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.aio.api.watching import LogCursor
-from totora.aio.server.applier import Applier
-from totora.aio.server.calls import _Range
-from totora.aio.server.requests import Requests
+from totora.aio.server.apply.applier import Applier
+from totora.aio.server.apply.calls import _Range
+from totora.aio.server.requests.requests import Requests
 from totora.core import heartbeat, reads
 from totora.session.reads import ReadIndexes
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.server.applier import Applier
-from totora.aio.server.snapshots import Snapshots
+from totora.aio.server.apply.applier import Applier
+from totora.aio.server.replica.snapshots import Snapshots
 from totora.core import snapshots
 from totora.core.log import RaftLog
 from totora.core.state import State

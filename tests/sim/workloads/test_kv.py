@@ -15,9 +15,9 @@ import pytest
 
 from tests.levels import by_level
 from tests.seeds import starting_with
-from totora.aio.server.applier import Applier
-from totora.aio.server.calls import Calls
-from totora.aio.server.requests import Requests
+from totora.aio.server.apply.applier import Applier
+from totora.aio.server.apply.calls import Calls
+from totora.aio.server.requests.requests import Requests
 from totora.core import proposals
 from totora.core.batch import Batch
 from totora.core.events import Proposed

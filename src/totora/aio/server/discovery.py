@@ -17,6 +17,7 @@ from ...config import Settings
 from ...core.configuration import Configuration, Member
 from ...errors import ConfigurationError, ProtocolError
 from ...ports import Clock, Listener, Ports, StreamHandler
+from ...schema.entry_types import EntryTypes, NodeTypes
 from ...session.bootstrap import Begin, Bootstrap, Join, Promise, Wait
 from ...storage.identity import DataDirectory, open_directory
 from ...types import Address, NodeId, format_address
@@ -24,12 +25,11 @@ from ...wire import codec
 from ...wire.client import BackupStarted, BeginBackup
 from ...wire.handshake import VERSION_MAX, Hello, Refusal, certificate_refusal, encode_handshake
 from ...wire.presence import Present, check_discovery_hello, decode_presence, discovery_hello, encode_presence
-from ...wire.types.entry_types import EntryTypes, NodeTypes
 from ..api.discovery_names import Discovery
 from ..links.streams import Accepted, StreamEnd
 from ..remote.client_stream import ClientIdentity, probe
 from ..system.worker import on_worker
-from .opening import cannot_listen
+from .replica.opening import cannot_listen
 
 __all__ = ["BootstrapRunner"]
 

@@ -11,9 +11,9 @@ from ...session.engine import Engine
 from ...session.explain import explain
 from ...types import NodeId, NodeStatus, PeerStatus, format_address
 from ..api.members import lease_s_of, role_of
-from .delays import Delays
-from .opening import Opened
-from .replica import Replica
+from .health.delays import Delays
+from .replica.opening import Opened
+from .replica.replica import Replica
 
 __all__ = ["describe"]
 

@@ -15,8 +15,8 @@ from ...machines.timers import TIMERS, TIMERS_RULES, Timers
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
 from ...types import LogIndex
-from .context import Context
-from .requests import Requests
+from .replica.context import Context
+from .requests.requests import Requests
 
 __all__ = ["TimerRunner"]
 

@@ -12,8 +12,8 @@ from ...aio.past import execute
 from ...machines.encoding.state import state_of
 from ...machines.objects import Objects
 from ...machines.replicated import Replicated
+from ...schema.models import is_model
 from ...types import LogIndex
-from ...wire.types.models import is_model
 from ..support.options import INDEX, json_option
 from ..support.text import escape, to_json
 from ..support.user_code import import_objects

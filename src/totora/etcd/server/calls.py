@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from ...aio.server.measures import Histogram
-from ...aio.server.metrics import Metric, Sample, buckets, counter
+from ...aio.server.health.measures import Histogram
+from ...aio.server.health.metrics import Metric, Sample, buckets, counter
 from ...http.exchange import Exchange
 from ...ports import Clock
 from ..wire.status import Code

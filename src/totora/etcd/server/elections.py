@@ -19,11 +19,11 @@ from ..wire import elections, kv
 from ..wire.message import M, Message
 from ..wire.protobuf import decode, encode
 from ..wire.status import Code, EtcdError
-from .changes import next_change
 from .keys import Method
 from .readiness import Readiness
 from .sender import User
-from .watches import Watches
+from .watching.changes import next_change
+from .watching.watches import Watches
 
 __all__ = ["Elections"]
 

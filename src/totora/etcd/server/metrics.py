@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from ...aio.node import Node
-from ...aio.server.metrics import Metric, Sample, counter, gauge
+from ...aio.server.health.metrics import Metric, Sample, counter, gauge
 from ...types import NodeStatus
 from ..store import Store
 from .cluster import VERSION
 from .readiness import leader_of
-from .watches import Watches
+from .watching.watches import Watches
 
 __all__ = ["member_metrics", "process_metrics"]
 

@@ -21,8 +21,8 @@ from ..store import Store
 from ..wire.cluster import SnapshotResponse
 from ..wire.protobuf import encode
 from ..wire.status import Code, EtcdError
+from .auth.passwords import is_bcrypt
 from .cluster import STORAGE_VERSION
-from .passwords import is_bcrypt
 
 __all__ = ["Snapshots"]
 

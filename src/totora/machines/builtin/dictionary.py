@@ -10,7 +10,7 @@ import msgspec
 
 from ...core.skipping import unknown_position
 from ...errors import Compacted, NotYet
-from ...wire.types.value_forms import Form
+from ...schema.value_forms import Form
 from ..containers.buckets import Buckets
 from ..containers.deadlines import Deadlines
 from ..containers.pages import page_of

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...wire.types.value_forms import Form
+from ...schema.value_forms import Form
 from ..containers.pages import page_of
 from ..containers.sorted_keys import SortedKeys
 from ..replicated import Replicated, command, query

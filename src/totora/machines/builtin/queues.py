@@ -8,7 +8,7 @@ from typing import Protocol
 
 import msgspec
 
-from ...wire.types.value_forms import Form
+from ...schema.value_forms import Form
 from ..containers.fifo import Fifo
 from ..containers.pages import page_of
 from ..containers.sorted_keys import SortedKeys

@@ -14,8 +14,8 @@ from typing import Any, Final, cast
 import msgspec
 from msgspec import inspect as mi
 
-from ...wire.types.decoding import decoder_of, model_with
-from ...wire.types.models import UNSET_KEY, is_model
+from ...schema.decoding import decoder_of, model_with
+from ...schema.models import UNSET_KEY, is_model
 from .layout import Layout, Variant
 from .pieces import items_of
 

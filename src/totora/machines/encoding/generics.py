@@ -11,7 +11,7 @@ from typing import Annotated, Any, Generic, TypeVar, get_args, get_origin
 
 import msgspec
 
-from ...wire.types.lossless import VARIABLE
+from ...schema.lossless import VARIABLE
 
 __all__ = ["arguments", "filled_in"]
 
@@ -33,7 +33,7 @@ def arguments(kind: type, owner: type) -> Mapping[Any, Any]:
 def filled_in(hint: Any, scope: Mapping[Any, Any], *, mark: bool = False) -> Any:
     """Replace the type variables in a type by their values in `scope`.
 
-    mark: replace unknown type variables by Any, with a mark for `wire.types.lossless`. Only values that can be decoded
+    mark: replace unknown type variables by Any, with a mark for `schema.lossless`. Only values that can be decoded
         without a type are allowed there.
     """
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
-from ...wire.types.models import encode
+from ...schema.models import encode
 from ..containers.buffer import BytesIO
 
 __all__ = ["PIECE_ITEMS", "dict_pieces", "large_part", "model_pieces"]

@@ -22,9 +22,9 @@ import msgspec
 from msgspec import UNSET
 from msgspec import inspect as mi
 
-from ...wire.types.evolution import evolution_of
-from ...wire.types.models import is_model
-from ...wire.types.type_info import EnumValueType, RecordInfo, TextType, class_of, type_info
+from ...schema.evolution import evolution_of
+from ...schema.models import is_model
+from ...schema.type_info import EnumValueType, RecordInfo, TextType, class_of, type_info
 
 __all__ = ["Access", "Branch", "Layout", "Variant", "layout_of", "positions_by_class"]
 

@@ -13,12 +13,12 @@ from typing import Any, ClassVar, Final, get_args, get_origin
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ...wire.types.decoding import decoder_of
-from ...wire.types.defaults import encode_default
-from ...wire.types.models import encode
-from ...wire.types.schema_reader import schema_of
-from ...wire.types.translation import FromStored, ToStored
-from ...wire.types.type_info import has_models
+from ...schema.decoding import decoder_of
+from ...schema.defaults import encode_default
+from ...schema.models import encode
+from ...schema.schema_reader import schema_of
+from ...schema.translation import FromStored, ToStored
+from ...schema.type_info import has_models
 from ..containers.buckets import Buckets
 from .builder import Builder
 from .generics import arguments, filled_in
@@ -152,7 +152,7 @@ class Attribute:
 
     @property
     def encoded_initial(self) -> bytes:
-        """The initial value as a schema stores it (`wire.types.defaults`)."""
+        """The initial value as a schema stores it (`schema.defaults`)."""
         return encode_default(self._default)
 
     def is_at_beginning(self, value: Any) -> bool:

@@ -19,10 +19,10 @@ from typing import Any, Final, TypeVar, cast, get_type_hints
 from msgspec import UNSET
 from msgspec import inspect as mi
 
-from ...wire.types.decoding import decoder_of
-from ...wire.types.evolution import evolution_of
-from ...wire.types.models import encode
-from ...wire.types.type_info import class_of, classes_in, fields_of, types_in, walk
+from ...schema.decoding import decoder_of
+from ...schema.evolution import evolution_of
+from ...schema.models import encode
+from ...schema.type_info import class_of, classes_in, fields_of, types_in, walk
 from .builder import set_field
 
 __all__ = [

@@ -13,9 +13,9 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...errors import ConfigurationError
-from ...wire.types.field_types import as_text
-from ...wire.types.models import encode
-from ...wire.types.type_info import fields_of, model_problem, type_info, types_in
+from ...schema.field_types import as_text
+from ...schema.models import encode
+from ...schema.type_info import fields_of, model_problem, type_info, types_in
 
 __all__ = [
     "custom_types",

@@ -13,7 +13,7 @@ from typing import Any, Final, Self
 from zlib import crc32
 
 from ...errors import SnapshotFailed
-from ...wire.types.models import is_model
+from ...schema.models import is_model
 from ..containers.buckets import Buckets
 from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of

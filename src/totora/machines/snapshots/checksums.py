@@ -17,9 +17,9 @@ from zlib import crc32
 import msgspec
 from msgspec import inspect as mi
 
+from ...schema.field_types import as_text
+from ...schema.type_info import RecordInfo, children, types_in
 from ...wire.results import canonical_number
-from ...wire.types.field_types import as_text
-from ...wire.types.type_info import RecordInfo, children, types_in
 from ..encoding.layout import Access, Layout, Variant, positions_by_class
 from .keys import as_decoded, encoded_keys, key_fields
 

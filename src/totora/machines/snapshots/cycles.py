@@ -15,7 +15,7 @@ from zlib import crc32
 import msgspec
 
 from ...errors import SnapshotFailed
-from ...wire.types.models import encode
+from ...schema.models import encode
 from ..encoding.builder import Members
 from ..encoding.layout import Access, Branch, Layout, Variant
 from ..encoding.state import Attribute

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import msgspec
 
+from ...schema.field_types import as_text
 from ...wire.results import canonical_number
-from ...wire.types.field_types import as_text
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.unset_fields import class_defaults, decoded_default
 

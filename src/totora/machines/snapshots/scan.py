@@ -19,8 +19,8 @@ from typing import Any, Final
 import msgspec
 
 from ...errors import SnapshotFailed
-from ...wire.types.decoding import decoder_of
-from ...wire.types.models import encode, is_model
+from ...schema.decoding import decoder_of
+from ...schema.models import encode, is_model
 from ..encoding.builder import Builder, Members
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.values import in_order

@@ -10,12 +10,12 @@ import msgspec
 
 from ...core.version_numbers import program_of
 from ...errors import ConfigurationError
-from ...wire.types.catalog import Catalog, ObjectTypes
-from ...wire.types.compatibility import Difference, SchemaComparison, Use
-from ...wire.types.defaults import are_equal
-from ...wire.types.schema import Compound, Record, Schema
-from ...wire.types.translation import Rewriter, ToStored, is_default
-from ...wire.types.upgrade import Upgrade
+from ...schema.catalog import Catalog, ObjectTypes
+from ...schema.compatibility import Difference, SchemaComparison, Use
+from ...schema.defaults import are_equal
+from ...schema.schema import Compound, Record, Schema
+from ...schema.translation import Rewriter, ToStored, is_default
+from ...schema.upgrade import Upgrade
 from ..encoding.state import PART, Attribute, state_of
 from ..encoding.unset_fields import has_added_fields
 from ..migrations import migrations_of

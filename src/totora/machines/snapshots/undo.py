@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from msgspec import UNSET
 
-from ...wire.types.models import is_model
+from ...schema.models import is_model
 from ..containers.buckets import Buckets
 from ..encoding.builder import set_field
 from ..encoding.layout import Access, Layout, positions_by_class

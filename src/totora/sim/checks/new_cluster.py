@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from ...aio.api.execution import marked
-from ...aio.server.timekeeping import MachineTime
+from ...aio.server.apply.timekeeping import MachineTime
 from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...errors import RaftError

@@ -25,9 +25,9 @@ from ...machines.replicated import Call, Replicated
 from ...machines.signature import signature_of
 from ...machines.snapshots.capture import Capture
 from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
+from ...schema.catalog import Catalog
 from ...types import NodeId
 from ...wire.results import KeptOutcome
-from ...wire.types.catalog import Catalog
 from ..determinism.instrumentation import instrument
 from ..world import Machine
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...aio.server.parked import Query
+from ...aio.server.apply.parked import Query
 from ...aio.server.runtime import Runtime
 from ...errors import NotYet
 from ...machines.waiters import topic_of

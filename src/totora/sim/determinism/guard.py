@@ -7,8 +7,8 @@ While a virtual loop runs in this thread, totora, user code and the code that th
 numbers without a seed. If they do, `NondeterminismError` names the line and what to do instead. The error ends the run even if
 the code catches it. Calls that the standard library (asyncio, logging) and test tools make for their own purposes are allowed.
 
-The guard does not detect a clock function that was stored in an object before the guard started (`aio.system.interception`). The
-comparison of replicas detects its effects. `set_order` checks the order of sets.
+The guard does not detect a clock function that was stored in an object before the guard started (`aio.user_code.interception`).
+The comparison of replicas detects its effects. `set_order` checks the order of sets.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
-from ...aio.system.interception import Report, Source, caller_of, intercepted
+from ...aio.user_code.interception import Report, Source, caller_of, intercepted
 from ..env.clock import VirtualLoop
 
 __all__ = ["NondeterminismError", "current_loop", "guarded", "report"]

@@ -19,7 +19,7 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from ...aio.server.clock_watch import REFRESH_NS
+from ...aio.server.health.clock_watch import REFRESH_NS
 from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown
 from ...machines.context import Context
 from ...machines.objects import Objects

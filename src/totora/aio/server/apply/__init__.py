@@ -1,0 +1,1 @@
+"""Executes committed entries and queries on the state machine."""

@@ -1,0 +1,138 @@
+"""`MachineState`: saves and restores a state machine, together with its time and its latest results.
+
+    the parts of a snapshot: the time | the kept results | an empty part | the parts of the state machine
+
+The applier decides when: it captures between batches, and is suspended during a restore.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from itertools import chain, dropwhile, islice, takewhile, zip_longest
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from ....core.version_numbers import program_of
+from ....core.versions import known_here, require_known
+from ....errors import ConfigurationError
+from ....machines.signature import Signature
+from ....machines.snapshots.footer import check_restored
+from ....ports import SnapshotMachine, StateMachine
+from ....types import LogIndex
+from ....wire.entries import EntryCodec
+from ...api.execution import marked
+from .calls import KeptResults
+from .parts import CustomCapture, StateParts, parts_of
+from .stored_values import StoredValues
+from .timekeeping import MachineTime
+
+if TYPE_CHECKING:
+    from ....machines.objects import Objects
+
+__all__ = ["MachineState"]
+
+_BETWEEN: Final = b""
+"""The part of a snapshot between the kept results and the parts of the state machine."""
+
+
+class MachineState:
+    """What a snapshot or a checkpoint contains of one applier.
+
+    program: the fingerprint of the program.
+    kept: the results of the latest commands. A restore replaces this object.
+    size_bytes: the size of the state in the last snapshot.
+    not_restored: the attributes and fields that differed from their saved values after the last restore.
+    values: those that its objects decode later.
+    """
+
+    def __init__(
+        self,
+        machine: StateMachine[Any, Any, Any, Any],
+        codec: EntryCodec[Any],
+        signature: Signature,
+        time: MachineTime,
+        program: int,
+    ) -> None:
+        self._machine, self._codec, self._signature = machine, codec, signature
+        self._time, self._program = time, program
+        self.kept = KeptResults()
+        self.size_bytes = 0
+        self.not_restored: list[str] = []
+        self.values: Final = StoredValues(cast("Objects", machine) if signature.has_objects else None)
+
+    def require_restorable(self, log: Callable[..., None], *, is_new: bool) -> None:
+        """Warn about state that a snapshot may not restore.
+
+        is_new: the directory has no entries. Then this raises ConfigurationError instead.
+        """
+        for problem in self._signature.problems:
+            if is_new:
+                raise ConfigurationError(problem)
+            log("warning", "not_restorable", cause=problem)
+
+    def capture(self, results_after: LogIndex = 0) -> StateParts:
+        """Begin a snapshot of the current state. Raises the errors of the state machine."""
+        machine = self._machine
+        assert isinstance(machine, SnapshotMachine), "the state machine supports snapshots"
+        capture = (
+            cast("Objects", machine).capture() if self._signature.has_objects else CustomCapture(machine)
+        )
+        head = chain((self._time.part(),), self.kept.parts(results_after), (_BETWEEN,))
+        return StateParts(head, capture, self._program)
+
+    def restore(self, pieces: Iterator[bytes]) -> None:
+        """Replace the state. Not on the event loop."""
+        machine = self._machine
+        if not isinstance(machine, SnapshotMachine):
+            raise ConfigurationError(
+                "there is a snapshot, and this machine has no restore(): start the node with the one that wrote it"
+            )
+        self._restore_machine(machine, self.restore_head(pieces))
+
+    def restore_head(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        """Restore the time and the kept results. Returns the parts of the state machine."""
+        parts = parts_of(pieces)
+        time = next(parts, None)
+        if time is None:
+            raise ConfigurationError(
+                "there is a snapshot of a log without a state machine: start the node without one"
+            )
+        self._time.restore(time)
+        require_known(self._time.version, known_here(program_of(self._signature.version)))
+        self._codec.types.require_executable("the snapshot", self._time.version)
+        kept = KeptResults()
+        kept.restore(takewhile(_BETWEEN.__ne__, parts))
+        if self._signature.has_objects and self._codec.stored is not None:
+            cast("Objects", self._machine).assume(self._codec.stored)
+        self.kept = kept
+        return parts
+
+    def _restore_machine(self, machine: SnapshotMachine[Any, Any, Any, Any], parts: Iterator[bytes]) -> None:
+        self.size_bytes, last = 0, deque[bytes](maxlen=1)
+
+        def count(part: bytes) -> bytes:
+            self.size_bytes += len(part)
+            last.append(part)
+            return part
+
+        with marked():
+            machine.restore(map(count, parts))
+        if self._signature.has_objects and last:
+            self.not_restored = check_restored(cast("Objects", machine).objects, last[0], self._program)
+
+    def restores_exactly(self, read: Callable[[], Iterator[bytes]]) -> bool:
+        """Restore a custom state machine before its start, and return whether it saves the same parts again."""
+        self.restore(read())
+        self._time.use_version(self._time.version)
+        saved = _machine_parts(read())
+        return all(one == other for one, other in zip_longest(saved, self.capture().capture.parts()))
+
+    def may_refuse(self, pieces: Iterator[bytes]) -> bool:
+        """Whether a snapshot may need code or types that this program lacks."""
+        if not self._signature.has_objects:
+            return False
+        return cast("Objects", self._machine).may_refuse(_machine_parts(pieces), self._codec.stored)
+
+
+def _machine_parts(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    return islice(dropwhile(_BETWEEN.__ne__, parts_of(pieces)), 1, None)

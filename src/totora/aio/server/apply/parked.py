@@ -1,0 +1,96 @@
+"""`Parked`: the queries that raised `NotYet`, until a change may answer them or their deadline passes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from ....errors import NotYet
+from ....machines.containers.deadlines import Deadlines
+from ....machines.waiters import Topic
+from ....types import FAR_NS, LogIndex
+
+__all__ = ["Parked", "Query"]
+
+
+@dataclass(slots=True, order=True)
+class Query:
+    """A query that needs the entries up to `index`. ask: calls the state machine, and raises its errors.
+
+    refusal: the error of the state machine when it had no answer yet.
+    is_late: its timeout has passed, and it is repeated a last time.
+    """
+
+    index: LogIndex
+    number: int
+    deadline_ns: int = field(compare=False)
+    ask: Callable[[], Any] = field(compare=False)
+    respond: Callable[[Any], None] = field(compare=False)
+    refusal: NotYet | None = field(default=None, compare=False)
+    is_late: bool = field(default=False, compare=False)
+
+
+class Parked:
+    """Queries by topic and by deadline. woken: gets each query that must be repeated."""
+
+    def __init__(self, woken: Callable[[Query], None]) -> None:
+        self._woken = woken
+        self._queries: dict[int, Query] = {}
+        self._deadlines = Deadlines[int]({})
+        self._without_topic: dict[int, None] = {}
+        self._subscriptions: dict[int, tuple[Topic, Callable[[], None]]] = {}
+
+    def __len__(self) -> int:
+        return len(self._queries)
+
+    def __iter__(self) -> Iterator[Query]:
+        return iter(self._queries.values())
+
+    def add(self, query: Query, topic: Topic | None) -> None:
+        """Keep a query, whose number must be unique. Without a topic, every change wakes it."""
+        self._queries[query.number] = query
+        self._deadlines.put(query.number, query.deadline_ns)
+        if topic is None:
+            self._without_topic[query.number] = None
+        else:
+            callback = partial(self._wake, query.number)
+            self._subscriptions[query.number] = topic, callback
+            topic.waiters.add(topic, callback)
+
+    def changed(self) -> None:
+        """Commands were executed, or time has passed. Wake the queries without a topic."""
+        numbers, self._without_topic = self._without_topic, {}
+        for number in numbers:
+            self._wake(number)
+
+    def wake_all(self) -> None:
+        self.changed()
+        for number in list(self._subscriptions):
+            self.unsubscribe(number)
+            self._wake(number)
+
+    def _wake(self, number: int) -> None:
+        self._subscriptions.pop(number, None)
+        if number in self._queries:
+            self._deadlines.drop(number)
+            self._woken(self._queries.pop(number))
+
+    def deadline_ns(self) -> int:
+        earliest_ns = self._deadlines.earliest()
+        return FAR_NS if earliest_ns is None else earliest_ns
+
+    def take_due(self, now: int) -> Iterator[Query]:
+        """Remove the queries whose deadline has passed. They keep their topics until `unsubscribe`."""
+        for number in self._deadlines.take_due(now):
+            self._without_topic.pop(number, None)
+            yield self._queries.pop(number)
+
+    def unsubscribe(self, number: int) -> Topic | None:
+        """Remove and return the topic of a query; None: it has none, or was woken."""
+        if number not in self._subscriptions:
+            return None
+        topic, callback = self._subscriptions.pop(number)
+        topic.waiters.remove(topic, callback)
+        return topic

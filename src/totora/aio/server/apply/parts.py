@@ -1,0 +1,95 @@
+"""A snapshot consists of parts, which the state machine returns. They are written in small pieces."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from inspect import isgeneratorfunction
+from itertools import chain
+from typing import Any, Final, NamedTuple
+
+from ....machines.snapshots.capture import Capture
+from ....machines.snapshots.footer import footer_of
+from ....ports import SnapshotMachine
+
+__all__ = ["CustomCapture", "Piece", "StateParts", "parts_of", "pieces_of"]
+
+PIECE_BYTES: Final = (1 << 20) - 1
+_CONTINUES: Final = b"\1"
+_ENDS: Final = b"\0"
+
+
+class Piece(NamedTuple):
+    """verify: decodes the part that begins here as a restore would, and raises its errors; None: nothing to verify."""
+
+    data: bytes
+    verify: Callable[[], None] | None = None
+
+
+class CustomCapture:
+    """The snapshot of a custom state machine, with the interface of `Capture`."""
+
+    losses: Sequence[str] = ()
+    needs_new_release = False
+
+    def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
+        parts = machine.snapshot()
+        # A generator has not even begun: each of its parts would belong to a later state.
+        self._parts = iter(list(parts)) if isgeneratorfunction(machine.snapshot) else parts
+        self.checksums = self.noted_checksums = {"its snapshot": 0}
+
+    def step(self) -> bool:
+        return False
+
+    def parts(self) -> Iterator[bytes]:
+        return self._parts
+
+    def verify(self, part: bytes) -> None:
+        self.checksums["its snapshot"] = zlib.crc32(part, self.checksums["its snapshot"])
+
+
+class StateParts:
+    """The state after one entry: the parts of the applier in `head`, then those of the state machine.
+
+    size_bytes: the size of the latter so far.
+    """
+
+    def __init__(self, head: Iterable[bytes], capture: Capture | CustomCapture, program: int) -> None:
+        self._program = program
+        self._head = head
+        self.capture = capture
+        self.size_bytes = 0
+
+    def pieces(self) -> Iterator[Piece]:
+        return chain(
+            pieces_of(self._head), pieces_of(map(self._count, self.capture.parts()), self.capture.verify)
+        )
+
+    def footer(self) -> Iterator[Piece]:
+        """The last pieces, after all others were verified."""
+        return pieces_of(footer_of(self.capture, self._program) if isinstance(self.capture, Capture) else ())
+
+    def _count(self, part: bytes) -> bytes:
+        self.size_bytes += len(part)
+        return part
+
+
+def pieces_of(parts: Iterable[bytes], verify: Callable[[bytes], None] | None = None) -> Iterator[Piece]:
+    """Split parts into pieces. The first byte of each tells whether the part continues."""
+    for part in parts:
+        check = None if verify is None else partial(verify, part)
+        for start in range(0, len(part) or 1, PIECE_BYTES):
+            end = start + PIECE_BYTES
+            yield Piece((_CONTINUES if end < len(part) else _ENDS) + part[start:end], check)
+            check = None
+
+
+def parts_of(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Join pieces into parts."""
+    begun: list[memoryview] = []
+    for piece in pieces:
+        begun.append(memoryview(piece)[1:])
+        if piece[:1] == _ENDS:
+            yield b"".join(begun)
+            begun = []

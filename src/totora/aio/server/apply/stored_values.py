@@ -1,0 +1,164 @@
+"""`StoredValues`: finds the stored values that this program rejects or changes when it decodes them.
+
+Values of dictionaries, sets and queues, the calls of timers and events are decoded when they are used, long after
+the start. So the check of a restored state does not show what an edited `__post_init__` does to them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property, partial
+from typing import Any, Final, NamedTuple, cast
+
+from ....errors import ConfigurationError
+from ....machines.builtin.dead_letters import DeadLetters
+from ....machines.builtin.dictionary import Dictionary
+from ....machines.builtin.plain import Members
+from ....machines.builtin.queues import Queue
+from ....machines.encoding.layout import layout_of
+from ....machines.encoding.state import state_of
+from ....machines.encoding.stored_fields import is_changed
+from ....machines.events import EventLog, event_logs_of
+from ....machines.objects import Objects
+from ....machines.own import name_of_call
+from ....machines.replicated import Replicated
+from ....machines.timers import TIMERS, Timers
+from ....schema.catalog import Catalog
+from ....schema.decoding import decoder_of
+from ....schema.models import encode
+from ....schema.translation import FromStored
+from ...api.execution import marked
+from ...user_code.decoding_code import DecodingCode
+
+__all__ = ["StoredValues"]
+
+_Values = Iterator[tuple[str, object, bytes]]
+"""For each value: what identifies it, such as "key", that key, and its bytes."""
+
+
+class _Source(NamedTuple):
+    """Values of one type. translate: from the bytes that `values` gives to those of the program's classes."""
+
+    description: str
+    remedy: str
+    hint: Any
+    code: DecodingCode
+    translate: Callable[[bytes], bytes]
+    values: Callable[[], _Values]
+
+
+class StoredValues:
+    """Those of one state machine. objects: None if it is a custom one. Nothing may change the state meanwhile.
+
+    checks_all: a start also reads the values whose code is known, and `problems` remembers what it finds.
+    """
+
+    def __init__(self, objects: Objects | None) -> None:
+        self._objects: Final = objects
+        self.checks_all = False
+        self._found: dict[str, str] = {}
+
+    @cached_property
+    def _sources(self) -> dict[str, _Source]:
+        """By their names in `Catalog.decoding`."""
+        return {} if self._objects is None else dict(_sources_of(self._objects))
+
+    @property
+    def checksums(self) -> dict[str, int]:
+        return {name: source.code.checksum for name, source in self._sources.items()}
+
+    def edited_since(self, former: Catalog | None) -> list[str]:
+        """The values whose code has never run on this data. Without a record, it may be unchanged."""
+        known = {} if former is None else former.decoding
+        return [name for name, own in self.checksums.items() if own and own not in known.get(name, (own,))]
+
+    def require_kept(self, path: str, edited: Iterable[str]) -> None:
+        """Raises ConfigurationError if the code rejects or changes one of these values in the restored state."""
+        for name in edited:
+            if problem := _problem_in(self._sources[name]):
+                raise ConfigurationError(f"{path} holds data that this program would not keep: {problem}")
+        if self.checks_all:
+            self.problems()  # A restored cluster discards its events.
+
+    def problems(self) -> tuple[str, ...]:
+        """The first value of each object or command that the code rejects or changes, edited or not."""
+        for name, source in self._sources.items():
+            if name not in self._found and (problem := _problem_in(source)):
+                self._found[name] = problem
+        return tuple(self._found.values())
+
+
+def _problem_in(source: _Source) -> str | None:
+    if not source.code.classes:
+        return None
+    decode, layout = decoder_of(source.hint), layout_of(source.hint)
+    with marked():
+        for what, key, stored in source.values():
+            try:
+                value = decode(data := source.translate(stored))
+            except MemoryError:
+                raise
+            except Exception as error:  # The code of the user may raise anything.
+                if (rejection := source.code.rejection_in(error)) is None:
+                    continue
+                classes, verb, cause = [rejection[0]], "rejects", f": {_shown(rejection[1])}"
+            else:
+                if not is_changed(data, value, layout):
+                    continue
+                classes, verb, cause = source.code.classes, "changes", ""
+            return (
+                f"the __post_init__ or a validator of {' or '.join(kind.__name__ for kind in classes)} {verb} "
+                f"one of {source.description} ({what} {_shown(key)}{cause}): {source.remedy}"
+            )
+    return None
+
+
+def _shown(value: object) -> str:
+    """A key or an error on one short line."""
+    return "".join(each if each.isprintable() else "?" for each in f"{value!r:.100}")
+
+
+def _sources_of(objects: Objects) -> Iterator[tuple[str, _Source]]:
+    def source(description: str, remedy: str, hint: Any, *rest: Any) -> _Source:
+        return _Source(description, remedy, hint, DecodingCode(hint), *rest)
+
+    for name, replica in objects.objects.items():
+        if (own := replica.__totora__).values is not None:
+            remedy = "correct or delete such values with the previous release, or run that code before you store one"
+            read = FromStored(own.values.schema), partial(_values_in, replica)
+            yield f"values {name}", source(f"the values of {name!r}", remedy, own.value_hint, *read)
+        for log in event_logs_of(replica):
+            remedy = "move that code into the command that emits them"
+            stored = state_of(type(replica)).attributes[log.attribute].stored
+            events = bytes, partial(_events_in, replica, log)
+            yield (
+                f"events {name}.{stored}",
+                source(f"the events {name}.{log.name}", remedy, log.event_type, *events),
+            )
+    for name, kind in objects.stored.commands.items():
+        if kind.schema is not None:
+            remedy = "let such timers run or cancel them with the previous release, or move that code into the command"
+            calls = FromStored(kind.schema), partial(_calls_in, cast(Timers, objects.objects[TIMERS]), name)
+            yield f"timers {name}", source(f"the pending timers of {name}", remedy, kind.message, *calls)
+
+
+def _values_in(replica: Replicated) -> _Values:
+    """The history of a dictionary is left out, because users cannot correct it."""
+    if isinstance(replica, Dictionary):
+        yield from (("key", key, item.value) for key, item in replica.items.items())
+    elif isinstance(replica, Members):
+        yield from (("member", member, member) for member in replica.members)
+    elif isinstance(replica, Queue):
+        yield from (("job", id, job.value) for id, job in replica.jobs.items())
+        if isinstance(replica.dead_letters, DeadLetters):
+            yield from (("dead letter", id, each.value) for id, each in replica.dead_letters.letters.items())
+
+
+def _events_in(replica: Replicated, log: EventLog) -> _Values:
+    events = log.events(replica)
+    for position, event in enumerate(events, log.history(replica).last + 1 - len(events)):
+        yield "position", position, encode(event)
+
+
+def _calls_in(timers: Timers, command: str) -> _Values:
+    return (("timer", id, call) for id, call in timers.calls.items() if name_of_call(call) == command)

@@ -1,0 +1,133 @@
+"""`Handover`: a leader that is slow or quarantined transfers its leadership (docs/design/transfer.md).
+
+the leader asks for each member's `HealthReport` -> one of them is clearly better -> `Engine.transfer`
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from ....config import Settings
+from ....core.messages import HealthReport, Message
+from ....core.roles import Leader
+from ....ports import Clock
+from ....session.engine import Engine
+from ....types import NodeId
+from ..replica.divergence import Auditor
+from .delays import SECOND_NS, SLOW_NS, Delays
+
+__all__ = ["Handover"]
+
+REPORT_RULES: Final = 4
+"""Members with earlier rules do not know `HealthReport`."""
+
+SPEEDUP_MIN: Final = 4
+"""The delays of a successor must be shorter by this factor."""
+
+
+@dataclass(slots=True)
+class _Backoff:
+    """A period that doubles, unless the previous one ended longer ago than it lasted."""
+
+    min_ns: int
+    max_ns: int
+    length_ns: int = 0
+    until_ns: int = 0
+
+    def begin(self, now_ns: int) -> None:
+        if now_ns >= self.until_ns:
+            is_repeated = now_ns < self.until_ns + self.length_ns
+            self.length_ns = min(2 * self.length_ns, self.max_ns) if is_repeated else self.min_ns
+        self.until_ns = now_ns + self.length_ns
+
+
+class Handover:
+    """Reports how well this node could lead, and looks for a successor if it leads badly.
+
+    auditor: None: the node has no state machine.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        delays: Delays,
+        auditor: Auditor | None,
+        settings: Settings,
+        clock: Clock,
+        send: Callable[[NodeId, Message], object],
+        log: Callable[..., None],
+    ) -> None:
+        self._engine, self._raft = engine, engine.raft
+        self._delays = delays
+        self._auditor = auditor
+        self._settings = settings
+        self._clock = clock
+        self._send = send
+        self._log = log
+        self._reports: dict[NodeId, HealthReport] = {}
+        """Those that have arrived since the last tick."""
+        self._retry = _Backoff(2 * settings.election_min_ns, 60 * settings.election_min_ns)
+        self._penalty = _Backoff(300 * SECOND_NS, 6 * 3_600 * SECOND_NS)
+        self._penalty_delay_ns = 0
+        """The delay of this node as a leader. It is reported during the penalty, because leading may be its cause."""
+
+    def received(self, peer: NodeId, report: HealthReport) -> None:
+        self._reports[peer] = report
+        if report.wants_answer:
+            self._report_to(peer)
+
+    def tick(self) -> None:
+        role = self._raft.role
+        if not isinstance(role, Leader):
+            if self._settings.priority and role.leader_id is not None:
+                self._report_to(role.leader_id)
+        elif (self._is_quarantined or self._is_too_slow) and self._clock.now_ns() >= self._retry.until_ns:
+            for peer in role.progress:
+                self._report_to(peer, wants_answer=True)
+            if role.transfer is None and (successor := self._successor(role)) is not None:
+                self._transfer(successor)
+        self._reports.clear()
+
+    @property
+    def _is_quarantined(self) -> bool:
+        return self._auditor is not None and self._auditor.quarantine is not None
+
+    @property
+    def _is_too_slow(self) -> bool:
+        if self._settings.priority and self._raft.log.summary.rules < REPORT_RULES:
+            return False  # A leader with an earlier release would return the leadership.
+        return self._delays.sustained_ns > self._settings.heartbeat_ns
+
+    def _report_to(self, peer: NodeId, *, wants_answer: bool = False) -> None:
+        if self._raft.rules_known.get(peer, 0) < REPORT_RULES:
+            return
+        penalty_ns = self._penalty_delay_ns if self._clock.now_ns() < self._penalty.until_ns else 0
+        is_wrong = self._auditor is not None and self._auditor.is_wrong
+        priority = 0 if is_wrong or penalty_ns or self._delays.slow else self._settings.priority
+        delay_ns = max(self._delays.worst_ns, penalty_ns)
+        self._send(peer, HealthReport(priority, delay_ns, self._is_quarantined, wants_answer))
+
+    def _successor(self, leader: Leader) -> NodeId | None:
+        """Of the voters that would lead better, a fast one with the most entries."""
+        ranks = {
+            peer: (report.delay_ns < SLOW_NS, leader.progress[peer].match_index)
+            for peer, report in self._reports.items()
+            if peer in leader.progress
+            and peer in self._raft.configuration.voters
+            and not report.is_quarantined
+            and (self._is_quarantined or SPEEDUP_MIN * report.delay_ns <= self._delays.sustained_ns)
+        }
+        return max(ranks, key=ranks.__getitem__, default=None)
+
+    def _transfer(self, successor: NodeId) -> None:
+        now_ns = self._clock.now_ns()
+        self._retry.begin(now_ns)
+        if self._is_too_slow:
+            self._penalty.begin(now_ns)
+            self._penalty_delay_ns = self._delays.worst_ns
+        self._log(
+            "warning", "handing_over", peer=successor, why="quarantined" if self._is_quarantined else "slow"
+        )
+        self._engine.transfer(successor, now_ns + self._settings.election_max_ns, lambda _: None)

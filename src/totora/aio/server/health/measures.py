@@ -1,0 +1,133 @@
+"""`Measures`: durations and events of a running node, for monitoring."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter, deque
+from typing import Any, Final, NamedTuple
+
+from ....ports import Clock
+from ....types import FAR_NS, LogIndex, NodeId
+
+__all__ = ["Event", "Histogram", "Measures"]
+
+BOUNDS_S: Final = (
+    0.0001,
+    0.00025,
+    0.0005,
+    0.001,
+    0.0025,
+    0.005,
+    0.01,
+    0.025,
+    0.05,
+    0.1,
+    0.25,
+    0.5,
+    1.0,
+    2.5,
+    5.0,
+    10.0,
+)
+"""Upper bounds of the buckets of a histogram, in seconds."""
+
+PAUSE_NS: Final = 10_000_000
+"""After a measured write, none is measured for this time. So measuring costs almost nothing under load."""
+
+EVENTS_MAX: Final = 200
+"""The latest events that are kept."""
+
+
+class Histogram:
+    """Counts durations by size.
+
+    counts: the number of durations in each bucket of `BOUNDS_S`, and the number of longer ones.
+    """
+
+    __slots__ = ("_longest_s", "counts", "sum_s")
+
+    def __init__(self) -> None:
+        self.counts = [0] * (len(BOUNDS_S) + 1)
+        self.sum_s = 0.0
+        self._longest_s: float | None = None
+
+    def add(self, duration_s: float) -> None:
+        self.counts[bisect_left(BOUNDS_S, duration_s)] += 1
+        self.sum_s += duration_s
+        self._longest_s = max(self._longest_s or 0.0, duration_s)
+
+    def take_longest(self) -> float | None:
+        """The longest duration since the last call. None: there was none."""
+        longest_s, self._longest_s = self._longest_s, None
+        return longest_s
+
+
+class Event(NamedTuple):
+    """An event that the node has logged. time_s: seconds since 1970."""
+
+    time_s: float
+    level: str
+    event: str
+    fields: dict[str, Any]
+
+
+class Measures:
+    """What one node measures about itself since its start.
+
+    writes: durations of writes with their sync, from the request until the result.
+    commits: durations from the moment when a leader sends entries to others and to its own disk, until they are committed.
+    lag: delays of a timer of the event loop.
+    leader_changes: how often this node followed another leader than before.
+    leaders_found: the same, but also counts a leader that returns after a time without one.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self.writes, self.commits, self.lag = Histogram(), Histogram(), Histogram()
+        self.events: deque[Event] = deque(maxlen=EVENTS_MAX)
+        self.event_counts: Counter[str] = Counter()
+        self.leader_changes = self.leaders_found = 0
+        self._has_leader = False
+        self._leader_since_ns = clock.now_ns()
+        self._leader: NodeId | None = None
+        self.next_ns = 0
+        """The next write after this time is measured."""
+        self.write_ns = 0
+        """When the measured write began; 0: the current write is not measured."""
+        self.commit_index: LogIndex = FAR_NS
+        """The entry whose commit ends the current measurement."""
+        self._commit_ns = 0
+
+    @property
+    def leader_age_s(self) -> float:
+        """For how many seconds there has been the current leader, as far as this node knows."""
+        return (self._clock.now_ns() - self._leader_since_ns) / 1e9
+
+    def begin_write(self, now_ns: int, last_index: LogIndex, *, leads: bool) -> None:
+        """Measure a write, and on a leader also the commit of its last entry. One commit is measured at a time."""
+        self.write_ns, self.next_ns = now_ns, now_ns + PAUSE_NS
+        if leads and self.commit_index == FAR_NS:
+            self.commit_index, self._commit_ns = last_index, self.write_ns
+
+    def end_write(self) -> None:
+        self.writes.add((self._clock.now_ns() - self.write_ns) / 1e9)
+        self.write_ns = 0
+
+    def end_commit(self) -> None:
+        self.commits.add((self._clock.now_ns() - self._commit_ns) / 1e9)
+        self.commit_index = FAR_NS
+
+    def became(self, leader: NodeId | None) -> None:
+        """The role or the leader has changed. leader: None: there is none."""
+        self.commit_index = FAR_NS  # A new leader may replace the entries.
+        if leader is not None and (leader != self._leader or not self._has_leader):
+            self.leaders_found += 1
+        self._has_leader = leader is not None
+        if leader is not None and leader != self._leader:
+            self.leader_changes += 1
+            self._leader_since_ns = self._clock.now_ns()
+            self._leader = leader
+
+    def logged(self, level: str, event: str, fields: dict[str, Any]) -> None:
+        self.event_counts[event] += 1
+        self.events.append(Event(self._clock.wall_ns() / 1e9, level, event, fields))

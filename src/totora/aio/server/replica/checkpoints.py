@@ -1,0 +1,258 @@
+"""`Checkpoints`: saves the state often, so that a later program does not execute the commands of this one.
+
+A checkpoint is taken at the leader's marks (`notes`), when none has come in time, after many batches, when the version
+rises, at a clean stop, and for a backup or a repair. It removes nothing from the log.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Final, cast
+
+from msgspec.structs import replace
+
+from ....core.summary import Snapshot
+from ....core.version_numbers import program_of
+from ....machines.objects import Objects
+from ....storage.checkpoints import Label
+from ....types import FAR_NS, LogIndex
+from ...system.rate_limit import RateLimiter
+from ...user_code.completeness import Completeness
+from ...user_code.program import LIBRARY_ONLY
+from .context import Context
+from .opening import Opened
+from .restoring import index_of
+from .saver import SaveJob, ignore
+
+__all__ = ["Checkpoints"]
+
+INTERVAL_NS: Final = 4_500_000_000
+BATCHES_MAX: Final = 20_000
+UNIT_BYTES: Final = 1 << 20
+"""A change is saved after this time or this many batches. Both grow with the state, in multiples of this size, so the
+share of processor time stays the same."""
+
+MARK_WAIT_NS: Final = 1_500_000_000
+"""How much longer a node waits for the leader's mark."""
+
+STOP_NS: Final = 15_000_000_000
+"""The checkpoint at a clean stop is given up after this time."""
+
+RESULTS_CHECKPOINTS: Final = 12
+"""A result is part of at least this many checkpoints, for clients that repeat a request."""
+
+REQUESTS_MAX: Final = 16
+PIN_NS: Final = 60_000_000_000
+"""A checkpoint is kept for this time after a peer or a client has asked for it."""
+
+WARN_EVERY_NS: Final = 600_000_000_000
+
+
+class Checkpoints:
+    """The checkpoints of one node.
+
+    may_save: false while the state may be the wrong result of a replay, or is being replaced.
+    former: the last ones of earlier programs.
+    quarantine, mismatch, is_disputed: see `Label`.
+    """
+
+    def __init__(self, context: Context, opened: Opened) -> None:
+        self._context, self._applier = context, context.applier
+        self.files = opened.checkpoints
+        self.is_enabled = context.applier.takes_snapshots and not opened.volatile
+        self.may_save: Callable[[], bool] = lambda: True
+        label = opened.origin.label or Label(context.program)
+        self.quarantine = label.quarantine
+        self.mismatch = label.mismatch if context.raft.link_peers else None
+        self.is_disputed = label.is_disputed and bool(context.raft.link_peers)
+        is_inherited = label.program != context.program
+        self._base_index = index_of(opened.checkpoint) if is_inherited else label.base_index
+        self._outdated_index = opened.origin.outdated_index
+        self._saved_label: Label | None = self._label
+        self.newest = opened.checkpoint
+        self.former = opened.origin.former_checkpoints
+        self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
+        self._pinned: dict[Snapshot, int] = {}
+        self._requests = deque[tuple[LogIndex, Callable[[Snapshot | None], None]]]()
+        self._changed_ns = FAR_NS
+        self._batches = 0
+        self._version = program_of(context.applier.time.version)
+        self._is_waiting = False
+        self._warning_limit = RateLimiter(WARN_EVERY_NS)
+        self._lossy_index: LogIndex = 0
+        """The state after this entry could not be saved exactly, so it is not tried again."""
+        self._completeness: Completeness | None = None
+        signature = context.applier.signature
+        if signature.has_objects and opened.origin.replay is None:
+            self._completeness = Completeness(
+                cast("Objects", context.applier.machine).objects, signature.classes
+            )
+
+    @property
+    def index(self) -> LogIndex:
+        """The last entry whose effect is saved."""
+        return max(self._context.snapshot_index, index_of(self.newest))
+
+    def is_outdated(self, snapshot: Snapshot) -> bool:
+        """Whether this program may be unable to restore this snapshot, and a new one can replace it."""
+        is_inherited = snapshot.last_included_index <= self._outdated_index and not self.is_pinned(snapshot)
+        return is_inherited and not self.awaits_removal
+
+    @property
+    def awaits_removal(self) -> bool:
+        """Whether the state cannot be saved, because other members may still need a removed attribute or field."""
+        return program_of(self._applier.time.version) < self._applier.signature.saves_since
+
+    @property
+    def _label(self) -> Label:
+        has_peers = bool(self._context.raft.link_peers)
+        mismatch, is_disputed = (self.mismatch, self.is_disputed) if has_peers else (None, False)
+        return Label(
+            self._context.program, self.quarantine, mismatch, self._base_index, is_disputed=is_disputed
+        )
+
+    def _is_complete(self) -> bool:
+        """Whether a checkpoint is known to restore all data. That of a custom state machine is not."""
+        return self._context.program == LIBRARY_ONLY or bool(
+            self._completeness and self._completeness.holds()
+        )
+
+    @property
+    def interval_ns(self) -> int:
+        return self._scaled(INTERVAL_NS)
+
+    def _scaled(self, limit: int) -> int:
+        return max(limit, limit * self._applier.state.size_bytes // UNIT_BYTES)
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether there is something to save."""
+        is_newer = self._applier.changed_index > max(self.index, self._lossy_index)
+        return self.is_enabled and (is_newer or self._label != self._saved_label)
+
+    # -- taking one
+
+    def tick(self) -> None:
+        """Take a checkpoint if one is due."""
+        if (self._requests or self._is_due()) and not self._is_waiting:
+            self._is_waiting = True
+            self._applier.at(self._requests[0][0] if self._requests else 0, self._take_due)
+
+    def _is_due(self) -> bool:
+        applier, now = self._applier, self._context.clock.now_ns()
+        if self._label != self._saved_label:
+            return self.is_enabled
+        if not self.is_enabled or applier.changed_index <= max(self.index, self._lossy_index):
+            self._changed_ns = FAR_NS
+            return False
+        self._changed_ns = min(self._changed_ns, now)
+        return (
+            now - self._changed_ns >= self.interval_ns + MARK_WAIT_NS
+            or applier.batch_count - self._batches >= self._scaled(BATCHES_MAX)
+            or program_of(applier.time.version) > self._version
+        )
+
+    def _take_due(self) -> None:
+        self._is_waiting = False
+        if self.may_save() and not self._context.saver.is_busy:
+            self.take(lambda job: None)
+
+    def take(self, done: Callable[[SaveJob], None]) -> None:
+        """Compute the checksums of the state, and save it if that is allowed. Call this between two batches."""
+        context, applier = self._context, self._applier
+        index = applier.applied_index
+        if not (self.may_save() and (self.is_enabled or self._requests)):
+            context.saver.start(SaveJob(None, done))
+            return
+
+        def taken(job: SaveJob) -> None:
+            if not job.is_cancelled:
+                self._saved_label = label
+                self._taken(index, job)
+            done(job)
+
+        self._changed_ns, self._batches = FAR_NS, applier.batch_count
+        self._version = program_of(applier.time.version)
+        label = self._label
+        stored = replace(label, is_complete=self._is_complete())
+        create = partial(self.files.create, index, applier.time.term, stored)
+        context.saver.start(SaveJob(create, taken, must_be_exact=True, results_after=self._recent_indexes[0]))
+
+    def _taken(self, index: LogIndex, job: SaveJob) -> None:
+        if job.snapshot is not None:
+            self.newest = job.snapshot
+            self._recent_indexes.append(index)
+            self._remove_older(job.snapshot)
+        elif job.failure is None:
+            self._lossy_index = index
+        elif self._warning_limit.allows("failed", self._context.clock.now_ns()):
+            self._context.log("warning", "checkpoint_failed", index=index, cause=job.failure)
+        while self._requests and self._requests[0][0] <= index:
+            self._requests.popleft()[1](job.snapshot and self.pin(job.snapshot))
+
+    def _remove_older(self, newest: Snapshot) -> None:
+        context, now = self._context, self._context.clock.now_ns()
+        self._pinned = {each: until_ns for each, until_ns in self._pinned.items() if until_ns > now}
+        keep, durable_index = {newest, *self._pinned}, context.raft.log.durable_index
+        keep.update(each for each in self.former if each.last_included_index >= context.raft.log.base_index)
+
+        def remove() -> None:
+            # After a crash, a checkpoint is only usable if the log has its last entry.
+            stored = [each for each in self.files.found() if each.last_included_index <= durable_index]
+            self.files.keep_only(keep.union(stored[:1]))
+
+        context.keeper.submit(remove, ignore)
+
+    async def take_last(self) -> None:
+        """Save the state of a node that has stopped between two batches."""
+        if self.has_changes and self.may_save():
+            await self._context.wait(self.take, STOP_NS)
+            if self._context.saver.is_busy:
+                cause = f"it took more than {STOP_NS / 1e9:.0f} s while the node was stopping"
+                self._context.log(
+                    "warning", "checkpoint_failed", index=self._applier.applied_index, cause=cause
+                )
+                self._context.saver.cancel()
+
+    # -- for backups and repairs
+
+    def request(self, index: LogIndex, resolve: Callable[[Snapshot | None], None]) -> None:
+        """Take a checkpoint that includes the committed entry `index`. None: this node cannot take one."""
+        if not self._applier.takes_snapshots or len(self._requests) >= REQUESTS_MAX:
+            resolve(None)
+        else:
+            self._requests.append((index, resolve))
+            self.tick()
+
+    def request_stored(self, resolve: Callable[[Snapshot | None], None]) -> None:
+        """Provide the checkpoint that a restart would use, without writing. None: there is no readable one."""
+        newest = self.newest
+        if newest is None or newest.last_included_index < self._context.snapshot_index:
+            resolve(None)
+        else:
+            self._context.keeper.submit(
+                partial(self.files.verify, newest),
+                lambda _, error: resolve(self.pin(newest) if error is None else None),
+            )
+
+    def pin(self, checkpoint: Snapshot) -> Snapshot:
+        """Keep this file for a while, because somebody reads it."""
+        self._pinned[checkpoint] = self._context.clock.now_ns() + PIN_NS
+        return checkpoint
+
+    def is_pinned(self, checkpoint: Snapshot) -> bool:
+        return checkpoint in self._pinned
+
+    def save_again(self) -> None:
+        """Take a checkpoint soon, even if nothing changes."""
+        self._saved_label = None
+
+    def replaced(self, checkpoint: Snapshot, former: tuple[Snapshot, ...]) -> None:
+        """The checkpoint of another member has replaced all of this node, except these of earlier programs."""
+        self.newest, self.former, self._lossy_index = checkpoint, former, 0
+        self.quarantine = self.mismatch = None
+        self.is_disputed = False
+        self._base_index = checkpoint.last_included_index
+        self._saved_label = self._label

@@ -1,0 +1,181 @@
+"""`Comparer`: compares the results and the state of this node with the notes in the log."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from ....core.batch import Kind
+from ....core.messages import StateView
+from ....machines.snapshots.checksums import STRICT
+from ....types import LogIndex
+from ..apply.notes import Note, differing_names, note_in, pack
+from .checkpoints import Checkpoints
+from .context import Context
+from .saver import SaveJob
+
+__all__ = ["Comparer", "Finding"]
+
+NAMES_MAX: Final = 5
+NAMED_ENTRIES_MAX: Final = 1_000
+"""A description has at most this many names of commands, from this many entries."""
+
+
+class Finding(NamedTuple):
+    """The outcome of a comparison with a note.
+
+    difference: a description; None: there is no difference.
+    may_differ: after the replay of a changed program, only strict checksums differ.
+    """
+
+    note: Note
+    view: StateView
+    difference: str | None
+    may_differ: bool = False
+
+
+class Comparer:
+    """The comparisons of one node.
+
+    found: called with the outcome of each one. is_repairing: whether the state is about to be replaced.
+    is_changed: the node has started with a state of another program, or has replayed its commands.
+    mark_index: the last mark. checksums: of the state there, until the leader's have arrived.
+    confirmed_index: the last entry at which the state was equal to the leader's.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        found: Callable[[Finding], None],
+        is_repairing: Callable[[], bool],
+        *,
+        is_changed: bool,
+    ) -> None:
+        self._context, self._applier = context, context.applier
+        self._checkpoints = checkpoints
+        self._found, self._is_repairing = found, is_repairing
+        self.is_changed = is_changed
+        self.mark_index: LogIndex = 0
+        self.confirmed_index: LogIndex = 0
+        self.checksums: dict[str, int] = {}
+        self._recorded: tuple[LogIndex, Note] | None = None
+
+    @property
+    def is_replayed(self) -> bool:
+        """Whether the state depends on commands that were executed again, and was not confirmed since."""
+        return self._applier.replayed_index > self.confirmed_index
+
+    def is_foreign(self, note: Note) -> bool:
+        """Whether another program has written this note."""
+        return note.program not in (0, self._context.program)
+
+    def reset(self) -> None:
+        """The state was replaced."""
+        self.mark_index, self.checksums, self._recorded = 0, {}, None
+
+    def compare(self, index: LogIndex, note: Note) -> None:
+        """The applier has reached this note."""
+        self.is_changed |= self.is_replayed and self.is_foreign(note)
+        if note.is_mark:
+            self._mark(index)
+        elif note.digests:
+            self._compare_results(index, note)
+        elif note.mark_index == self.mark_index:
+            self._recorded = index, note
+            self._compare_states()
+
+    def _compare_results(self, index: LogIndex, note: Note) -> None:
+        applier = self._applier
+        wrong, mine = applier.digests.compare(note)
+        if differing_names(applier.signature.result_types, note.result_types):
+            return
+        if wrong:
+            self._differs(
+                index, note, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
+            )
+        elif len(mine) == len(note.digests):
+            if not applier.takes_snapshots:
+                self.confirmed_index = note.first_index + len(mine) - 1
+            self._agrees(index, note)
+
+    def _mark(self, index: LogIndex) -> None:
+        applier, must_wait = self._applier, self.is_replayed
+        self.mark_index, self.checksums, self._recorded = index, {}, None
+        is_outdated = any(note.mark_index > index for note in filter(None, map(note_in, applier.upcoming)))
+        is_urgent = must_wait and self.is_changed and not self._checkpoints.may_save()
+        # An urgent job cancels the current one, which must not be the copy that a repair may return to.
+        is_occupied = self._context.saver.is_busy and (self._is_repairing() or not is_urgent)
+        if is_outdated or is_occupied or not applier.takes_snapshots:
+            return
+
+        def taken(job: SaveJob) -> None:
+            if must_wait:
+                applier.resume()
+            if self.mark_index == index:
+                self.checksums = job.checksums
+                self._context.guard(self._compare_states)
+                applier.wake()  # A leader writes its notes when the applier rests.
+
+        if must_wait:  # The result of a replay is neither read nor saved before this comparison.
+            applier.pause()
+            self._context.saver.start(SaveJob(None, taken))
+        else:
+            self._checkpoints.take(taken)
+
+    def _compare_states(self) -> None:
+        if self._recorded is None or not self.checksums:
+            return
+        (index, note), mine = self._recorded, self.checksums
+        self._recorded, self.checksums = None, {}
+        # Equal states of a custom state machine may have different snapshots. That must not stop an unchanged program.
+        is_comparable = self._applier.signature.has_objects or (self.is_replayed and self.is_changed)
+        differing = differing_names(mine, note.checksums) if is_comparable else []
+        names = [name for name in differing if not name.startswith(STRICT)]
+        if not names:
+            may_differ = bool(differing) and self.is_replayed and self.is_changed
+            self.confirmed_index = note.mark_index
+            self._agrees(index, note, may_differ=may_differ)
+            return
+        first, last = max(self.confirmed_index, self._applier.restored_index) + 1, note.mark_index
+        entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
+        difference = f"{entries} leave other values in {_listed(names)}"
+        self._differs(index, note, pack({name: mine[name] for name in names}), difference)
+
+    def _agrees(self, index: LogIndex, note: Note, *, may_differ: bool = False) -> None:
+        is_replayed = note.is_replayed and self._applier.replayed_index > 0
+        self._found(Finding(note, StateView(index, 0, is_replayed), None, may_differ))
+
+    def _differs(self, index: LogIndex, note: Note, mine: bytes, difference: str) -> None:
+        self._found(Finding(note, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))
+
+    def _commands(self, first: LogIndex, last: LogIndex, attributes: Sequence[str] = ()) -> str:
+        """The names of the commands in these entries in parentheses, as far as the entries are in memory.
+
+        attributes: those that differ. The commands of their objects come first.
+        """
+
+        def is_unrelated(command: str) -> bool:
+            owner = command.rpartition(".")[0]
+            return not any(each.startswith(f"{owner}.") or each == owner for each in attributes)
+
+        applier, log = self._applier, self._context.raft.log
+        start = max(first, last - NAMED_ENTRIES_MAX, log.first_index)
+        batches = log.batches_from(start, log.tail_bytes, last) or applier.chunk
+        commands = dict.fromkeys(
+            applier.name_of(payload)
+            for batch in batches
+            if batch.kind == Kind.ENTRIES
+            for payload in batch.payloads_between(start, last)
+        )
+        names = sorted(commands, key=is_unrelated)
+        if first <= applier.migrated_index <= last:
+            names.insert(0, "a migration")
+        is_complete = start == first and bool(batches) and batches[0].first_index <= first
+        return f" ({'' if is_complete else 'among them '}{_listed(names)})" if names else ""
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+    return ", ".join(names[:NAMES_MAX]) + more

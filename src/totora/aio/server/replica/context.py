@@ -1,0 +1,56 @@
+"""`Context`: what the parts that save, compare and repair the state of a node have in common."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ....config import Settings
+from ....core.raft import Raft
+from ....ports import Clock, Worker
+from ....session.engine import Engine
+from ..apply.applier import AnyApplier
+from .saver import StateSaver
+
+__all__ = ["Context"]
+
+
+@dataclass(frozen=True, slots=True)
+class Context:
+    """A running node with a state machine.
+
+    program: the fingerprint of its program.
+    guard: calls a function, unless the node has stopped. fail: stops the node. log: logs an event.
+    """
+
+    engine: Engine
+    applier: AnyApplier
+    saver: StateSaver
+    program: int
+    settings: Settings
+    clock: Clock
+    keeper: Worker
+    guard: Callable[..., None]
+    fail: Callable[[BaseException], None]
+    log: Callable[..., None]
+
+    @property
+    def raft(self) -> Raft:
+        return self.engine.raft
+
+    @property
+    def snapshot_index(self) -> int:
+        """The last entry of the newest snapshot that replaces the log. 0: there is none."""
+        snapshot = self.raft.snapshot
+        return 0 if snapshot is None else snapshot.last_included_index
+
+    async def wait(self, begin: Callable[[Callable[..., None]], object], timeout_ns: int) -> None:
+        """Pass a callback to `begin`, and wait until it is called or the time is over."""
+        over = asyncio.Event()
+        timer = self.clock.call_at(self.clock.now_ns() + timeout_ns, over.set)
+        try:
+            begin(lambda *_: over.set())
+            await over.wait()
+        finally:
+            timer.cancel()

@@ -1,0 +1,483 @@
+"""`Auditor`: what follows if the state of this node may differ from the acknowledged one (docs/design/divergence.md).
+
+another program may have replayed commands -> calls wait until the state is compared
+a replay contradicts a note -> take the state of a member -> there is none: a changed program stops, others report it
+only strict checksums differ after a replay -> take the state of a member -> there is none: continue
+other differences -> the members exchange reports (`verdict`) -> a minority is quarantined until it is repaired
+no majority agrees -> each member keeps its state, also across restarts, until an operator chooses one
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from ....core.messages import Message, StateReport, StateView
+from ....core.quorum import has_quorum
+from ....errors import ConfigurationError, RaftError, RepairFailed, ReplayMismatch
+from ....types import LogIndex, NodeId, RepairStatus
+from ...user_code.program import LIBRARY_ONLY
+from ..apply.notes import CHECKED_RULES
+from .checkpoints import Checkpoints
+from .comparing import Comparer, Finding
+from .context import Context
+from .repair import Repair
+from .reports import Reports
+from .verdict import decide
+
+__all__ = ["Auditor"]
+
+RETRY_NS: Final = 60_000_000_000
+"""The time after a failed repair until the node tries again by itself."""
+
+
+@dataclass(slots=True)
+class _Doubt:
+    """Only strict checksums differ after a replay, so the state of a member is preferred.
+
+    restored_index: the replay began after this entry. asked: the members that were asked. Each is asked once.
+    """
+
+    restored_index: LogIndex
+    asked: list[NodeId] = field(default_factory=list[NodeId])
+
+
+@dataclass(slots=True)
+class _Check:
+    """Calls wait until the replay up to `index` is confirmed, at most until `deadline_ns`.
+
+    note_index: a note that agrees with it, but was itself written after a replay.
+    """
+
+    index: LogIndex
+    deadline_ns: int
+    note_index: LogIndex = 0
+    doubt: _Doubt | None = None
+
+
+@dataclass(slots=True)
+class _Mismatch:
+    """A replay had another outcome. Calls wait for the state of a member until `deadline_ns`; None: that time is over.
+
+    error: the state can never be used, so the node stops with this if it gets no other.
+    asked: the members that were asked for their state because of that error. Each is asked once.
+    """
+
+    difference: str
+    is_fatal: bool
+    deadline_ns: int | None
+    error: ConfigurationError | None = None
+    asked: list[NodeId] = field(default_factory=list[NodeId])
+
+
+@dataclass(slots=True)
+class _Request:
+    """An operator waits for a repair. A source must be found before `deadline_ns`."""
+
+    source: NodeId | None
+    deadline_ns: int
+    resolve: Callable[[RepairStatus | RaftError], None]
+
+
+class Auditor:
+    """The judgement of one node about its state. last_program: the fingerprint in its checkpoint; None: it has none."""
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        last_program: int | None,
+        send: Callable[[NodeId, Message], object],
+    ) -> None:
+        self._context, self._applier = context, context.applier
+        self._checkpoints = checkpoints
+        self._is_unchanged = context.program in (last_program, LIBRARY_ONLY)
+        is_changed = last_program is not None and not self._is_unchanged
+        self.comparer = Comparer(
+            context, checkpoints, self._found, lambda: self.repair.source is not None, is_changed=is_changed
+        )
+        self.repair = Repair(context, checkpoints, self._repaired)
+        self._reports = Reports(context, checkpoints, self.repair, send)
+        self._check: _Check | None = None
+        self._mismatch = (
+            None if checkpoints.mismatch is None else _Mismatch(checkpoints.mismatch, False, None)
+        )
+        self._request: _Request | None = None
+        self._difference = self._undecided = self._unranked = ""
+        """How this node differs from a note; how the members differ; how it differs from a note of an earlier release."""
+        self._retry_ns = 0
+        """No automatic repair begins before this time."""
+        self._accepted_index = context.settings.accept_replay
+        """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
+        self._recheck_index: LogIndex = self._applier.restored_index + 1 if checkpoints.is_disputed else 0
+        """The states must be compared after this entry, although no call waits for that."""
+        self._state_view: StateView | None = None
+        """Of the last comparison of the states."""
+        self._has_own_notes = False
+        """This program ran before the one that it may contradict. It must be possible to go back to it."""
+        self.wrote_last_note = False
+        """Whether the last note in the log at the start is of this program."""
+        self._gate_calls()
+
+    # -- what the node may do
+
+    @property
+    def quarantine(self) -> str | None:
+        """Why the node answers no calls. None: it does."""
+        if self._checkpoints.quarantine is None:
+            return None
+        id = self._context.raft.id
+        remedy = f"run `totora repair --id {id}`" if self._has_checkpoints else "restart it"
+        return f"node {id} differs from a majority: {self._checkpoints.quarantine}: remove the cause, and {remedy}"
+
+    @property
+    def diverged(self) -> str | None:
+        """A sentence about the known difference. None: there is none."""
+        if self.quarantine is not None:
+            return self.quarantine
+        if self._mismatch is not None:
+            return f"the replay of the log differs from what was acknowledged: {self._mismatch.difference}"
+        if self._undecided:
+            return f"the members differ, and no majority agrees: {self._undecided}"
+        return f"this node differs from a leader: {self._unranked}" if self._unranked else None
+
+    @property
+    def is_contradicted(self) -> bool:
+        """Whether the node waits for the state of a member, because its replay had another outcome."""
+        return self._mismatch is not None and self._mismatch.deadline_ns is not None
+
+    @property
+    def is_verifying(self) -> bool:
+        """Whether calls wait."""
+        return self._check is not None or self.is_contradicted
+
+    @property
+    def is_wrong(self) -> bool:
+        """Whether the state must not be passed on, in notes or snapshots."""
+        return self._checkpoints.quarantine is not None or self.is_contradicted
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether somebody waits for `tick`."""
+        return self.is_verifying or self._request is not None or self.repair.source is not None
+
+    @property
+    def unconfirmed_index(self) -> LogIndex:
+        """The entry after which this node needs a mark. 0: it needs none."""
+        if self._check is not None:
+            return self._check.index
+        if self._mismatch is not None and self.repair.was_undone:
+            return self._applier.restored_index + 1
+        is_due = self._applier.takes_snapshots and self._recheck_index > self.comparer.mark_index
+        return self._recheck_index if is_due else 0
+
+    @property
+    def _doubt(self) -> _Doubt | None:
+        return None if self._check is None else self._check.doubt
+
+    @property
+    def _has_checkpoints(self) -> bool:
+        return self._applier.takes_snapshots and self._context.saver.loss is None
+
+    @property
+    def _has_members(self) -> bool:
+        """Whether there are members whose state this node could take."""
+        return self._applier.takes_snapshots and bool(self._context.raft.link_peers)
+
+    @property
+    def _has_replayed_before(self) -> bool:
+        """Whether this program has run on this log without the checkpoint of another member, so it is unchanged."""
+        return self.wrote_last_note and not (self._has_checkpoints and self._context.raft.link_peers)
+
+    def may_save(self) -> bool:
+        """Whether the state may become the one that the next start begins with."""
+        is_suspect = self._check is not None and self.comparer.is_changed
+        return not (is_suspect or self.is_contradicted or self.repair.source is not None)
+
+    def _gate_calls(self) -> None:
+        self._applier.gate(refusal=self.quarantine, is_held=self.is_verifying)
+
+    def _after(self, election_timeouts: int) -> int:
+        return self._context.clock.now_ns() + election_timeouts * self._context.settings.election_max_ns
+
+    # -- replays
+
+    def replaying(self) -> None:
+        """The applier begins a batch of commands that are older than this start."""
+        if self._mismatch is not None:
+            # A node that joins may not know the present members yet.
+            if self._mismatch.deadline_ns is not None:
+                self._mismatch.deadline_ns = max(self._mismatch.deadline_ns, self._after(1))
+        elif self._checkpoints.is_disputed:
+            # The state differed from the notes before, so they cannot judge a replay. The node keeps its state and its vote.
+            self._applier.replayed_index = 0
+        elif not self._is_unchanged and self._applier.takes_snapshots and self.quarantine is None:
+            self._hold_calls(self._doubt)
+
+    def _hold_calls(self, doubt: _Doubt | None) -> None:
+        self._check = _Check(self._applier.replayed_index, self._after(1), doubt=doubt)
+        self._gate_calls()
+
+    def reached_new_entry(self, index: LogIndex) -> None:
+        """This entry is younger than this start, so no replay includes it."""
+        self._accepted_index = min(self._accepted_index, index - 1)
+
+    def review_check(self) -> None:
+        """Let the calls continue if the replay is confirmed, or if no confirmation can be expected."""
+        check, context, reports = self._check, self._context, self._reports
+        if check is None:
+            return
+        if check.doubt is not None and self.repair.source is None:
+            self._ask_next(check.doubt)
+        if self.repair.source is not None:
+            check.deadline_ns = self._after(1)
+            return
+        raft = context.raft
+        if raft.leader_id is None or (context.saver.is_busy and self.comparer.is_changed):
+            check.deadline_ns = self._after(1)
+        if raft.leader_id is None or self._applier.time.term < raft.current_term:
+            return  # The log may have more notes.
+        is_impossible = not raft.link_peers or raft.log.summary.rules < CHECKED_RULES
+        is_shared = check.note_index > 0 and all(
+            reports.view_of(peer, check.note_index) for peer in reports.peers
+        )
+        is_replaced = not self._applier.replayed_index
+        if is_impossible or is_shared or is_replaced or context.clock.now_ns() >= check.deadline_ns:
+            if check.doubt and not is_replaced:
+                cause = "the edited program may have given old commands another effect, and no member supplied a state"
+                context.log("warning", "repair_failed", cause=cause)
+            self._check = None
+            self._gate_calls()
+
+    def _ask_next(self, doubt: _Doubt) -> None:
+        if (source := self._reports.best_source(without=doubt.asked)) is not None:
+            doubt.asked.append(source)
+            self.repair.start(source, was_served=False, may_be_right=True)
+
+    def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
+        """The replay up to `index` had another outcome than the original execution."""
+        if self._mismatch is not None or self.quarantine is not None:
+            return
+        if index <= self._accepted_index:
+            self._check, self._recheck_index = None, max(self._recheck_index, index)
+            self._context.log("warning", "replay_accepted", index=index, why=difference)
+            self._gate_calls()
+        else:
+            timeouts = 2 if is_fatal else 1
+            deadline_ns = self._after(timeouts if self._has_members else 0)
+            self._await_state(index, _Mismatch(difference, is_fatal, deadline_ns))
+
+    def cannot_execute(self, index: LogIndex, error: ConfigurationError) -> None:
+        """A replay cannot pass this entry. Raises the error if there is no member that may have passed it."""
+        if not self._has_members:
+            raise error
+        if self._mismatch is None or self._mismatch.error is None:
+            self._await_state(index, _Mismatch(str(error), True, self._after(2), error))
+
+    def _await_state(self, index: LogIndex, mismatch: _Mismatch) -> None:
+        self._check, self._mismatch = None, mismatch
+        self._reports.disputed_index = index
+        self._reports.forget()
+        self._context.log("error", "diverged", index=index, why=self.diverged)
+        self._review_mismatch(mismatch)
+        self._gate_calls()
+
+    def _review_mismatch(self, mismatch: _Mismatch) -> None:
+        now = self._context.clock.now_ns()
+        if self.repair.source is not None:
+            return
+        may_repair = (now >= self._retry_ns or mismatch.error is not None) and not self.repair.was_undone
+        if may_repair and (source := self._reports.best_source(without=mismatch.asked)) is not None:
+            if mismatch.error is not None:
+                mismatch.asked.append(source)
+            was_served = mismatch.deadline_ns is None
+            self.repair.start(source, was_served=was_served, may_stop=mismatch.is_fatal and not was_served)
+        elif mismatch.deadline_ns is not None and now >= mismatch.deadline_ns:
+            if mismatch.error is not None:
+                self._context.fail(mismatch.error)
+            elif mismatch.is_fatal and not self._has_replayed_before:
+                self._context.fail(ReplayMismatch(mismatch.difference, self._context.raft.log.last_index))
+            else:
+                mismatch.deadline_ns, self._checkpoints.mismatch = None, mismatch.difference
+                self._gate_calls()
+
+    # -- comparisons
+
+    def _found(self, finding: Finding) -> None:
+        note, view, difference, _ = finding
+        if not note.program:
+            if difference is not None and not self._unranked:
+                self._unranked = difference
+                self._context.log("error", "diverged", index=view.index, why=self.diverged)
+            return
+        if note.mark_index:
+            self._state_view = view
+        if self._accepted_index < view.index <= self._context.raft.commit_index:
+            self._reports.add_view(
+                view if self._mismatch is None else StateView(view.index, view.checksum, True)
+            )
+        self._has_own_notes |= not self.comparer.is_foreign(note)
+        if difference is None:
+            self._confirmed(finding)
+        elif view.is_replayed:
+            is_fatal = self.comparer.is_foreign(note) and not (self._is_unchanged or self._has_own_notes)
+            self.contradicted(view.index, difference, is_fatal=is_fatal)
+        elif not self._difference and self.diverged is None:
+            self._difference, self._reports.disputed_index = difference, view.index
+            self._reports.ask_all(self._report())
+        if self._reports.latest:
+            self._decide()
+
+    def _confirmed(self, finding: Finding) -> None:
+        if finding.may_differ and self._mismatch is None and self.quarantine is None:
+            self._hold_calls(self._doubt or _Doubt(self._applier.restored_index))
+        if self._check is None or self._check.doubt or finding.note.mark_index < self._check.index:
+            return
+        if finding.note.is_replayed:
+            self._check.note_index = finding.view.index
+        else:
+            self._check = None
+            self._gate_calls()
+
+    def _report(self) -> StateReport:
+        views, can_save = self._reports.views, self._has_checkpoints and not self._checkpoints.awaits_removal
+        return StateReport(
+            views=tuple(views[index] for index in sorted(views)),
+            difference=self._difference,
+            is_quarantined=self.quarantine is not None,
+            is_trusted=self._check is None and self._mismatch is None,
+            can_supply=can_save and not self.is_wrong and self.repair.source is None,
+            unconfirmed_index=self.unconfirmed_index,
+        )
+
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        self._reports.received(peer, report, self._report())
+        self._decide()
+        self.review_check()
+
+    def _decide(self) -> None:
+        raft, reports = self._context.raft, self._reports
+        if self.is_wrong:
+            return
+        all_reports = {raft.id: self._report(), **reports.latest}
+        verdict = decide(raft.id, all_reports, raft.configuration)
+        if verdict is None:
+            if self._checkpoints.is_disputed:
+                self._review_dispute()
+            self._undecided = ""
+            if all(self._has_passed(member.id) for member in raft.link_peers):
+                self._difference = ""
+            return
+        differences = (report.difference for report in all_reports.values() if report.difference)
+        difference = (
+            self._mismatch.difference if self._mismatch else next(differences, f"see entry {verdict.index:,}")
+        )
+        if (
+            reports.views[verdict.index].is_replayed
+            and self._mismatch is None
+            and verdict.kind != "undecided"
+        ):
+            self.contradicted(verdict.index, difference, is_fatal=False)
+        elif verdict.kind == "outvoted":
+            self._checkpoints.quarantine, self._check = difference, None
+            self._context.log("error", "diverged", index=verdict.index, why=self.diverged)
+            self._gate_calls()
+            self._checkpoints.tick()
+        elif verdict.kind == "undecided" and not self._undecided:
+            self._undecided, reports.disputed_index = difference, verdict.index
+            self._context.clock.call_at(self._after(1), lambda: self._context.guard(self._log_undecided))
+
+    def _review_dispute(self) -> None:
+        """No views differ. That alone settles nothing, because a restart drops the views of a member."""
+        raft, view = self._context.raft, self._state_view
+        if self._undecided:
+            self._state_view, self._recheck_index = None, self._applier.applied_index
+        elif view is not None and has_quorum(
+            raft.configuration, lambda id: id == raft.id or self._reports.view_of(id, view.index) == view
+        ):
+            self._checkpoints.is_disputed = False
+
+    def _has_passed(self, peer: NodeId) -> bool:
+        """Whether a member has compared the disputed note, or will not any more."""
+        report = self._reports.latest.get(peer)
+        return report is not None and any(view.index >= self._reports.disputed_index for view in report.views)
+
+    def _log_undecided(self) -> None:
+        """Called after a while, because the deciding report usually follows at once."""
+        if self._undecided and self.quarantine is None:
+            self._checkpoints.is_disputed |= self._applier.takes_snapshots and not self.comparer.is_replayed
+            self._context.log("error", "diverged", index=self._reports.disputed_index, why=self.diverged)
+
+    def tick(self) -> None:
+        repair = self.repair
+        self.review_check()
+        if repair.wanted_index and repair.source is not None and not self._reports.can_supply(repair.source):
+            repair.give_up(f"node {repair.source} cannot be reached, or cannot supply its state")
+        if self._request is not None and repair.source is None:
+            self._review_request(self._request)
+        if self._mismatch is not None:
+            self._review_mismatch(self._mismatch)
+        differs = self._mismatch or self._difference or self._undecided or self._checkpoints.is_disputed
+        if self.is_busy or self.is_wrong or differs or self.unconfirmed_index:
+            self._reports.ask_all(self._report())
+
+    # -- repairs
+
+    def request_repair(
+        self, source: NodeId | None, resolve: Callable[[RepairStatus | RaftError], None]
+    ) -> None:
+        """Replace the state with that of `source`; None: of a member of the majority. Raises RepairFailed."""
+        if not self._has_checkpoints:
+            raise RepairFailed(
+                "its state allows no checkpoints: restart the node, which executes the log again"
+            )
+        if self._request is not None or self.repair.source is not None:
+            raise RepairFailed("another repair is in progress")
+        if source is None and self.quarantine is None:
+            raise RepairFailed(
+                "it does not differ from a majority: name the member whose state it should take"
+            )
+        if source is not None and source not in self._reports.peers:
+            raise RepairFailed(f"node {source} is not another member that is connected and runs this release")
+        self._reports.forget()
+        self._request = _Request(source, self._after(1), resolve)
+
+    def _review_request(self, request: _Request) -> None:
+        if (source := request.source or self._reports.best_source()) is not None:
+            self.repair.start(source, was_served=True)
+        elif self._context.clock.now_ns() >= request.deadline_ns:
+            self.repair.give_up("no member of the majority can supply its state")
+
+    def _repaired(self, outcome: RepairStatus | RaftError) -> None:
+        if isinstance(outcome, RaftError):
+            if self._check is None:
+                self._retry_ns = self._context.clock.now_ns() + RETRY_NS
+            self._context.log("warning", "repair_failed", cause=str(outcome))
+            if (mismatch := self._mismatch) is not None and mismatch.error is not None:
+                mismatch.error = ConfigurationError(
+                    f"{outcome}: start this node again when a member runs. It needs the state of a member, "
+                    f"because {mismatch.difference}"
+                )
+        else:
+            self._reset()
+        self.end_request(outcome)
+
+    def _reset(self) -> None:
+        context, doubt = self._context, self._doubt
+        self._check = self._mismatch = self._state_view = None
+        self._retry_ns = self._recheck_index = 0
+        self._difference = self._undecided = self._unranked = ""
+        self._reports.views.clear()
+        self.comparer.reset()
+        self._gate_calls()
+        self._reports.ask_all(self._report())
+        for snapshot in list(context.raft.state.snapshots):  # The core takes a new one for its followers.
+            if doubt is None or snapshot.last_included_index > doubt.restored_index:
+                context.engine.snapshot_lost(snapshot)
+
+    def end_request(self, outcome: RepairStatus | RaftError) -> None:
+        """Answer the operator who waits for a repair, if there is one."""
+        request, self._request = self._request, None
+        if request is not None:
+            request.resolve(outcome)

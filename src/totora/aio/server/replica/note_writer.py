@@ -1,0 +1,92 @@
+"""`NoteWriter`: appends the notes of this node to the log while it leads. Without commands there are none."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from ....core.batch import HEADER_BYTES, join_payloads
+from ....types import FAR_NS, LogIndex, Term
+from ...user_code.program import LIBRARY_ONLY
+from ..apply.notes import CHECKED_RULES, NOTED_MAX, Note, pack
+from .checkpoints import Checkpoints
+from .comparing import Comparer
+from .context import Context
+
+__all__ = ["NoteWriter"]
+
+QUIET_NS: Final = 4_500_000_000
+"""The digest of a result is written after this time, at the latest."""
+
+
+class NoteWriter:
+    """The notes of one node."""
+
+    def __init__(self, context: Context, checkpoints: Checkpoints, comparer: Comparer) -> None:
+        self._context, self._applier = context, context.applier
+        self._checkpoints = checkpoints
+        self._comparer = comparer
+        self._max_bytes = context.settings.batch_limit_bytes - HEADER_BYTES - len(join_payloads([b""]))
+        self._results_ns = self._mark_ns = FAR_NS
+        self._results_index: LogIndex = 0
+        self._mark_index: LogIndex = 0
+        """The results up to the first of these entries are due, and a mark after the second."""
+        self._written: tuple[Term, LogIndex] = 0, 0
+
+    def tick(self) -> None:
+        """Find out which notes are due."""
+        applier, now = self._applier, self._context.clock.now_ns()
+        if now >= self._results_ns:
+            self.request_results()
+        if now >= self._mark_ns:
+            self.request_mark(self._command_index)
+        has_results = len(applier.digests) > 0 and applier.command_index > self._results_index
+        self._results_ns = min(self._results_ns, now + QUIET_NS) if has_results else FAR_NS
+        has_commands = self._command_index > max(self._mark_index, self._comparer.mark_index)
+        self._mark_ns = min(self._mark_ns, now + self._checkpoints.interval_ns) if has_commands else FAR_NS
+
+    @property
+    def _command_index(self) -> LogIndex:
+        """The last command or migration that needs a mark. The members may have stopped before they compared a restored state."""
+        applier, raft = self._applier, self._context.raft
+        index = max(applier.command_index, applier.migrated_index)
+        if index or not raft.link_peers or self._context.program == LIBRARY_ONLY:
+            return index
+        return min(applier.restored_index, raft.log.summary.last_user_index)
+
+    def request_results(self) -> None:
+        """Write the digests of all results so far."""
+        self._results_index = self._applier.command_index
+
+    def request_mark(self, index: LogIndex) -> None:
+        """Have all replicas compare their states after this committed entry."""
+        if self._applier.takes_snapshots:
+            self._mark_index = max(self._mark_index, min(index, self._context.raft.commit_index))
+
+    def write(self) -> None:
+        """Append the next note that is due, if this node leads and has executed the previous one."""
+        digests, comparer = self._applier.digests, self._comparer
+        count = len(digests)
+        has_results = count >= NOTED_MAX or (count > 0 and digests.first_index <= self._results_index)
+        if not (has_results or comparer.checksums or self._mark_index > comparer.mark_index):
+            return
+        raft, applier = self._context.raft, self._applier
+        # Before the first entry of its term, a leader may not have seen the notes of its predecessor.
+        reached = applier.time.term, applier.applied_index
+        if raft.role_name != "leader" or reached < max(self._written, (raft.current_term, 0)):
+            return
+        note = self._next_note(has_results=has_results)
+        if note is not None and (encoded := note.encode(self._max_bytes)):
+            self._context.engine.keep_time(encoded)
+            self._written = raft.current_term, raft.log.last_index
+
+    def _next_note(self, *, has_results: bool) -> Note | None:
+        context, comparer, digests = self._context, self._comparer, self._applier.digests
+        program = context.program if context.raft.log.summary.rules >= CHECKED_RULES else 0
+        note = partial(Note, program=program, is_replayed=comparer.is_replayed)
+        if comparer.checksums:
+            return note(mark_index=comparer.mark_index, checksums=pack(comparer.checksums))
+        if has_results:
+            result_types = pack(self._applier.signature.result_types)
+            return note(digests.first_index, bytes(digests), result_types=result_types)
+        return note(is_mark=True) if program and not context.saver.is_busy else None

@@ -1,0 +1,256 @@
+"""Opens the data directory and the log of a node, or a log in memory. This blocks, so `open_node` does it on the writer.
+
+directory (lock, identity) -> snapshot (verified, restored) -> log (recovered) -> this start is counted -> the node may send
+messages
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from ....config import SNAPSHOT_BYTES, UDP_BATCH_BYTES_MAX, Settings
+from ....core.batch import Kind
+from ....core.configuration import Configuration, Member
+from ....core.log import Recovered
+from ....core.summary import Snapshot
+from ....core.versions import known_here, require_known
+from ....errors import ConfigurationError
+from ....ports import Ports
+from ....schema.entry_types import NodeTypes
+from ....storage.checkpoints import CheckpointFiles
+from ....storage.identity import open_directory, require_same_list
+from ....storage.memory import MemoryDisk, MemoryStore
+from ....storage.snapshots import SnapshotFiles
+from ....storage.store import LogStore
+from ....storage.wal import WriteAheadLog
+from ....types import Address, NodeId, format_address
+from ....wire.entries import EntryCodec
+from ...system.worker import on_worker
+from .restoring import Origin, Restore, Restorer
+
+__all__ = ["Opened", "cannot_listen", "close_workers", "open_node", "open_store", "with_snapshots"]
+
+READ_BYTES: Final = 1 << 20
+"""How much of the log is read at once when its entries are checked."""
+
+
+@dataclass(slots=True)
+class Opened:
+    """An open store, with its owner. `close` closes both.
+
+    founders: the first members of the cluster, if this node knows them. types: the entry types, for handshakes.
+    take_fingerprint, record_removal: see `DataDirectory`; blocking. must_decode: see `Applier`.
+    warnings: damage that does no harm, for the operator.
+    """
+
+    store: LogStore
+    recovered: Recovered
+    store_id: bytes
+    incarnation: int
+    volatile: bool
+    founders: Configuration
+    close: Callable[[], None]
+    snapshots: SnapshotFiles
+    checkpoints: CheckpointFiles
+    types: NodeTypes
+    take_fingerprint: Callable[[bytes], None]
+    record_removal: Callable[[], None]
+    must_decode: bool = False
+    warnings: list[str] = field(default_factory=list)
+    origin: Origin = field(default_factory=Origin)
+
+    @property
+    def checkpoint(self) -> Snapshot | None:
+        """The checkpoint that the state was restored from, if any."""
+        return self.origin.checkpoint
+
+
+async def open_node(
+    ports: Ports,
+    node_id: NodeId,
+    nodes: Mapping[NodeId, Address],
+    entries: EntryCodec[Any],
+    settings: Settings,
+    restore: Restore | None,
+    *,
+    join: bool,
+) -> Opened:
+    """Open everything on the writer. After an error, or if the caller is cancelled, nothing stays open.
+
+    join: a node with a new directory waits to be added to a cluster.
+    """
+    configuration = Configuration.unknown()
+    if not join:
+        members = tuple(Member(id, host, port) for id, (host, port) in nodes.items())
+        configuration = Configuration(members, frozenset(nodes))
+    opened: list[Opened] = []
+
+    def open_now() -> None:
+        opened.append(open_store(ports, node_id, configuration, entries, settings, restore=restore))
+
+    def close() -> None:
+        for each in opened:
+            each.close()
+
+    try:
+        await on_worker(ports.writer, open_now)
+    except BaseException:
+        try:
+            await on_worker(
+                ports.writer, close
+            )  # This runs after the opening, even if nobody waits for it any more.
+        finally:
+            close_workers(ports)
+        raise
+    return opened[0]
+
+
+def close_workers(ports: Ports) -> None:
+    ports.writer.close()
+    ports.reader.close()
+    ports.keeper.close()
+
+
+def open_store(
+    ports: Ports,
+    node_id: NodeId,
+    configuration: Configuration,
+    entries: EntryCodec[Any],
+    settings: Settings,
+    *,
+    restore: Restore | None = None,
+) -> Opened:
+    """Open everything, and restore the state machine from the newest intact snapshot. Raises ConfigurationError, StorageError."""
+    if ports.disk is None:
+        return _open_volatile(ports, configuration, entries)
+    directory = open_directory(ports.disk, ports.random, node_id, configuration, entries.types)
+    snapshots, checkpoints = SnapshotFiles(ports.disk), CheckpointFiles(ports.disk)
+    with ExitStack() as stack:
+        stack.callback(directory.release)
+        entries.stored = directory.identity.catalog
+        snapshots.open()
+        checkpoints.open()
+        warnings = [str(damage) for damage in (*snapshots.damaged, *checkpoints.damaged)]
+        kept = snapshots.newest(lambda damage: warnings.append(str(damage)))
+        store = WriteAheadLog(
+            ports.disk,
+            ports.random,
+            store_id=directory.store_id,
+            configuration=directory.identity.configuration,
+            segment_bytes=settings.segment_bytes,
+            may_create=directory.identity.incarnation == 0,
+            threshold=settings.threshold,
+        )
+        stack.callback(store.close)
+        recovered = store.recover(kept)
+        snapshots.log_needs_bytes = checkpoints.log_needs_bytes = store.missing_bytes
+        _require_compatible(recovered, settings, entries.types.version)
+        must_decode = directory.must_decode
+        if must_decode:
+            _decode_all(ports.disk.path, store, recovered, entries)
+        directory.check_commands(recovered.summary.machine_version)
+        usable = list(checkpoints.usable(recovered, lambda damage: warnings.append(str(damage))))
+        origin = Origin()
+        if restore is not None:
+            restorer = Restorer(restore, recovered.snapshot, snapshots, checkpoints)
+            origin = restorer.restore_newest(usable, entries.stored)
+        if origin.checkpoint is not None:  # Only committed entries are executed.
+            recovered.commit_index = max(recovered.commit_index, origin.checkpoint.last_included_index)
+            recovered.summary.settle(recovered.commit_index)
+        if recovered.summary.configuration.cluster_id is None:
+            require_same_list(ports.disk.path, directory.identity, configuration)
+        directory.begin(
+            recovered.summary.machine_version, None if restore is None else restore.values.checksums
+        )
+        entries.stored = directory.identity.catalog
+        close = stack.pop_all().close
+    identity = directory.identity
+    recovered.was_added = identity.was_added
+    return Opened(
+        store,
+        recovered,
+        directory.store_id,
+        identity.incarnation,
+        False,
+        identity.configuration,
+        close,
+        snapshots,
+        checkpoints,
+        directory.node_types,
+        directory.take_fingerprint,
+        directory.record_removal,
+        must_decode and recovered.last_index == 0,
+        warnings,
+        origin,
+    )
+
+
+def _open_volatile(ports: Ports, configuration: Configuration, entries: EntryCodec[Any]) -> Opened:
+    store = MemoryStore(configuration)
+    return Opened(
+        store,
+        store.recover(),
+        ports.random.getrandbits(128).to_bytes(16, "big"),
+        1,
+        True,
+        configuration,
+        store.close,
+        SnapshotFiles(MemoryDisk()),
+        CheckpointFiles(MemoryDisk()),
+        NodeTypes(entries.types.fingerprint, entries.types, takes_fingerprint=True),
+        lambda fingerprint: None,
+        lambda: None,
+    )
+
+
+def _decode_all(path: str, store: WriteAheadLog, recovered: Recovered, entries: EntryCodec[Any]) -> None:
+    """Raises ConfigurationError if an entry has another type."""
+    start = recovered.base_index + 1
+    while start <= recovered.last_index:
+        for batch in store.read(start, recovered.last_index, READ_BYTES):
+            start = batch.last_index + 1
+            if batch.kind != Kind.ENTRIES:
+                continue
+            for index, payload in enumerate(batch.each_payload(), batch.first_index):
+                try:
+                    entries.decode(payload)
+                except ValueError as error:
+                    raise ConfigurationError(
+                        f"{path} holds entries of another type: entry {index}: "
+                        f"{entries.explain_payload(payload, error)}: {entries.types.remedy}"
+                    ) from error
+
+
+def cannot_listen(bind: Address, error: OSError) -> ConfigurationError:
+    advice = ""
+    if error.errno == errno.EADDRINUSE:
+        advice = "; does another node run there?"
+    elif isinstance(error, socket.gaierror) or error.errno == errno.EADDRNOTAVAIL:
+        advice = (
+            ": if this machine does not have this address itself, pass `bind` (--bind) with one that it has"
+        )
+    return ConfigurationError(f"cannot listen on {format_address(bind)}: {error.strerror or error}{advice}")
+
+
+def _require_compatible(recovered: Recovered, settings: Settings, machine_version: int) -> None:
+    """Raises ConfigurationError if the log has batches that are too large for the transport, or commands of a later version."""
+    require_known(recovered.summary.machine_version, known_here(machine_version))
+    if settings.transport == "udp" and recovered.largest_batch_bytes > UDP_BATCH_BYTES_MAX:
+        raise ConfigurationError(
+            f"the log holds a batch of {recovered.largest_batch_bytes:,} bytes, udp carries "
+            f"{UDP_BATCH_BYTES_MAX:,}: start this node with transport 'tcp', and the others too"
+        )
+
+
+def with_snapshots(settings: Settings, takes_snapshots: bool | None) -> Settings:
+    """The settings for snapshots. By default a state machine takes them, and a log without one (None) does not."""
+    if takes_snapshots is None:
+        return settings
+    if not takes_snapshots:
+        return replace(settings, snapshot_bytes=None, snapshot_s=None)
+    return replace(settings, snapshot_bytes=settings.snapshot_bytes or SNAPSHOT_BYTES)

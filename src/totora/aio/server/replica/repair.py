@@ -1,0 +1,176 @@
+"""`Repair`: replaces the state of this node with that of another member. The log stays as it is.
+
+save a copy of the own state -> ask the member for a checkpoint -> download it -> restore it, or else the copy
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Final, cast
+
+from ....core.summary import Snapshot
+from ....errors import ConfigurationError, RaftError, RepairFailed
+from ....machines.objects import Objects
+from ....machines.snapshots.footer import changed_by_prepare
+from ....storage.checkpoints import CheckpointFiles, Label, state_of
+from ....storage.snapshots import SnapshotWriter
+from ....types import LogIndex, NodeId, RepairStatus
+from ..apply.applier import AnyApplier
+from .checkpoints import Checkpoints
+from .context import Context
+from .restoring import index_of
+from .saver import SaveJob
+
+__all__ = ["Repair", "restore_difference", "restore_warnings"]
+
+COPIES_MAX: Final = 3
+"""The number of replaced states that are kept."""
+
+OFFERS_MAX: Final = 16
+
+
+def restore_difference(applier: AnyApplier) -> str | None:
+    """A sentence about values that the last restore has changed. None: there are none."""
+    if not applier.state.not_restored:
+        return None
+    name = applier.state.not_restored[0]
+    return f"{name} cannot be restored: check the settings that __post_init__ and prepare() use"
+
+
+def restore_warnings(applier: AnyApplier) -> list[str]:
+    """A sentence for each attribute that `prepare()` changed at the last restore."""
+    objects = cast("Objects", applier.machine).objects if applier.signature.has_objects else {}
+    return [
+        f"prepare() changes the stored values of {name}: remove that code, because what it computes from them "
+        "may differ between the nodes, and an edited program is refused"
+        for name in changed_by_prepare(objects)
+    ]
+
+
+class Repair:
+    """The repairs of one node, one at a time.
+
+    done: called at the end of each one.
+    source: the member that supplies the state; None: there is no repair.
+    wanted_index: its checkpoint must include this entry; 0: none is wanted at the moment.
+    offers: the files whose downloads belong to a repair.
+    was_undone: the last checkpoint could not be restored, so the node has returned to its own state.
+    """
+
+    def __init__(
+        self, context: Context, checkpoints: Checkpoints, done: Callable[[RepairStatus | RaftError], None]
+    ) -> None:
+        self._context, self._applier = context, context.applier
+        self._checkpoints = checkpoints
+        self._done = done
+        self._copies = CheckpointFiles(checkpoints.files.disk, "replaced")
+        self._copy: Snapshot | None = None
+        self._former: tuple[Snapshot, ...] = ()
+        """The checkpoints of earlier programs that this repair keeps."""
+        self._may_stop = self.was_undone = False
+        self.source: NodeId | None = None
+        self.wanted_index: LogIndex = 0
+        self.offers = deque[Snapshot](maxlen=OFFERS_MAX)
+
+    def start(
+        self, source: NodeId, *, was_served: bool, may_stop: bool = False, may_be_right: bool = False
+    ) -> None:
+        """Begin a repair.
+
+        was_served: callers have seen the present state, so it is only replaced if its copy succeeds. Otherwise only
+            the replay is in doubt, and the node can still go back to an earlier program.
+        may_be_right: no difference is known, so the copy must succeed too.
+        may_stop: the node must not continue with the present state, so an error of the restore stops it.
+        """
+        self.source, self._may_stop = source, may_stop
+        self._former = () if was_served else self._checkpoints.former
+        self._applier.at(0, partial(self._save_copy, is_required=was_served or may_be_right))
+
+    def _save_copy(self, *, is_required: bool) -> None:
+        files = self._copies
+        files.log_needs_bytes = self._checkpoints.files.log_needs_bytes
+        index, term = self._applier.applied_index, self._applier.time.term
+
+        def create() -> SnapshotWriter:
+            files.inspect()
+            files.keep_only(files.found()[: COPIES_MAX - 1])
+            return files.create(index, term, Label(self._context.program))
+
+        def saved(job: SaveJob) -> None:
+            if job.snapshot is None and is_required:
+                self.give_up(
+                    f"no copy of the present state could be saved: {job.failure or 'it was interrupted'}"
+                )
+            else:
+                self._copy, self.wanted_index = job.snapshot, index
+
+        self._context.saver.start(SaveJob(create, saved))
+
+    def give_up(self, why: str) -> None:
+        self.source, self.wanted_index = None, 0
+        self._done(RepairFailed(why))
+
+    def offered(self, peer: NodeId, checkpoint: Snapshot) -> None:
+        """Download this file, or continue to, once the log of this node has reached it."""
+        raft = self._context.raft
+        reached_index = min(raft.commit_index, raft.log.durable_index)
+        if peer == self.source and 0 < self.wanted_index <= checkpoint.last_included_index <= reached_index:
+            if checkpoint not in self.offers:
+                self.offers.append(checkpoint)
+            self._context.engine.snapshots.fetch(peer, checkpoint)
+
+    def downloaded(self, checkpoint: Snapshot) -> None:
+        """The file is verified and durable."""
+        context, index = self._context, checkpoint.last_included_index
+        if self.source is None or not self.wanted_index:
+            return
+        if index < context.snapshot_index:  # The leader has sent a snapshot in the meantime.
+            self.wanted_index = context.snapshot_index
+            return
+        copy = self._copy
+        path = "no file" if copy is None else f"{self._copies.disk.path}/{self._copies.name_of(copy)}"
+        status, self.wanted_index = RepairStatus(source=self.source, index=index, copy=path), 0
+        fallback = None if self._may_stop or index_of(copy) < context.snapshot_index else copy
+
+        def restored(failure: str | None, error: BaseException | None) -> None:
+            if error is not None:
+                context.fail(error)
+            elif failure is not None:
+                context.guard(self._undone, index_of(fallback), failure)
+            else:
+                context.guard(self._restored, checkpoint, status)
+
+        context.saver.cancel()
+        self._applier.suspend()
+        context.keeper.submit(partial(self._restore, checkpoint, fallback), restored)
+
+    def _restore(self, checkpoint: Snapshot, fallback: Snapshot | None) -> str | None:
+        """Returns why the fallback was restored instead; None: it was not."""
+        files, copies = self._checkpoints.files, self._copies
+        try:
+            self._applier.state.restore(state_of(files.parts(checkpoint)))
+            if (difference := restore_difference(self._applier)) is not None:
+                raise ConfigurationError(difference)
+        except Exception as error:
+            files.keep_only(set(files.found()) - {checkpoint})
+            if fallback is None:
+                raise
+            self._applier.state.restore(state_of(copies.parts(fallback)))
+            return str(error) or type(error).__name__
+        files.keep_only([checkpoint, *self._former])
+        return None
+
+    def _undone(self, index: LogIndex, failure: str) -> None:
+        self.was_undone = True
+        self._applier.restored(index)
+        self._checkpoints.save_again()  # The download has replaced any checkpoint with the same index.
+        self.give_up(f"this node cannot use the state of node {self.source}: {failure}")
+
+    def _restored(self, checkpoint: Snapshot, status: RepairStatus) -> None:
+        self.source, self.was_undone = None, False
+        self._checkpoints.replaced(checkpoint, self._former)
+        self._applier.restored(status.index)
+        self._context.log("warning", "repaired", peer=status.source, index=status.index, copy=status.copy)
+        self._done(status)

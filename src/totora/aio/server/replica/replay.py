@@ -1,0 +1,122 @@
+"""Reaches the state of a checkpoint by executing the log, because the file may not contain all data.
+
+    the state that the program began with -> its commands -> compare with the checkpoint -> restore that if it differs
+
+This happens before the node listens. Afterwards it continues as if it had restored the checkpoint.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import cast
+
+from ....core.log import RaftLog
+from ....machines.objects import Objects
+from ....machines.snapshots.capture import Capture
+from ....machines.snapshots.footer import changed_since
+from ....ports import Ports
+from ....types import LogIndex
+from ...system.worker import on_worker
+from ..apply.applier import AnyApplier
+from ..apply.reading import LogReader
+from .opening import Opened
+from .restoring import Replay, explained
+
+__all__ = ["replay"]
+
+
+async def replay(
+    plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports, log: Callable[..., None]
+) -> None:
+    """Give an applier that has not started the state of the checkpoint. Raises the errors of `restore()`."""
+    log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
+    temporary, replayed = applier.duplicate(), None
+    with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
+        if plan.read_base is not None:
+            await on_worker(ports.keeper, partial(temporary.state.restore, plan.read_base()))
+        await _execute(plan, temporary, opened, ports)
+        replayed = await _parts(temporary, ports)
+    saved = await on_worker(ports.keeper, lambda: list(applier.state.restore_head(plan.read_checkpoint())))
+    applier.state.size_bytes = sum(map(len, saved))
+    has_objects = applier.signature.has_objects
+    if replayed == (saved[:-1] if has_objects else saved):  # The last part of objects is their footer.
+        return
+    if not (
+        has_objects and replayed and await on_worker(ports.keeper, partial(_agree, applier, replayed, saved))
+    ):
+        with explained(opened.checkpoints):
+            await _restore(plan, applier, replayed, ports, log)
+    if has_objects:
+        objects = cast("Objects", applier.machine).objects
+        applier.state.not_restored = await on_worker(ports.keeper, partial(changed_since, objects, saved[-1]))
+
+
+async def _restore(
+    plan: Replay, applier: AnyApplier, replayed: list[bytes] | None, ports: Ports, log: Callable[..., None]
+) -> None:
+    """Restore the checkpoint. A failure is only logged if it has left the replayed state intact."""
+    try:
+        await on_worker(ports.keeper, partial(applier.state.restore, plan.read_checkpoint()))
+    except Exception as error:
+        if replayed is None or replayed != await _parts(applier, ports):
+            raise
+        log("warning", "not_restorable", cause=f"it cannot restore its own checkpoint: {error!r:.200}")
+
+
+async def _execute(plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports) -> None:
+    done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def fail(error: BaseException) -> None:
+        if not done.done():
+            done.set_exception(error)
+
+    def guard(work: Callable[[], None]) -> None:
+        try:
+            if not done.done():
+                work()
+        except Exception as error:
+            fail(error)
+
+    def on_idle(index: LogIndex) -> None:
+        if index >= plan.last_index:
+            done.set_result(None)
+
+    reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, _ignore)
+    applier.start(reader, ports.clock, guard, _ignore, on_idle, _ignore, plan.base_index)
+    applier.committed(plan.last_index)
+    try:
+        await done
+    finally:
+        await reader.finish()
+
+
+async def _parts(applier: AnyApplier, ports: Ports) -> list[bytes]:
+    capture = applier.state.capture().capture
+    if isinstance(capture, Capture):
+        return await on_worker(ports.keeper, lambda: list(capture.parts()))
+    return list(capture.parts())  # A custom `snapshot()` always runs on the event loop.
+
+
+def _agree(applier: AnyApplier, replayed: list[bytes], saved: list[bytes]) -> bool:
+    """Whether a restore would correct nothing. That includes a checkpoint that can no longer be decoded."""
+    return _checksums(applier, saved) in (None, _checksums(applier, replayed))
+
+
+def _checksums(applier: AnyApplier, parts: Iterable[bytes]) -> dict[str, int] | None:
+    """None: the parts cannot be decoded."""
+    capture = applier.state.capture().capture
+    try:
+        for part in parts:
+            capture.verify(part)
+    except MemoryError:
+        raise
+    except Exception:  # A default factory or a hash function may raise anything.
+        return None
+    return capture.checksums
+
+
+def _ignore(*_: object, **__: object) -> None:
+    """The events were logged at the first execution."""

@@ -1,0 +1,230 @@
+"""`Replica`: runs the checkpoints, the notes and the auditor of a node, from its start to its stop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from ....core.batch import Batch
+from ....core.messages import Message, StateReport
+from ....core.summary import Snapshot
+from ....core.version_numbers import program_of
+from ....errors import ConfigurationError, NodeStopped, RaftError
+from ....ports import Timer
+from ....types import LogIndex, NodeId
+from ...user_code.program import LIBRARY_ONLY
+from ..apply.notes import CHECKED_RULES, note_in
+from .checkpoints import Checkpoints
+from .context import Context
+from .divergence import Auditor
+from .note_writer import NoteWriter
+from .opening import Opened
+from .repair import restore_difference, restore_warnings
+
+__all__ = ["Replica"]
+
+TICK_NS: Final = 500_000_000
+BUSY_TICK_NS: Final = 50_000_000
+
+DRAIN_NS: Final = 3_000_000_000
+"""The limit for each wait of a stopping node: for its last note, for the commit index, and for its state machine."""
+
+
+class Replica:
+    """The protection of the state of one node. It is the `ApplyObserver` of the applier."""
+
+    def __init__(self, context: Context, opened: Opened, send: Callable[[NodeId, Message], object]) -> None:
+        self.context, self._applier = context, context.applier
+        self._opened = opened
+        self.checkpoints = Checkpoints(context, opened)
+        self.auditor = Auditor(
+            context, self.checkpoints, opened.origin.label.program if opened.origin.label else None, send
+        )
+        self.checkpoints.may_save = self.auditor.may_save
+        self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
+        self._timer: Timer | None = None
+        self._is_expedited = self._is_stopped = False
+
+    # -- the start
+
+    async def start(self) -> None:
+        """If another program has left notes about commands that must be replayed, wait until they are compared.
+
+        The node has failed afterwards if this program must not run.
+        """
+        context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
+        self._applier.listener = self
+        self.restored()
+        self._arm()
+        if self.auditor.quarantine is not None:
+            context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)
+        later = (batch for batch in recovered.tail if batch.first_index > self._applier.applied_index)
+        notes = {batch.first_index: note for batch in later if (note := note_in(batch)) is not None}
+        self.auditor.wrote_last_note = bool(notes) and notes[max(notes)].program == context.program
+        if not any(map(comparer.is_foreign, notes.values())):
+            return
+
+        def compare_rest() -> None:
+            # A note describes committed entries, even if it is not known to be committed itself.
+            for index, note in notes.items():
+                if index > context.raft.commit_index == self._applier.applied_index and not note.is_mark:
+                    comparer.compare(index, note)
+            notes.clear()
+
+        self._applier.at(recovered.commit_index, compare_rest)
+        while (notes or self.auditor.is_contradicted) and not self._is_stopped:
+            await context.wait(lambda _: None, BUSY_TICK_NS)
+
+    # -- events
+
+    def is_old(self, batch: Batch) -> bool:
+        return self.context.engine.is_old(batch)
+
+    def replaying(self) -> None:
+        self.auditor.replaying()
+        self.expedite()
+
+    def cannot_execute(self, batch: Batch, error: ConfigurationError) -> None:
+        if not (self.is_old(batch) or self.auditor.is_verifying):  # It fails on all members.
+            raise error
+        self.auditor.cannot_execute(batch.first_index, error)
+        self.expedite()
+
+    def restored(self) -> None:
+        for warning in restore_warnings(self._applier):
+            self.context.log("warning", "not_restorable", cause=warning)
+        if (difference := restore_difference(self._applier)) is not None:
+            self.auditor.contradicted(self._applier.restored_index, difference, is_fatal=False)
+            self.expedite()
+
+    def noted(self, batch: Batch) -> None:
+        note = note_in(batch)
+        if note is not None:
+            if not self.is_old(batch):
+                self.auditor.reached_new_entry(batch.first_index)
+            self.auditor.comparer.compare(batch.first_index, note)
+            self.expedite()
+
+    def applied(self, _: LogIndex) -> None:
+        """All committed entries are executed."""
+        if self._is_expedited:
+            self.auditor.review_check()
+        self._write_note()
+
+    def received(self, peer: NodeId, report: StateReport) -> None:
+        self.auditor.received(peer, report)
+        if self.context.raft.role_name == "leader":
+            self._writer.request_mark(report.unconfirmed_index)
+            self._write_note()
+        self.expedite()
+
+    def _write_note(self) -> None:
+        if not self.auditor.is_wrong and not self._is_stopped:
+            self._writer.write()
+
+    def expedite(self) -> None:
+        """Tick more often if the auditor has begun to wait for something."""
+        if self.auditor.is_busy and not self._is_expedited:
+            self._arm()
+
+    def _arm(self) -> None:
+        clock = self.context.clock
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._is_stopped:
+            self._is_expedited = self.auditor.is_busy
+            when_ns = clock.now_ns() + (BUSY_TICK_NS if self._is_expedited else TICK_NS)
+            self._timer = clock.call_at(when_ns, partial(self.context.guard, self._tick))
+
+    def _tick(self) -> None:
+        self.auditor.tick()
+        self.checkpoints.tick()
+        self._writer.tick()
+        if self.context.raft.role_name == "leader":
+            self._writer.request_mark(self.auditor.unconfirmed_index)
+        self._write_note()
+        self._arm()
+
+    @property
+    def _has_user_classes(self) -> bool:
+        """Whether a later program may have other code for this data: in its objects, or in the records that they store."""
+        values = (each for types in self._applier.signature.objects.values() for each in types.values)
+        return self.context.program != LIBRARY_ONLY or any(each.schema.records for each in values)
+
+    def checkpoint_for_backup(self, resolve: Callable[[Snapshot | None], None]) -> None:
+        """Provide the committed state, so that a later program can restore the backup. None: the log suffices.
+
+        If it cannot be saved, for example while the removal of an attribute waits, this is the last checkpoint.
+        Earlier releases cannot read a backup with a checkpoint, so there is none while one of them is a member.
+        """
+        context, raft = self.context, self.context.raft
+
+        def taken(checkpoint: Snapshot | None) -> None:
+            if checkpoint is None:
+                self.checkpoints.request_stored(resolve)
+            else:
+                resolve(checkpoint)
+
+        # After an upgrade, the snapshot and the log may need code that a release with a `Baseline` deletes.
+        is_needed = program_of(self._applier.time.version) > 1 or (
+            self._has_user_classes and raft.log.summary.last_user_index > context.snapshot_index
+        )
+        if is_needed and raft.log.summary.rules >= CHECKED_RULES:
+            self.checkpoints.request(raft.commit_index, taken)
+        else:
+            resolve(None)
+
+    # -- the stop
+
+    async def record_results(self) -> None:
+        """Write the last digests to the log if this node leads, because its last checkpoint may fail."""
+        context, raft = self.context, self.context.raft
+        if context.program != LIBRARY_ONLY and not self._opened.volatile:
+            last_index = raft.log.last_index
+            self._writer.request_results()
+            context.guard(self._write_note)
+            if raft.log.last_index > last_index and (context.engine.may_hand_over or not raft.link_peers):
+                await context.wait(partial(self._applier.at, raft.log.last_index), self._answer_ns)
+
+    @property
+    def _answer_ns(self) -> int:
+        return min(DRAIN_NS, self.context.settings.election_min_ns)
+
+    async def drain(self, read_index: Callable[[float, Callable[..., None]], None]) -> None:
+        """Execute what is committed, then pause the applier for the last checkpoint."""
+        context, raft = self.context, self.context.raft
+        if not self.checkpoints.is_enabled:
+            return
+
+        async def exchange_commit_index() -> None:
+            with suppress(RaftError):
+                await context.wait(partial(read_index, self._answer_ns / 1e9), self._answer_ns)
+
+        def pause(done: Callable[[], None]) -> None:
+            self._applier.pause()
+            done()
+
+        if raft.log.summary.last_user_index > raft.commit_index and raft.leader_id in context.engine.linked:
+            await exchange_commit_index()
+        if not self._is_stopped:
+            await context.wait(
+                lambda done: self._applier.at(raft.commit_index, partial(pause, done)), DRAIN_NS
+            )
+        has_followers = raft.role_name == "leader" and bool(context.engine.linked)
+        if has_followers and self._has_user_classes and self.checkpoints.has_changes:
+            await (
+                exchange_commit_index()
+            )  # Their last checkpoints must include what this node has acknowledged.
+
+    def stop(self) -> None:
+        """The node stops."""
+        self._is_stopped = True
+        self._arm()
+        self.auditor.end_request(NodeStopped(None))
+
+    async def save(self) -> None:
+        """Take the checkpoint of a node that has stopped without an error."""
+        if self._applier.is_between_batches:
+            await self.checkpoints.take_last()

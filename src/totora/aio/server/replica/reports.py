@@ -1,0 +1,112 @@
+"""`Reports`: what this node and the other members know about their states. They are only sent while one is in doubt."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from ....core.messages import Message, StateReport, StateView
+from ....core.summary import Snapshot
+from ....types import LogIndex, NodeId
+from ..apply.notes import CHECKED_RULES
+from .checkpoints import Checkpoints
+from .context import Context
+from .repair import Repair
+
+__all__ = ["Reports"]
+
+VIEWS_MAX: Final = 32
+
+
+class Reports:
+    """views: of the latest notes on this node. The one at `disputed_index` is kept in any case."""
+
+    def __init__(
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        repair: Repair,
+        send: Callable[[NodeId, Message], object],
+    ) -> None:
+        self._context = context
+        self._checkpoints = checkpoints
+        self._repair = repair
+        self._send = send
+        self._received: dict[NodeId, StateReport] = {}
+        self._wanted: dict[NodeId, LogIndex] = {}
+        self._offers: dict[NodeId, Snapshot | None] = {}
+        """The checkpoint for each member that wants one. None: it could not be taken."""
+        self.views: dict[LogIndex, StateView] = {}
+        self.disputed_index: LogIndex = 0
+
+    def add_view(self, view: StateView) -> None:
+        self.views[view.index] = view
+        if len(self.views) > VIEWS_MAX:
+            del self.views[min(self.views.keys() - {self.disputed_index})]
+
+    @property
+    def peers(self) -> list[NodeId]:
+        """The other members that are connected, and understand reports."""
+        raft = self._context.raft
+        return [each.id for each in raft.link_peers if raft.rules_known.get(each.id, 0) >= CHECKED_RULES]
+
+    @property
+    def latest(self) -> dict[NodeId, StateReport]:
+        """The last report of each other member."""
+        members = self._context.raft.link_peers
+        return {each.id: self._received[each.id] for each in members if each.id in self._received}
+
+    def view_of(self, peer: NodeId, index: LogIndex) -> StateView | None:
+        views = self._received[peer].views if peer in self._received else ()
+        return next((view for view in views if view.index == index), None)
+
+    def best_source(self, without: Container[NodeId] = ()) -> NodeId | None:
+        """The member whose state should replace that of this node. Those that agree with the log come first."""
+
+        def rank(peer: NodeId) -> tuple[bool, int]:
+            view = self.view_of(peer, self.disputed_index)
+            return (False, 1) if view is None else (view.is_replayed, view.checksum)
+
+        trusted = [
+            peer for peer, report in self.latest.items() if report.is_trusted and self.can_supply(peer)
+        ]
+        return min((peer for peer in trusted if peer not in without), key=rank, default=None)
+
+    def can_supply(self, peer: NodeId) -> bool:
+        """Whether the member is connected, and has not said that it supplies no state."""
+        return peer in self.peers and (peer not in self._received or self._received[peer].can_supply)
+
+    def forget(self) -> None:
+        """Decide by new reports only."""
+        self._received.clear()
+
+    def ask_all(self, own: StateReport) -> None:
+        for peer in self.peers:
+            wanted_index = self._repair.wanted_index if peer == self._repair.source else 0
+            self._send_to(peer, msgspec.structs.replace(own, wants_answer=True, wanted_index=wanted_index))
+
+    def received(self, peer: NodeId, report: StateReport, own: StateReport) -> None:
+        self._received[peer] = report
+        if report.checkpoint is not None:
+            self._repair.offered(peer, report.checkpoint)
+        if report.wants_answer:
+            self._prepare_offer(peer, report.wanted_index if own.can_supply else 0)
+            self._send_to(peer, own)
+
+    def _prepare_offer(self, peer: NodeId, index: LogIndex) -> None:
+        if index == self._wanted.get(peer, 0) or index > self._context.raft.commit_index:
+            return
+        self._wanted[peer] = index
+        self._offers.pop(peer, None)
+        if index:
+            self._checkpoints.request(index, partial(self._offers.__setitem__, peer))
+
+    def _send_to(self, peer: NodeId, report: StateReport) -> None:
+        if peer in self._offers and report.can_supply:
+            offer = self._offers[peer]
+            checkpoint = offer and self._checkpoints.pin(offer)
+            report = msgspec.structs.replace(report, checkpoint=checkpoint, can_supply=offer is not None)
+        self._send(peer, report)

@@ -1,0 +1,249 @@
+"""`StateSaver`: writes the state to a snapshot or a checkpoint, one at a time.
+
+    capture, while commands wait -> pieces, a few at a time, while commands continue -> verified and written by the worker
+
+The worker decodes the state of replicated objects as a restart would, before the file counts.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from ....config import Threshold
+from ....core.summary import Snapshot
+from ....errors import SnapshotFailed, StorageError
+from ....ports import Clock, Worker
+from ....storage.snapshots import SnapshotWriter
+from ....types import LogIndex
+from ..apply.applier import AnyApplier
+from ..apply.parts import Piece, StateParts
+
+__all__ = ["SaveJob", "StateSaver", "ignore"]
+
+GROUPS_IN_FLIGHT_MAX: Final = 4
+
+GROUP_BYTES: Final = 256 << 10
+"""Pieces of this total size are written at once. A large dictionary has thousands of small pieces, and each write
+switches threads twice."""
+
+TURN_NS: Final = 2_000_000
+"""The time in one iteration of the event loop for encoding the state."""
+
+
+class SaveJob:
+    """One file that is being written. Its writer belongs to the worker.
+
+    create: opens the file; None: only the checksums are wanted.
+    done: called once, at the end.
+    must_be_exact: write no file if it would not restore every value.
+    must_be_compatible: fail if an earlier release could not read the file.
+    results_after: see `KeptResults.parts`.
+
+    snapshot: the finished file. failure: why there is none; None: it was not wanted, or the job was cancelled.
+    checksums: of the state; empty: it was not read to its end.
+    """
+
+    def __init__(
+        self,
+        create: Callable[[], SnapshotWriter] | None,
+        done: Callable[[SaveJob], None],
+        *,
+        must_be_exact: bool = False,
+        must_be_compatible: bool = False,
+        results_after: LogIndex = 0,
+    ) -> None:
+        self._create = create
+        self._writer: SnapshotWriter | None = None
+        self.done = done
+        self.must_be_exact = must_be_exact
+        self.must_be_compatible = must_be_compatible
+        self.results_after = results_after
+        self.snapshot: Snapshot | None = None
+        self.failure: str | None = None
+        self.checksums: dict[str, int] = {}
+        self.state: StateParts | None = None
+        self.pieces: Iterator[Piece] = iter(())
+        self.in_flight = 0
+        self.is_capturing = self.is_scheduled = self.is_read = self.is_cancelled = False
+
+    def open(self) -> None:
+        if self._create is not None:
+            self._writer = self._create()
+
+    def write(self, group: Sequence[Piece]) -> None:
+        try:
+            for piece in () if self.is_cancelled else group:
+                if piece.verify is not None:
+                    _without_collections(piece.verify)
+                if self._writer is not None:
+                    self._writer.write(piece.data)
+        except BaseException:
+            self.abandon()  # Do this at once, because `finish` may already be submitted.
+            raise
+
+    def finish(self) -> Snapshot | None:
+        if self.is_cancelled or (self.must_be_exact and self.state is not None and self.state.capture.losses):
+            self.abandon()
+        elif self.state is not None:
+            self.write(list(self.state.footer()))
+        writer, self._writer = self._writer, None
+        return None if writer is None else writer.finish()
+
+    def abandon(self) -> None:
+        writer, self._writer = self._writer, None
+        if writer is not None:
+            with suppress(StorageError):  # The next start removes the file.
+                writer.abandon()
+
+
+class StateSaver:
+    """Runs the jobs of one node. applier: None: the log is the state, and snapshots have no parts.
+
+    loss: a value of the last state that a snapshot does not restore; None: there was none.
+    """
+
+    def __init__(
+        self,
+        applier: AnyApplier | None,
+        clock: Clock,
+        worker: Worker,
+        log: Callable[..., None],
+        threshold: Threshold,
+    ) -> None:
+        self._applier = applier
+        self._clock = clock
+        self._worker = worker
+        self._log = log
+        self._group_bytes = threshold(GROUP_BYTES)
+        self._job: SaveJob | None = None
+        self.loss: str | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        return self._job is not None
+
+    def start(self, job: SaveJob) -> None:
+        """Write the current state, and cancel any other job. Call this between two batches."""
+        self.cancel()
+        self._job = job
+        self._submit(job, job.open)
+        if self._applier is not None:
+            job.is_capturing = True
+            self._applier.pause()
+        self._turn(job)
+
+    def cancel(self) -> None:
+        if self._job is not None:
+            self._job.is_cancelled = True
+            self._end(self._job, None)
+
+    def _turn(self, job: SaveJob) -> None:
+        """Do as much as fits into this iteration of the event loop and into the queue."""
+        job.is_scheduled = False
+        until_ns = self._clock.now_ns() + TURN_NS
+        while self._job is job and job.in_flight < GROUPS_IN_FLIGHT_MAX and not job.is_read:
+            try:
+                if job.is_capturing:
+                    self._capture(job)
+                else:
+                    self._read_group(job, until_ns)
+            except Exception as error:
+                self._end(job, error)
+            if self._clock.now_ns() >= until_ns:
+                self._schedule(job)
+                return
+
+    def _capture(self, job: SaveJob) -> None:
+        assert self._applier is not None, "only a state machine is captured"
+        if job.state is None:
+            job.state = self._applier.state.capture(job.results_after)
+        if not job.state.capture.step():
+            if job.must_be_compatible and job.state.capture.needs_new_release:
+                raise SnapshotFailed(
+                    "the state has a cycle, a pydantic model or a value that __post_init__ rejects: "
+                    "upgrade totora on all members first"
+                )
+            job.pieces = job.state.pieces()
+            self._resume(job)
+
+    def _resume(self, job: SaveJob) -> None:
+        if job.is_capturing and self._applier is not None:
+            job.is_capturing = False
+            self._applier.resume()
+
+    def _read_group(self, job: SaveJob, until_ns: int) -> None:
+        group: list[Piece] = []
+        size_bytes = 0
+        for piece in job.pieces:
+            group.append(piece)
+            size_bytes += len(piece.data)
+            if size_bytes >= self._group_bytes or self._clock.now_ns() >= until_ns:
+                break
+        else:
+            job.is_read = True
+        if group:
+            self._submit(job, partial(job.write, group))
+        if job.is_read:
+            self._worker.submit(job.finish, partial(self._finished, job))
+
+    def _schedule(self, job: SaveJob) -> None:
+        if not job.is_scheduled and not job.is_read:
+            job.is_scheduled = True
+            self._clock.call_soon(partial(self._turn, job))
+
+    def _submit(self, job: SaveJob, work: Callable[[], None]) -> None:
+        def done(_: None, error: BaseException | None) -> None:
+            job.in_flight -= 1
+            if error is None:
+                self._schedule(job)
+            else:
+                self._end(job, error)
+
+        job.in_flight += 1
+        self._worker.submit(work, done)
+
+    def _finished(self, job: SaveJob, snapshot: Snapshot | None, error: BaseException | None) -> None:
+        job.snapshot = snapshot
+        if self._job is job and job.state is not None and self._applier is not None:
+            job.checksums = job.state.capture.noted_checksums
+            self._applier.state.size_bytes = job.state.size_bytes
+            former, self.loss = self.loss, next(iter(job.state.capture.losses), None)
+            if former is None and self.loss is not None:
+                self._log("warning", "not_restorable", cause=self.loss)
+        self._end(job, error)
+
+    def _end(self, job: SaveJob, error: BaseException | None) -> None:
+        if self._job is not job:
+            return
+        self._job = None
+        self._resume(job)
+        if error is not None:
+            job.failure = (
+                error.why if isinstance(error, SnapshotFailed) else str(error) or type(error).__name__
+            )
+        if job.state is not None and self._applier is not None:  # A failed attempt counts for the budget too.
+            self._applier.state.size_bytes = max(self._applier.state.size_bytes, job.state.size_bytes)
+        if job.snapshot is None:
+            self._worker.submit(job.abandon, ignore)
+        job.done(job)
+
+
+def _without_collections(work: Callable[[], None]) -> None:
+    """Run this without garbage collections. Its objects are freed at once anyway, and a collection would stop all threads to
+    search the whole state.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        work()
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+def ignore(_: Any, error: BaseException | None) -> None:
+    """The callback for the removal of files. Those that remain are removed later."""

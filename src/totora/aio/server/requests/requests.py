@@ -1,0 +1,495 @@
+"""`Requests`: all requests to a running node, of this process and of clients, on their way to the engine.
+
+    Node, state machine, `serving` -> Requests -> Engine
+
+Requests of one iteration of the event loop are sent together. Effects are carried out by `runtime`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, Protocol
+
+from ....config import Settings
+from ....core.batch import Batch
+from ....core.configuration import Change
+from ....core.messages import Propose, ProposeAccepted, ProposeRejected
+from ....core.summary import Snapshot
+from ....core.version_numbers import program_of
+from ....errors import ConfigurationError, Overloaded, RaftError, RepairFailed, SnapshotFailed, Unavailable
+from ....ports import Clock
+from ....schema.entry_types import NodeTypes
+from ....session.engine import Engine
+from ....session.explain import explain_version
+from ....session.groups import Appended, RequestGroup, ResolvePart
+from ....session.requests import LINEARIZABLE, Level, timeout_ns_of
+from ....types import LogIndex, Membership, NodeId, NodeStatus, RepairStatus, SnapshotStatus, Term
+from ....wire.client import BackupStarted, ClientMessage, CommandsDone, VersionAnswer
+from ....wire.results import encode_for_client
+from ...api.backend import Deliver
+from ...api.commits import Watchers
+from ...api.futures import new_future, settle
+from ...api.members import membership_of
+from ...api.ranges import RangeGroup, ResolveRanges
+from ...links.interface import Client, PeerLinks
+from ..apply.applier import Applier
+from ..apply.reading import Answered, LogReader, RangeReads
+from ..replica.replica import Replica
+from ..replica.restoring import index_of
+from ..replica.snapshots import Snapshots
+
+__all__ = ["NodeLifecycle", "Requests"]
+
+POLL_S_MAX: Final = 10.0
+"""Maximum time that a node keeps a client waiting for a commit: the client may have gone away."""
+
+QUERIES_BYTES_MAX: Final = 32 << 20
+SMALL_QUERY_BYTES: Final = 512
+"""Maximum size of all unanswered queries of clients. Small ones are limited by their number instead."""
+
+CONFIRM_S: Final = 1.0
+"""Timeout for the leader to confirm that there is no more."""
+
+
+class NodeLifecycle(Protocol):
+    """The part of a node that its requests need."""
+
+    @property
+    def is_open(self) -> bool: ...
+
+    def check_open(self) -> None:
+        """Raises NodeStopped if the node is not running."""
+        ...
+
+    def guard(self, happened: Callable[..., None], *what: object) -> None:
+        """Call the engine, unless the node has stopped."""
+        ...
+
+    def status(self) -> NodeStatus: ...
+
+
+class Requests:
+    """The `Backend` of a `Node`, and the requests of clients (`serving`).
+
+    Timeouts are in seconds; None: the setting `request_timeout_s`. Raises NodeStopped and Overloaded if they are known at once.
+    """
+
+    def __init__(
+        self,
+        lifecycle: NodeLifecycle,
+        engine: Engine,
+        reader: LogReader,
+        snapshots: Snapshots,
+        links: PeerLinks,
+        replica: Replica | None,
+        types: Callable[[], NodeTypes],
+        settings: Settings,
+        clock: Clock,
+        watchers: Watchers,
+    ) -> None:
+        self._lifecycle = lifecycle
+        self._engine = engine
+        self._reader = reader
+        self._reads = RangeReads(engine.raft, reader, self._confirm_read)
+        self._snapshots = snapshots
+        self._links = links
+        self._replica = replica
+        self._applier = None if replica is None else replica.context.applier
+        self._types = types
+        self._timeout_ns = settings.request_timeout_ns
+        self.clock = clock
+        self._watchers = watchers
+        self._flush_scheduled = False
+        self._queries_bytes = 0
+
+    # -- of this process
+
+    def submit(
+        self,
+        payloads: Sequence[bytes],
+        condition: tuple[LogIndex, Term] | None,
+        timeout_s: float | None,
+        resolve: Callable[[Appended | RaftError], None],
+    ) -> None:
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        self._engine.proposals.submit(payloads, condition, self.deadline_ns(timeout_s), resolve)
+        self._flush_soon()
+
+    def open_group(
+        self, need_bytes: int, limit_bytes: int, timeout_s: float | None, resolve: ResolvePart
+    ) -> RequestGroup:
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        deadline_ns = self.deadline_ns(timeout_s)
+        group = self._engine.proposals.open_group(need_bytes, limit_bytes, deadline_ns, resolve)
+        self._flush_soon()
+        return group
+
+    def open_reads(
+        self, timeout_s: float | None, resolve: ResolveRanges, level: Level = LINEARIZABLE
+    ) -> RangeGroup:
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        group = self._reads.open(self.deadline_ns(timeout_s), resolve, level)
+        self._flush_soon()
+        return group
+
+    async def read_index(self, timeout_s: float | None) -> LogIndex:
+        future: asyncio.Future[LogIndex] = new_future()
+        self.confirm_read(timeout_s, partial(settle, future))
+        return await future
+
+    def confirm_read(
+        self,
+        timeout_s: float | None,
+        confirmed: Callable[[LogIndex | RaftError], None],
+        level: Level = LINEARIZABLE,
+    ) -> None:
+        self._confirm_read(self.deadline_ns(timeout_s), confirmed, level)
+
+    def _confirm_read(
+        self, deadline_ns: int, confirmed: Callable[[LogIndex | RaftError], None], level: Level
+    ) -> None:
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        self._engine.read_index(deadline_ns, confirmed, level)
+        self._flush_soon()
+
+    # -- of the state machine
+
+    def admit(self) -> None:
+        (self._applier or self._machine()).admit()
+
+    def await_results(self, index: LogIndex, count: int, deadline_ns: int, deliver: Deliver) -> None:
+        (self._applier or self._machine()).await_results(index, count, deadline_ns, deliver)
+
+    def ask_machine(
+        self, query: object, timeout_s: float | None, respond: Callable[[Any], None], level: Level
+    ) -> None:
+        machine, deadline_ns = self._applier or self._machine(), self.deadline_ns(timeout_s)
+
+        def confirmed(outcome: LogIndex | RaftError) -> None:
+            if isinstance(outcome, RaftError):
+                respond(outcome)
+            else:
+                machine.query(outcome, query, deadline_ns, respond)
+                if machine.calls.parked:
+                    self.await_more()
+
+        self._confirm_read(deadline_ns, confirmed, level)
+
+    @property
+    def rules(self) -> int:
+        """The rules of the last batch in the log."""
+        return self._engine.raft.log.summary.rules
+
+    def ask_version(self, timeout_s: float | None, respond: Callable[[Any], None]) -> None:
+        def confirmed(outcome: LogIndex | RaftError) -> None:
+            raft = self._engine.raft
+            summary = raft.log.summary
+            version = program_of(summary.settled_version) or 1
+            respond(
+                outcome
+                if isinstance(outcome, RaftError)
+                else VersionAnswer(version, explain_version(raft), summary.rules)
+            )
+
+        self.confirm_read(timeout_s, confirmed)
+
+    def _machine(self) -> Applier[Any, Any, Any, Any]:
+        """The state machine. Raises ConfigurationError if there is none."""
+        if self._applier is None:
+            raise ConfigurationError("this node has no state machine: pass machine= to Node")
+        return self._applier
+
+    # -- the log and the members
+
+    async def load_page(
+        self, start: LogIndex, end: LogIndex, timeout_s: float | None
+    ) -> tuple[list[Batch], LogIndex]:
+        """Batches with the committed entries from `start`, up to `end` or 8 MiB, and the index to continue at."""
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        return await self._reader.page(start, end)
+
+    async def await_commit(self, after: LogIndex, timeout_s: float | None = None) -> LogIndex:
+        """timeout_s: None: no limit."""
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        reached = self._watchers.wait(after, timeout_s)
+        self.await_more()
+        return await reached
+
+    def await_more(self) -> None:
+        """A request waits for entries that others append. This node should learn of the next commits at once."""
+        self._engine.await_commit()
+        self._flush_soon()
+
+    def transfer(self, target: NodeId | None, timeout_s: float | None) -> asyncio.Future[NodeId]:
+        """Transfer leadership. The result is the new leader."""
+        future: asyncio.Future[NodeId] = new_future()
+        self.hand_over(target, timeout_s, partial(settle, future))
+        return future
+
+    def hand_over(
+        self, target: NodeId | None, timeout_s: float | None, resolve: Callable[[NodeId | RaftError], None]
+    ) -> None:
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        self._lifecycle.guard(self._engine.transfer, target, self.deadline_ns(timeout_s), resolve)
+
+    def members(self, timeout_s: float | None) -> asyncio.Future[Membership]:
+        """The members. The read is linearizable."""
+        future: asyncio.Future[Membership] = new_future()
+        self.list_members(timeout_s, partial(settle, future))
+        return future
+
+    def list_members(
+        self, timeout_s: float | None, resolve: Callable[[Membership | RaftError], None]
+    ) -> None:
+        self.confirm_read(timeout_s, partial(self._report_members, resolve))
+
+    def change(self, change: Change, timeout_s: float | None) -> asyncio.Future[Membership]:
+        """Change the members. The result is the new list."""
+        future: asyncio.Future[Membership] = new_future()
+        self.change_members(change, timeout_s, partial(settle, future))
+        return future
+
+    def change_members(
+        self, change: Change, timeout_s: float | None, resolve: Callable[[Membership | RaftError], None]
+    ) -> None:
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        self._engine.change(change, self.deadline_ns(timeout_s), partial(self._report_members, resolve))
+        self._flush_soon()
+
+    def _report_members(
+        self, resolve: Callable[[Membership | RaftError], None], outcome: LogIndex | RaftError
+    ) -> None:
+        if isinstance(outcome, RaftError):
+            resolve(outcome)
+        else:
+            resolve(membership_of(self._engine.raft.configuration))
+
+    # -- snapshots and copies
+
+    def snapshot(self, timeout_s: float | None) -> asyncio.Future[SnapshotStatus]:
+        """Take a snapshot now. The result is the newest snapshot."""
+        future: asyncio.Future[SnapshotStatus] = new_future()
+        self.take_snapshot(timeout_s, partial(settle, future))
+        return future
+
+    def take_snapshot(
+        self, timeout_s: float | None, resolve: Callable[[SnapshotStatus | RaftError], None]
+    ) -> None:
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+        if self._applier is None:
+            raise SnapshotFailed(
+                "this node has no state machine, so its log is all the state that there is: the setting snapshot_bytes "
+                "says how much of it to keep"
+            )
+        if not self._applier.takes_snapshots:
+            raise SnapshotFailed(
+                "the state machine of this node has no snapshot() and restore(): give it both"
+            )
+
+        def taken(outcome: Snapshot | RaftError) -> None:
+            if isinstance(outcome, RaftError):
+                resolve(outcome)
+                return
+            resolve(
+                SnapshotStatus(
+                    index=outcome.last_included_index,
+                    term=outcome.last_included_term,
+                    size_bytes=outcome.size_bytes,
+                    first_index=self._engine.raft.log.first_index,
+                )
+            )
+
+        self._lifecycle.guard(self._engine.snapshot, self.deadline_ns(timeout_s), taken)
+
+    def repair(self, source: NodeId | None, resolve: Callable[[RepairStatus | RaftError], None]) -> None:
+        """Replace the state with that of another member. Raises RepairFailed."""
+        self._lifecycle.check_open()
+        if self._replica is None:
+            raise RepairFailed("it has no state machine")
+        self._replica.auditor.request_repair(source, resolve)
+        self._replica.expedite()
+
+    def begin_backup(
+        self, timeout_s: float | None, resolve: Callable[[BackupStarted | RaftError], None]
+    ) -> None:
+        """The snapshot and the entries that a backup of the committed state consists of. `resolve` is called once."""
+
+        def confirmed(outcome: LogIndex | RaftError) -> None:
+            if isinstance(outcome, RaftError):
+                resolve(outcome)
+            elif self._replica is None:
+                self.describe_backup(resolve)
+            elif self._replica.auditor.is_wrong:
+                resolve(Unavailable(str(self._replica.auditor.diverged)))
+            else:
+                self._replica.checkpoint_for_backup(partial(saved, self._engine.raft.commit_index))
+
+        def saved(commit_index: LogIndex, checkpoint: Snapshot | None) -> None:
+            # Later commands are left out, because the program that restores the backup would execute them.
+            self.describe_backup(resolve, checkpoint, max(commit_index, index_of(checkpoint)))
+
+        self.confirm_read(timeout_s, confirmed)
+
+    def describe_backup(
+        self,
+        resolve: Callable[[BackupStarted], None],
+        checkpoint: Snapshot | None = None,
+        last_index: LogIndex = 0,
+    ) -> None:
+        """Like `begin_backup`, up to `last_index`; 0: for all that this node knows to be committed."""
+
+        def chosen(snapshot: Snapshot | None) -> None:
+            raft = self._engine.raft
+            base_index = raft.log.base_index if snapshot is None else snapshot.last_included_index
+            index, cluster_id = max(last_index or raft.commit_index, base_index), raft.cluster_id
+            term = raft.log.term_at(index)
+            assert term is not None, "the term of the commit index is known"
+            assert cluster_id is not None, "a read is confirmed by the leader of a cluster that is founded"
+            types = self._types()
+            schemas = types.schemas or types.program.catalog.encode()
+            resolve(
+                BackupStarted(
+                    0, raft.id, cluster_id, types.fingerprint, index, term, snapshot, schemas, checkpoint
+                )
+            )
+
+        self._snapshots.choose(chosen)
+
+    def read_piece(
+        self, snapshot: Snapshot, offset: int, size_bytes: int, resolve: Callable[[bytes | RaftError], None]
+    ) -> None:
+        self._snapshots.read_piece(snapshot, offset, size_bytes, resolve)
+
+    # -- of clients
+
+    def answer_query(
+        self, query: bytes, timeout_s: float, respond: Callable[[object], None], level: Level
+    ) -> None:
+        self.admit()
+        if not query:
+            self.ask_version(timeout_s, respond)
+            return
+        size_bytes = len(query) if len(query) > SMALL_QUERY_BYTES else 0
+        if self._queries_bytes + size_bytes > QUERIES_BYTES_MAX:
+            raise Overloaded(QUERIES_BYTES_MAX, "bytes of queries")
+
+        def answered(answer: object) -> None:
+            self._queries_bytes -= size_bytes
+            respond(answer)
+
+        self.ask_machine(self._machine().decode_query(query), timeout_s, answered, level)
+        self._queries_bytes += size_bytes
+
+    def accepted_for(self, client: Client, message: ProposeAccepted) -> None:
+        """An entry of a client is committed. The client also wants the result of the state machine."""
+        machine = self._applier
+        if machine is None:
+            self._links.send_client(client, message)
+            return
+
+        def done(outcomes: Sequence[object] | RaftError) -> None:
+            if isinstance(outcomes, RaftError):
+                # The command is committed, but its result is unknown here. If this node is stopping, the client asks another one.
+                if machine.refusal is not None:
+                    self._redirect(client, message.request_id, is_appended=True)
+                elif self._lifecycle.is_open:
+                    self._links.send_client(client, message)
+                return
+            results = encode_for_client(outcomes)
+            self.reply(
+                client, CommandsDone(message.request_id, message.first_index, message.entry_term, results)
+            )
+
+        machine.await_results(message.first_index, 0, self.deadline_ns(None), done)
+
+    def propose_for(self, client: Client, message: Propose) -> None:
+        if self._applier is not None and self._applier.refusal is not None:
+            self._redirect(client, message.request_id, is_appended=False)
+        else:
+            self._lifecycle.guard(self._engine.client_message, client, message)
+
+    def _redirect(self, client: Client, request_id: int, *, is_appended: bool) -> None:
+        """Have a client send its commands to another node, because the results of this one are wrong."""
+        term = self._engine.raft.current_term
+        self._links.send_client(client, ProposeRejected(term, None, request_id, "not_leader", is_appended))
+
+    def read_ranges(
+        self, bounds: Sequence[LogIndex], timeout_s: float, answered: Answered, level: Level
+    ) -> None:
+        self._reads.read(bounds, self.deadline_ns(timeout_s), answered, level)
+
+    def snapshot_for_client(
+        self, timeout_s: float, resolve: Callable[[SnapshotStatus | RaftError], None]
+    ) -> None:
+        """A client may have written through another node before this one knows of any commit, so wait for one."""
+        if self._engine.raft.commit_index or self._applier is None:
+            self.take_snapshot(timeout_s, resolve)
+            return
+        self._lifecycle.check_open()
+        wait_s = min(timeout_s / 2, POLL_S_MAX)
+
+        def waited(future: asyncio.Future[LogIndex]) -> None:
+            try:
+                future.result()
+                self.take_snapshot(timeout_s - wait_s, resolve)
+            except RaftError as error:
+                resolve(error)
+
+        self._watchers.wait(0, wait_s).add_done_callback(waited)
+        self.await_more()
+
+    def report_commit(
+        self, after: LogIndex, timeout_s: float, resolve: Callable[[LogIndex | RaftError], None]
+    ) -> None:
+        if not self._lifecycle.is_open:
+            self._lifecycle.check_open()
+
+        def waited(future: asyncio.Future[LogIndex]) -> None:
+            try:
+                if (commit_index := future.result()) > after:
+                    resolve(commit_index)
+                else:
+                    # A node without contact to the leader learns of no commits, and must not report that there are none.
+                    self.confirm_read(CONFIRM_S, resolve)
+            except RaftError as error:
+                resolve(error)
+
+        self._watchers.wait(after, min(timeout_s, POLL_S_MAX)).add_done_callback(waited)
+        self.await_more()
+
+    def status(self) -> NodeStatus:
+        return self._lifecycle.status()
+
+    def outside(self) -> str | None:
+        return self._engine.outside()
+
+    def reply(self, client: Client, message: ClientMessage) -> None:
+        self._links.send_client(client, message)
+
+    # -- both
+
+    def deadline_ns(self, timeout_s: float | None) -> int:
+        return self.clock.now_ns() + (self._timeout_ns if timeout_s is None else timeout_ns_of(timeout_s))
+
+    def _flush_soon(self) -> None:
+        """Send the requests of this iteration of the event loop together."""
+        if not self._flush_scheduled:
+            self._flush_scheduled = True
+            self.clock.call_soon(self._flush)
+
+    def _flush(self) -> None:
+        if self._reads.opened:
+            self._reads.hand_over()
+        self._flush_scheduled = False
+        self._lifecycle.guard(self._engine.flush)

@@ -1,0 +1,1 @@
+"""Inspects the user's program: its fingerprint, what its snapshots may miss, and its mistakes in tests."""

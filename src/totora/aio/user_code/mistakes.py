@@ -1,0 +1,222 @@
+"""Finds mistakes in commands while they run, for `Service.testing` and `totora run --dev`. Other nodes do not load this.
+
+A command must not read a real clock or draw random numbers, and should not change the state and then raise an exception.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+import time
+import warnings
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial, wraps
+from itertools import count, takewhile
+from pathlib import Path
+from traceback import walk_stack, walk_tb
+from types import FrameType
+from typing import Any, Final, NamedTuple
+
+from ...errors import LocalFailure
+from ...machines.containers.buckets import Buckets
+from ...machines.encoding.state import Attribute, state_of
+from ...machines.objects import Handle, Objects
+from ...machines.own import is_ready_made
+from ...machines.replicated import Replicated
+from ...machines.snapshots.cycles import SpanningTree, has_cycle
+from ...machines.steps import finish
+from ...schema.decoding import decoder_of
+from ...schema.models import encode
+from ...types import NodeId
+from ..system.log_messages import log_event
+from .interception import Report, Source, caller_of, intercepted, package_of
+from .program import is_library
+
+__all__ = ["checked_objects", "warning_of_mistakes"]
+
+BUDGET_S: Final = 2.0
+SHARE: Final = 0.1
+"""The checks may use `BUDGET_S` of processor time, and then this share of the time. Other calls are not checked."""
+
+FIRST_CALLS: Final = 3
+"""This many calls of each command are checked even so, because others may have used up the time."""
+
+LOGGING: Final = frozenset(
+    ("logging", "warnings", "loguru", "structlog", "sentry_sdk", "opentelemetry", "prometheus_client")
+)
+"""These packages do not return the times and IDs that they use. Neither do the handlers and filters that they call."""
+
+_INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
+
+_Line = tuple[FrameType, int]
+
+
+class _Mistake(NamedTuple):
+    """What a command did wrong and how to correct it, and the line of the user that did it."""
+
+    cause: str
+    file: str
+    line: int
+    module: str
+
+
+@contextmanager
+def warning_of_mistakes(objects: Objects) -> Generator[None]:
+    """Give a RuntimeWarning for each mistake. If a filter makes it an error, the end of the block raises it."""
+    errors: list[str] = []
+
+    def warn(mistake: _Mistake) -> None:
+        try:
+            warnings.warn_explicit(mistake.cause, RuntimeWarning, mistake.file, mistake.line, mistake.module)
+        except RuntimeWarning:  # It must not become the outcome of the command.
+            errors.append(f"{mistake.file}:{mistake.line}: {mistake.cause}")
+
+    objects.wrap_commands(_Checks(objects, warn).wrap)
+    yield
+    if errors:
+        raise RuntimeWarning("\n".join(errors))
+
+
+def checked_objects(node: NodeId, replicas: Iterable[Replicated | Handle]) -> Objects:
+    """The state machine of these objects. It logs the event `unsafe_command` for each mistake."""
+
+    def log(mistake: _Mistake) -> None:
+        fields = {"file": mistake.file, "line": mistake.line, "cause": mistake.cause}
+        log_event(logging.WARNING, "unsafe_command", {"node": node, **fields})
+
+    objects = Objects(replicas)
+    objects.wrap_commands(_Checks(objects, log).wrap)
+    return objects
+
+
+class _Checks:
+    """report: called after the command, in its thread, once for each line. It must not raise an exception."""
+
+    def __init__(self, objects: Objects, report: Callable[[_Mistake], None]) -> None:
+        self._replicas: Final = [each for each in objects.objects.values() if not is_ready_made(type(each))]
+        self._owners: Final = [*self._replicas, *dict.fromkeys(objects.signature.classes)]
+        self._timers: Final = objects.timers
+        self._report: Final = report
+        self._reported: Final[set[tuple[str, int]]] = set()
+        self._found: Final[list[_Mistake]] = []
+        self._budget_s, self._refilled_s = BUDGET_S, time.monotonic()
+        with intercepted(lambda source, frame: None):
+            pass  # The first search of all modules is slow. A command would be reported for that.
+
+    def wrap(self, name: str, run: Callable[..., Any]) -> Callable[..., Any]:
+        calls = count(1)
+
+        @wraps(run)
+        def checked(*values: Any) -> Any:
+            if next(calls) > FIRST_CALLS and not self._has_budget():
+                return run(*values)
+            self._budget_s += time.thread_time()
+            try:
+                return self._run(name, run, values)
+            finally:
+                self._budget_s -= time.thread_time()
+                while self._found:
+                    self._report(self._found.pop(0))
+
+        return checked
+
+    def _has_budget(self) -> bool:
+        before_s, self._refilled_s = self._refilled_s, time.monotonic()
+        self._budget_s = min(BUDGET_S, self._budget_s + max(0, self._refilled_s - before_s) * SHARE)
+        return self._budget_s > 0
+
+    def _note(self, mistake: _Mistake) -> None:
+        if (position := (mistake.file, mistake.line)) not in self._reported:
+            self._reported.add(position)
+            self._found.append(mistake)
+
+    def _run(self, name: str, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
+        """The functions are replaced only during the command, because tools such as freezegun replace them too."""
+        thread, outer = threading.get_ident(), sys._getframe().f_code
+
+        def listen(source: Source, frame: FrameType) -> Report | None:
+            if threading.get_ident() == thread and caller_of(frame) is not None:
+                stack = list(takewhile(lambda each: each[0].f_code is not outer, walk_stack(frame)))
+                if not any(map(_is_exempt, stack)) and (line := _users_line(stack)):
+                    return partial(self._note, _mistake_at(line, _nondeterministic(name, source)))
+            return None
+
+        before, timers = dict(self._state()), (self._timers.last, len(self._timers.dues))
+        try:
+            with intercepted(listen, self._owners):
+                return run(*values)
+        except LocalFailure:  # The node stops, and discards its state.
+            raise
+        except Exception as error:
+            line = _users_line(reversed(list(walk_tb(error.__traceback__))))
+            changed = [key[0] for key, after in self._state() if _differ(key[1], before.get(key), after)]
+            if (self._timers.last, len(self._timers.dues)) != timers:
+                changed.append("the timers")
+            if changed and line:
+                self._note(_mistake_at(line, _partial_change(name, changed, error)))
+            raise
+
+    def _state(self) -> Iterator[tuple[tuple[str, Attribute], bytes]]:
+        """The encoded attributes of all objects, because a command may change other objects."""
+        for replica in self._replicas:
+            for name, attribute in state_of(type(replica)).attributes.items():
+                with suppress(Exception):  # Snapshots report values that cannot be encoded.
+                    value = getattr(replica, name)
+                    encoded = _encoded(attribute, dict(value) if isinstance(value, Buckets) else value)
+                    yield (f"{replica.__totora__.name}.{attribute.public}", attribute), encoded
+
+
+def _mistake_at(line: _Line, cause: str) -> _Mistake:
+    frame, number = line
+    return _Mistake(cause, frame.f_code.co_filename, number, str(frame.f_globals.get("__name__", "")))
+
+
+def _encoded(attribute: Attribute, value: Any) -> bytes:
+    """A value with a cycle is encoded as in a snapshot."""
+    if attribute.layout.is_recursive and finish(has_cycle([value], attribute.layout)):
+        tree = SpanningTree(attribute)
+        return encode((finish(tree.build(value, ("", attribute.stored))), tree.links))
+    return encode(value)
+
+
+def _differ(attribute: Attribute, before: bytes | None, after: bytes) -> bool:
+    """A command that undoes its changes may leave a dictionary or a set in another order."""
+    if before is None or before == after:
+        return False
+    with suppress(Exception):  # The value does not fit its annotation, or the user's `__eq__` fails.
+        decode = decoder_of(attribute.hint)
+        return bool(decode(before) != decode(after))
+    return True
+
+
+def _is_exempt(line: _Line) -> bool:
+    """Whether everything that this frame calls is exempt. A module is imported once, whatever the state is."""
+    return package_of(line[0]) in LOGGING or line[0].f_code.co_name == "<module>"
+
+
+def _users_line(stack: Iterable[_Line]) -> _Line | None:
+    """The innermost line of the user's own code, or else of an installed package. None: there are only libraries."""
+    lines = [
+        (frame, number)
+        for frame, number in stack
+        if caller_of(frame) is frame and not is_library(str(frame.f_globals.get("__name__", "")))
+    ]
+    own = (line for line in lines if _INSTALLED.isdisjoint(Path(line[0].f_code.co_filename).parts))
+    return next(own, lines[-1] if lines else None)
+
+
+def _nondeterministic(command: str, source: Source) -> str:
+    remedy = "ctx.now" if source.is_clock else "ctx.uuid() or ctx.random"
+    return (
+        f"{command} calls {source.name}(), whose result is different on each node and after each restart: "
+        f"write `ctx = totora.Context(self)` and use {remedy}, or pass the value as an argument"
+    )
+
+
+def _partial_change(command: str, attributes: list[str], error: Exception) -> str:
+    return (
+        f"{command} changes {', '.join(attributes)} and then raises {type(error).__name__}, which does not undo "
+        "the change: make all checks before the first change, or return a result instead"
+    )

@@ -1,0 +1,79 @@
+"""The service Auth: users log in with a password and get a token, which every member accepts."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from typing import Final
+
+from ...store import Answer, Store
+from ...wire.auth import (
+    AuthenticateRequest,
+    AuthenticateResponse,
+    UserAddRequest,
+    UserChangePasswordRequest,
+)
+from ...wire.protobuf import decode, encode
+from ...wire.status import Code, EtcdError
+from ..keys import Method
+from ..methods import METHODS
+from ..sender import Sender, User
+from .passwords import Passwords
+from .tokens import Tokens
+
+__all__ = ["Logins"]
+
+_QUERIES: Final = frozenset(("AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList"))
+
+
+class Logins:
+    """Answers requests about users and roles. No password reaches the log."""
+
+    def __init__(self, store: Store, sender: Sender, tokens: Tokens, passwords: Passwords) -> None:
+        self._store, self._sender, self._tokens = store, sender, tokens
+        self._passwords = passwords
+        self.methods: Final[dict[str, Method]] = {
+            method.name: partial(
+                sender.query if method.name in _QUERIES else sender.command, _in_snake_case(method.name)
+            )
+            for method in METHODS
+            if method.service == "Auth"
+        }
+        self.methods["Authenticate"] = self._authenticate
+        self.methods["UserAdd"] = partial(self._set_password, "user_add", UserAddRequest)
+        self.methods["UserChangePassword"] = partial(
+            self._set_password, "user_change_password", UserChangePasswordRequest
+        )
+
+    async def _authenticate(self, request: bytes, _: User) -> Answer:
+        with self._passwords.queued(request):
+            asked = decode(AuthenticateRequest, request)
+            found = await self._store.login(asked.name)
+            if not found.is_enabled:
+                raise EtcdError(Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled")
+            key = await self._passwords.check(asked.password, found.password)
+        if found.password is None or key is None:
+            raise EtcdError(
+                Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password"
+            )
+        token = await self._tokens.issue(User(asked.name, found.number), found.password, key)
+        return Answer(self._store.revision, encode(AuthenticateResponse(token=token)))
+
+    async def _set_password(
+        self, method: str, kind: type[UserAddRequest | UserChangePasswordRequest], request: bytes, user: User
+    ) -> Answer:
+        with self._passwords.queued(request):
+            change = decode(kind, request)
+            if change.hashed_password:
+                raise EtcdError(
+                    Code.INVALID_ARGUMENT,
+                    "totora hashes passwords itself: send password instead of hashedPassword",
+                )
+            change.hashed_password, change.password = await self._passwords.hash(change.password), ""
+        outcome = self._sender.command(method, encode(change), user)
+        return outcome if isinstance(outcome, Answer) else await outcome
+
+
+def _in_snake_case(name: str) -> str:
+    """The name of the method of the state machine."""
+    return re.sub(r"(?<!^)(?=[A-Z])", "_", name).lower()

@@ -1,0 +1,127 @@
+"""`Tokens`: issues and checks the tokens of users (docs/design/etcd-access.md).
+
+name.login.expiry.code    the code needs the password; the store has only a digest of the token
+name.login.code           before rules 4: the code needs the stored hash of the password
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final
+
+from ....ports import Clock
+from ...store import Store
+from ...store.guard import ACCESS_RULES, token_invalid
+from ...store.rights import TokenAddRequest
+from ...store.users import TOKENS_MAX
+from ...wire.protobuf import encode
+from ...wire.status import Code, EtcdError
+from ..sender import User
+
+__all__ = ["Tokens"]
+
+STEPS: Final = TOKENS_MAX // 2
+"""Expiry times are rounded down to this part of the lifetime. Logins of a user within one step get the same token, so no number
+of logins displaces a valid token from the store.
+"""
+
+
+class Tokens:
+    """Every member accepts the tokens of all members.
+
+    rules: returns the rules that are in force.
+    ttl_s: the lifetime of tokens; None: they last until the password changes or users are disabled.
+    extends: as in etcd, each use of a token begins its lifetime again, on this member only.
+    """
+
+    def __init__(
+        self, store: Store, clock: Clock, rules: Callable[[], int], ttl_s: float | None, *, extends: bool
+    ) -> None:
+        self._store, self._clock, self._rules, self._ttl_s = store, clock, rules, ttl_s
+        self._extends = extends
+        self._extended_ms: OrderedDict[bytes, int] = OrderedDict()
+        """The new expiry times by digest, earliest first. Only valid tokens of the last lifetime are kept."""
+
+    async def issue(self, user: User, stored: str, key: bytes) -> str:
+        """A token for a user whose password was checked. Raises EtcdError if it has changed since, and RaftError.
+
+        stored, key: the argument and the result of `Passwords.check`.
+        """
+        claims = f"{_prefix(user)}.{self._expiry_ms()}"
+        token = f"{claims}.{_code(key, claims)}"
+        request = TokenAddRequest(user.name, _digest(token))
+        answer = await self._store.as_user(*user, "token_add", encode(request))
+        if answer.code == Code.UNIMPLEMENTED:
+            return _legacy_token(user, stored)
+        if answer.code:
+            raise EtcdError(answer.code, answer.body.decode())
+        return token
+
+    def _expiry_ms(self) -> int:
+        """The Unix time at which a new token expires; 0: never."""
+        if self._ttl_s is None:
+            return 0
+        step_ms = max(1, int(self._ttl_s * 1_000 / STEPS))
+        return (self._now_ms() + int(self._ttl_s * 1_000)) // step_ms * step_ms
+
+    def _now_ms(self) -> int:
+        return self._clock.wall_ns() // 1_000_000
+
+    def user_of(self, token: str) -> User:
+        """The user of a token. Raises EtcdError if it is invalid in the last applied state."""
+        try:
+            name, login, *expiry, _ = token.split(".", 3)
+            user = User(urlsafe_b64decode(name).decode(), int(login))
+        except ValueError:
+            raise token_invalid() from None
+        known = self._store.access.rights.users.get(user.name)
+        if known is None or known.password is None:
+            raise token_invalid()
+        if expiry:
+            digest = _digest(token)
+            # Later logins displace an extended token from the store. Whatever ends all tokens changes `since`.
+            is_known = digest in known.tokens or (digest in self._extended_ms and user.login == known.since)
+            is_valid = is_known and self._use(digest, int(expiry[0]))
+        else:
+            expected = _legacy_token(user, known.password)
+            is_valid = self._rules() < ACCESS_RULES and hmac.compare_digest(token.encode(), expected.encode())
+        if not is_valid:
+            raise token_invalid()
+        return user
+
+    def _use(self, digest: bytes, expiry_ms: int) -> bool:
+        """Note the use of a token that was issued and not revoked. False: it has expired."""
+        extended = self._extended_ms
+        if self._has_expired(max(expiry_ms, extended.get(digest, 0))):
+            return False
+        if self._extends and self._ttl_s is not None:
+            while extended and self._has_expired(next(iter(extended.values()))):
+                extended.popitem(last=False)
+            extended[digest] = self._now_ms() + int(self._ttl_s * 1_000)
+            extended.move_to_end(digest)
+        return True
+
+    def _has_expired(self, expiry_ms: int) -> bool:
+        """Setting a lifetime also ends the tokens that were issued without one."""
+        return self._now_ms() >= expiry_ms if expiry_ms else self._ttl_s is not None
+
+
+def _legacy_token(user: User, stored: str) -> str:
+    """The only kind of token that release 0.2.0 issues and accepts."""
+    return f"{_prefix(user)}.{_code(stored.encode(), f'{user.login}.{user.name}')}"
+
+
+def _prefix(user: User) -> str:
+    return f"{urlsafe_b64encode(user.name.encode()).decode()}.{user.login}"
+
+
+def _code(key: bytes, text: str) -> str:
+    return hmac.digest(key, text.encode(), "sha256").hex()
+
+
+def _digest(token: str) -> bytes:
+    return hashlib.sha256(token.encode()).digest()

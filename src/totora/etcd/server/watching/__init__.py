@@ -1,0 +1,1 @@
+"""Reports changes of the store to watches, and to calls that wait for a change."""

@@ -1,0 +1,165 @@
+"""`Catalog`: the schemas of everything that a program stores. Data directories, backups and snapshots contain one."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from ..core.version_numbers import includes, program_of
+from ..errors import ConfigurationError
+from .compatibility import SchemaComparison, Use
+from .schema import Schema
+
+__all__ = ["Catalog", "Command", "ObjectTypes", "ValueType"]
+
+CATALOG_BYTES_MAX: Final = 16 << 20
+
+VALUE_TYPES_MAX: Final = 64
+"""The number of value types that are remembered for one object: the first, and the latest ones."""
+
+DECODING_CODES_MAX: Final = 32
+"""The number of checksums that `Catalog.decoding` remembers for one name: the latest ones."""
+
+
+class Command(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One command.
+
+    since: the version of the state machine that added it.
+    removed: the version of the program that removed it; 0: none.
+    is_builtin: it belongs to totora, whose rules cover its changes.
+    """
+
+    schema: Schema
+    since: int = 1
+    removed: int = 0
+    is_builtin: bool = False
+
+    def exists_in(self, version: int) -> bool:
+        return includes(version, self.since) and not 0 < self.removed <= program_of(version)
+
+    def after(self, former: Command) -> Command:
+        """This command, with the knowledge that earlier entries leave out the defaults of some records."""
+        labels = {record.label for record in former.schema.records if record.omits_defaults}
+        records = (
+            replace(each, omits_defaults=True) if each.label in labels else each
+            for each in self.schema.records
+        )
+        return replace(self, schema=Schema(self.schema.kind, tuple(records)))
+
+
+class ValueType(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The type of the values of a dictionary, a set or a queue. version: of the latest program that had it."""
+
+    schema: Schema
+    is_set: bool = False
+    version: int = 1
+
+    @property
+    def use(self) -> Use:
+        return Use.MEMBERS if self.is_set else Use.VALUES
+
+
+class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The types of one replicated object.
+
+    attributes: by stored name. Empty for the objects of totora.
+    initial: the encoded initial values of the attributes, if they are small.
+    values: all types with which its values may have been stored, the current one last.
+    migrations: the version of each migration.
+    """
+
+    attributes: dict[str, Schema] = msgspec.field(default_factory=dict)
+    values: tuple[ValueType, ...] = ()
+    migrations: tuple[int, ...] = ()
+    initial: dict[str, bytes] = msgspec.field(default_factory=dict)
+
+    def includes(self, former: ObjectTypes) -> bool:
+        """Whether these attributes can have all values that the former ones can."""
+        if not former.attributes.keys() <= self.attributes.keys():
+            return False
+        comparisons = (
+            SchemaComparison(schema, self.attributes[name], Use.STATE)
+            for name, schema in former.attributes.items()
+        )
+        return not any(each.conflict or each.dropped or each.lost or each.rounded for each in comparisons)
+
+    def after(self, former: ObjectTypes) -> ObjectTypes:
+        """These types, with what must be remembered of the former ones.
+
+        The first types of the attributes stay, because they describe snapshots of earlier releases of totora.
+        Later snapshots describe themselves.
+        """
+        current = [each.schema for each in self.values]
+        values = [each for each in former.values if each.schema not in current] + list(self.values)
+        del values[1 : 1 - VALUE_TYPES_MAX]
+        return replace(self, attributes=former.attributes, initial=former.initial, values=tuple(values))
+
+
+class Catalog(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The types of one program.
+
+    commands: by name; "" for entries without a tag.
+    objects: by name. Empty: there are none, or release 0.2.0 stored only their commands.
+    version: the latest version of the program; 0: it has no state machine.
+    baseline: the earliest version that it can execute.
+    decoding: the checksums of the code with which programs have decoded stored values, by the name of these values
+        (`aio.server.apply.stored_values`). Only data directories and backups have them.
+    """
+
+    commands: dict[str, Command] = msgspec.field(default_factory=dict)
+    objects: dict[str, ObjectTypes] = msgspec.field(default_factory=dict)
+    version: int = 0
+    baseline: int = 1
+    decoding: dict[str, tuple[int, ...]] = msgspec.field(default_factory=dict)
+
+    def objects_in(self, version: int) -> dict[str, ObjectTypes]:
+        """The objects, without those that a later version adds."""
+        added = {
+            name.rpartition(".")[0] for name, each in self.commands.items() if includes(version, each.since)
+        }
+        return {name: each for name, each in self.objects.items() if name in added or not each.values}
+
+    def includes(self, former: Catalog) -> bool:
+        """Whether this program has all objects and attributes of another one, and the commands that its timers may call."""
+        commands = {(name, each.since) for name, each in self.commands.items()}
+        return all((name, each.since) in commands for name, each in former.commands.items()) and all(
+            name in self.objects and self.objects[name].includes(each)
+            for name, each in former.objects.items()
+        )
+
+    def after(self, former: Catalog | None, version: int) -> Catalog:
+        """The catalog to store when this program follows another one. version: the one in force."""
+        if former is None:
+            return self
+        commands = {name: each.after(former.commands.get(name, each)) for name, each in self.commands.items()}
+        before = former.objects_in(version)
+        objects = {name: each.after(before.get(name, each)) for name, each in self.objects.items()}
+        return replace(self, commands=commands, objects=objects)
+
+    def with_decoding(self, former: Catalog | None, checksums: Mapping[str, int]) -> Catalog:
+        """This catalog, with the checksums of the former one, and then those of this program."""
+        known = {} if former is None else former.decoding
+        decoding = {
+            name: (*(each for each in known.get(name, ()) if each != own), own)[-DECODING_CODES_MAX:]
+            for name, own in checksums.items()
+        }
+        return replace(self, decoding=decoding)
+
+    def encode(self) -> bytes:
+        return zlib.compress(msgspec.msgpack.encode(self))
+
+    @staticmethod
+    def decode(data: bytes) -> Catalog | None:
+        """Decode a catalog; None: `data` is empty, as in earlier releases. Raises ConfigurationError."""
+        if not data:
+            return None
+        try:
+            return msgspec.msgpack.decode(
+                zlib.decompressobj().decompress(data, CATALOG_BYTES_MAX), type=Catalog
+            )
+        except (zlib.error, ValueError, RecursionError) as error:
+            raise ConfigurationError(f"the stored schemas cannot be read: {error}") from error

@@ -1,0 +1,314 @@
+"""`EntryTypes`: the types of a cluster's log entries, which nodes, clients and data directories compare.
+
+A state machine has one type for each command. Each command is compared separately, so that an error can name the command that
+differs, and a later version of a program can add commands.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Annotated, Any, Final, TypeAlias
+
+import msgspec
+
+from ..core.version_numbers import includes, library_of, program_of
+from ..errors import ConfigurationError
+from .catalog import Catalog, Command, ObjectTypes
+from .schema import Schema
+from .schema_reader import schema_of
+from .type_info import has_models
+from .upgrade import Upgrade, command_remedy
+from .value_forms import Form, Forms, encode_forms
+
+__all__ = [
+    "CommandDigests",
+    "EntryTypes",
+    "NodeTypes",
+    "commands_of",
+    "json_schema_digest",
+    "plain_types",
+]
+
+COMMANDS_NAMED_MAX: Final = 64
+"""The maximum number of short digests in a handshake. With more commands, a refusal does not name the command that differs."""
+
+SHORT_BYTES: Final = 4
+
+RECENT_MAX: Final = 6
+"""The number of versions whose commands a handshake identifies."""
+
+RECENT_BYTES: Final = 8
+
+_Digest: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=64)]
+
+DECLARATION_CHARS_MAX: Final = 120
+"""The maximum length of a command in a refusal, which must fit into a frame of the handshake in any script."""
+
+
+class CommandDigests(msgspec.Struct, frozen=True, array_like=True):
+    """The digests of the commands that a handshake contains.
+
+    first: the digest of the commands of version 1, which all members have. short: a short digest of each of these commands.
+    latest: the digest of the commands of all versions of the program, without those that a release of totora added to its own
+        objects.
+    values: the forms of the values of dictionaries, sets and queues.
+    recent: a digest of the commands of each of the latest versions that changed them, the newest first. It identifies
+        programs that have deleted commands of version 1.
+    """
+
+    first: _Digest
+    latest: _Digest
+    short: Annotated[bytes, msgspec.Meta(max_length=COMMANDS_NAMED_MAX * SHORT_BYTES)] = b""
+    values: Forms = b""
+    recent: Annotated[bytes, msgspec.Meta(max_length=RECENT_MAX * RECENT_BYTES)] = b""
+
+    def short_digests(self) -> set[bytes]:
+        return {self.short[start : start + SHORT_BYTES] for start in range(0, len(self.short), SHORT_BYTES)}
+
+    def follows(self, other: CommandDigests, *, same_version: bool) -> bool:
+        """Whether the latest commands of the other program are those of a version of this one."""
+        starts = range(0, 1 if same_version else len(self.recent), RECENT_BYTES)
+        return bool(other.recent) and any(
+            self.recent.startswith(other.recent[:RECENT_BYTES], at) for at in starts
+        )
+
+
+@dataclass(frozen=True)
+class EntryTypes:
+    """The entry types of one program.
+
+    fingerprint: the hash by which the first release identifies these types, in handshakes and in data directories. It is computed
+        from msgspec's JSON schema, which changes with docstrings and with the versions of Python and msgspec.
+    commands: the commands by name; "" for entries without a tag.
+    version: the latest version of the state machine that the program knows; 0: there is no state machine.
+    values: the form of the values of each object, by the name of the object.
+    objects, baseline: see `Catalog`.
+    """
+
+    fingerprint: bytes
+    commands: Mapping[str, Command] = field(default_factory=dict)
+    version: int = 0
+    values: Mapping[str, Form] = field(default_factory=dict)
+    objects: Mapping[str, ObjectTypes] = field(default_factory=dict)
+    baseline: int = 1
+
+    @cached_property
+    def catalog(self) -> Catalog:
+        return Catalog(dict(self.commands), dict(self.objects), program_of(self.version), self.baseline)
+
+    @cached_property
+    def first_forms(self) -> dict[str, Command]:
+        """The encoding that each command had when it was added. Release 0.2.0 knows no other."""
+        return {
+            name: Command(command.schema.at(program_of(command.since) or 1).wire, command.since)
+            for name, command in self.commands.items()
+        }
+
+    @cached_property
+    def summary(self) -> CommandDigests | None:
+        """The digests for the handshake; None: the types are not known, for example in a client that only reads the status."""
+        if not self.commands:
+            return None
+        first = [command.schema.digest for command in self._of_version(1).values()]
+        latest = [
+            command.schema.digest for command in self.commands.values() if not library_of(command.since)
+        ]
+        named = first if len(first) <= COMMANDS_NAMED_MAX else []
+        short = b"".join(digest[:SHORT_BYTES] for digest in named)
+        return CommandDigests(
+            _joined(first), _joined(latest), short, encode_forms(self.values), self._recent()
+        )
+
+    def _recent(self) -> bytes:
+        if program_of(self.version) <= 1:
+            return b""
+        commands = [each for each in self.commands.values() if not library_of(each.since)]
+        named = (
+            version for each in commands for version in (each.since, each.removed, *each.schema.versions)
+        )
+        versions = sorted({max(version, self.baseline) for version in named}, reverse=True)
+        return b"".join(
+            _joined(each.schema.at(version).digest for each in commands if each.exists_in(version))[
+                :RECENT_BYTES
+            ]
+            for version in versions[:RECENT_MAX]
+        )
+
+    def _of_version(self, version: int) -> dict[str, Command]:
+        return {
+            name: command for name, command in self.first_forms.items() if includes(version, command.since)
+        }
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the entries are str or bytes. Their fingerprints do not depend on the versions of Python and msgspec."""
+        return self.fingerprint in _PLAIN
+
+    def may_have(self, fingerprint: bytes) -> bool:
+        """Whether the first release could compute this fingerprint for these types, with any version of Python and msgspec."""
+        return fingerprint == self.fingerprint or _PLAIN.isdisjoint((fingerprint, self.fingerprint))
+
+    def require_compatible(self, source: str, former: Catalog | None, version: int) -> None:
+        """Raises ConfigurationError, with the remedy, if this program would change the meaning of stored data.
+
+        source: the data directory or backup.
+        former: its catalog; None: it has none.
+        version: the version in force in its log; 0: the log is empty, or has not been read yet.
+        """
+        if known := version or (former and former.version):
+            self.require_executable(source, known)
+        if former is not None:
+            for conflict in Upgrade(former, self.catalog, version).conflicts():
+                raise ConfigurationError(f"{source} holds entries of another type: {conflict}")
+
+    def require_executable(self, source: str, version: int) -> None:
+        """Raises ConfigurationError if the program no longer has the code for this version."""
+        if (found := program_of(version) or 1) < self.baseline:
+            raise ConfigurationError(
+                f"{source} is at version {found} of the program, and this program has Baseline({self.baseline}): "
+                f"first run the release without it, until this node is at version {self.baseline}"
+            )
+
+    @property
+    def remedy(self) -> str:
+        return command_remedy(self.version)
+
+    def differs_from(self, other: CommandDigests, *, same_version: bool) -> str | None:
+        """Describe how the commands of another program differ from these, as the end of a sentence about this node; None: they do
+        not differ.
+
+        same_version: both programs have the same version, so they must have the same commands.
+        """
+        own = self.summary
+        if own is None or (own.first == other.first and (own.latest == other.latest or not same_version)):
+            return None
+        if own.follows(other, same_version=same_version) or other.follows(own, same_version=same_version):
+            return None
+        if own.first == other.first:
+            return ", though both say that they are of the same version"
+        if not own.short or not other.short:
+            return ""
+        known = other.short_digests()
+        commands = self._of_version(1)
+        for name, command in (self._of_objects_in(other) | commands).items():
+            if command.schema.digest[:SHORT_BYTES] not in known:
+                what = "where an entry is" if len(commands) == 1 else "which has the command"
+                return f", {what} {_declaration(name, command.schema)}"
+        return ", which lacks some of its commands"
+
+    def includes_objects_of(self, client: CommandDigests) -> bool:
+        """Whether a client has some of these objects, with the same commands, and no others."""
+        digests = (command.schema.digest for command in self._of_objects_in(client).values())
+        return bool(self.objects) and _joined(digests) == client.first
+
+    def _of_objects_in(self, other: CommandDigests) -> dict[str, Command]:
+        """The commands of version 1 of the objects of which the other program has at least one command."""
+        known, commands = other.short_digests(), self._of_version(1)
+        shared = (name for name, command in commands.items() if command.schema.digest[:SHORT_BYTES] in known)
+        objects = {name.rpartition(".")[0] for name in shared}
+        return {name: command for name, command in commands.items() if name.rpartition(".")[0] in objects}
+
+    def name_in(self, plain: object) -> str | None:
+        """The name of the command in an entry, which is given as lists and dictionaries; None: it has no name."""
+        if isinstance(plain, list):
+            return str(plain[0]) if plain else None
+        roots = (command.schema.root for command in self.commands.values())
+        fields = {root.tag_field for root in roots if root is not None}
+        return (
+            next((str(plain[name]) for name in fields if name in plain), None)
+            if isinstance(plain, dict)
+            else None
+        )
+
+    def explain(self, tag: str | int | None, problem: str) -> str | None:
+        """Describe an error of msgspec in the call of a command, with the names of the command and the argument.
+
+        tag: the tag of the command. Returns None if it does not belong to a command of a replicated object.
+        """
+        command = None if tag is None else self.commands.get(str(tag))
+        record = None if command is None else command.schema.root
+        if record is None or not record.in_order:
+            return None
+        text, _, path = problem.partition(" - at `$")
+        if (position := _POSITION.match(path)) is not None and (number := int(position[1])) > 0:
+            # The tag is at position 0.
+            text = f"`{record.fields[number - 1].name}{position[2]}`: {text}"
+        return f"{tag}: {text}"
+
+
+_POSITION: Final = re.compile(r"\[(\d+)\](.*)`$")
+
+
+class NodeTypes(msgspec.Struct, frozen=True):
+    """The entry types that a node sends in a handshake, and compares with those of others.
+
+    fingerprint: the fingerprint for nodes of the first release. It is stored in the data directory, because other versions of
+        Python or msgspec may compute another one.
+    program: the types of its program.
+    takes_fingerprint: no other node has confirmed the fingerprint yet. A peer of the first release is then accepted with another
+        fingerprint, and this node adopts it.
+    schemas: the encoded catalog of its data directory, for backups; empty: it is that of the program.
+    """
+
+    fingerprint: bytes
+    program: EntryTypes = EntryTypes(b"")
+    takes_fingerprint: bool = False
+    schemas: bytes = b""
+
+    def accepts(self, fingerprint: bytes, *, is_client: bool) -> bool:
+        """Whether to accept a process that sends only a fingerprint. A client may send an empty one."""
+        if not fingerprint:
+            return is_client
+        if fingerprint in (self.fingerprint, self.program.fingerprint):
+            return True
+        return self.takes_fingerprint and not is_client and self.program.may_have(fingerprint)
+
+
+def _joined(digests: Iterable[bytes]) -> bytes:
+    return hashlib.sha256(b"".join(sorted(digests))).digest()[:16]
+
+
+def _declaration(name: str, schema: Schema) -> str:
+    """Return the declaration of a command on one line, shortened, and without control characters."""
+    text = f"{name}{schema.declaration}"
+    text = "".join(character if character.isprintable() else "?" for character in text)
+    return text if len(text) <= DECLARATION_CHARS_MAX else f"{text[: DECLARATION_CHARS_MAX - 3]}..."
+
+
+def commands_of(first: Schema | None, later: Mapping[type, int], name: str) -> dict[str, Command]:
+    """Return the commands of a state machine by name. Raises ConfigurationError if msgspec cannot encode one of them.
+
+    first: the type of all entries of version 1. later: types that were added later, with the version that added each.
+    name: the name of the type in error messages, for example "entry_type".
+    """
+    members = () if first is None else first.members
+    if first is not None and any(each.root is None or each.root.tag is None for each in members):
+        # Entries without a tag have no names, so the whole type counts as one command.
+        commands = {"": Command(first)}
+    else:
+        commands = {str(each.root.tag): Command(each, each.root.since) for each in members if each.root}
+    for kind, version in later.items():
+        schema = schema_of(kind, name)
+        tag = kind.__name__ if schema.root is None or schema.root.tag is None else str(schema.root.tag)
+        commands[tag] = Command(schema, version)
+    return commands
+
+
+def plain_types(kind: type[str] | type[bytes]) -> EntryTypes:
+    """The types for entries that are str or bytes, which are not encoded as MessagePack."""
+    fingerprint = hashlib.sha256(f"raw {kind.__name__}".encode()).digest()[:16]
+    return EntryTypes(fingerprint, {"": Command(Schema(f"plain {kind.__name__}"))})
+
+
+_PLAIN: Final = frozenset((plain_types(str).fingerprint, plain_types(bytes).fingerprint))
+"""The fingerprints that do not depend on the versions of Python and msgspec."""
+
+
+def json_schema_digest(entry_type: Any) -> bytes:
+    """Compute `EntryTypes.fingerprint`. Raises TypeError for types without a JSON schema."""
+    schema = schema_of(entry_type) if has_models(entry_type) else msgspec.json.schema(entry_type)
+    return hashlib.sha256(b"msgpack " + msgspec.json.encode(schema, order="deterministic")).digest()[:16]

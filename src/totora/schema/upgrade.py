@@ -1,0 +1,164 @@
+"""`Upgrade`: decides whether a program may use the data of another one, and says what to declare otherwise."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ..core.version_numbers import includes, joined, program_of
+from .catalog import Catalog, Command, ObjectTypes, ValueType
+from .compatibility import Difference, SchemaComparison, Use
+
+__all__ = ["Upgrade", "command_remedy"]
+
+
+def command_remedy(version: int) -> str:
+    """The advice for a changed command that no declaration allows. version: 0: there is no state machine."""
+    if not version:
+        return "start the node with the former entry_type"
+    return (
+        f"go back to the former type, or add another command with @command(since={program_of(version) + 1})"
+    )
+
+
+class Upgrade:
+    """The step from one program to another, in either direction.
+
+    version: the version in force. What later versions declare has not been used yet, so it may change freely.
+    """
+
+    def __init__(self, former: Catalog, now: Catalog, version: int) -> None:
+        self._former, self._now = former, now
+        if not now.version:
+            # Without a state machine, an addition can be used at once. Compare those that both programs know.
+            version = min(_latest_declared(former), _latest_declared(now))
+        self._baseline = max(former.baseline, now.baseline)
+        self._version = joined(version, self._baseline)
+        self._program = program_of(self._version)
+        self._next = max(self._program + 1, now.version)
+
+    def conflicts(self) -> Iterator[str]:
+        """The changes that a data directory or a backup does not allow, each with its remedy."""
+        former, now = self._former.commands, self._now.commands
+        # Objects that totora adds to those of the program come last, so that the message names the latter.
+        for name in sorted(former, key=lambda name: name.startswith("leases.")):
+            if includes(self._version, former[name].since):
+                yield from self._changed(name) if name in now else self._missing(name)
+        for name in sorted(now, key=lambda name: name.startswith("leases.")):
+            is_known = name in former and includes(self._version, former[name].since)
+            if not is_known and includes(self._version, now[name].since):
+                yield from self._new(name)
+        for name, types in self._former.objects_in(self._version).items():
+            if name in self._now.objects:
+                yield from self._migrations(name, types, self._now.objects[name])
+                yield from self._values(name, types.values, self._now.objects[name].values)
+
+    def snapshot_conflicts(self) -> Iterator[str]:
+        """The changes that a snapshot does not allow, apart from those of attributes.
+
+        A later program may have written it, and handshakes compare the encodings of commands.
+        """
+        for name, former in self._former.commands.items():
+            now = self._now.commands.get(name)
+            if now and former.exists_in(self._version) and self._digest(former) == self._digest(now):
+                yield from self._arguments(name)
+        for name, types in self._former.objects.items():
+            values = self._now.objects.get(name, types).values
+            if any(self._values(name, values, types.values)):
+                yield from self._values(name, types.values, values)
+
+    def _digest(self, command: Command) -> bytes:
+        return command.schema.at(self._program).digest
+
+    # -- commands and objects
+
+    def _changed(self, name: str) -> Iterator[str]:
+        former, now = self._former.commands[name], self._now.commands[name]
+        if 0 < former.removed <= self._now.baseline and not includes(self._version, now.since):
+            return  # It was deleted, and a later version uses its name again, as that of the leases.
+        if joined(former.since, self._baseline) != joined(now.since, self._baseline):
+            yield f"{name} exists since version {program_of(former.since)}: leave since= or Since() as it was"
+        if former.removed != now.removed and not former.exists_in(self._version):
+            yield (
+                f"{name} was removed in version {former.removed}: leave that declaration as it was; to add it "
+                f"again, delete what that version removed, and add Baseline({former.removed}) to objects="
+            )
+        elif former.removed != now.removed and not now.exists_in(self._version):
+            yield f"{name} is in use in version {self._program}: declare its removal for version {self._next}"
+        if not now.is_builtin:
+            yield from self._arguments(name)
+
+    def _arguments(self, name: str) -> Iterator[str]:
+        former, now = (each.commands[name].schema.at(self._program) for each in (self._former, self._now))
+        if found := SchemaComparison(former, now, Use.ENTRIES, self._next, self._baseline).conflict:
+            yield found.message(name, command_remedy(self._now.version and self._next - 1))
+
+    def _missing(self, name: str) -> Iterator[str]:
+        removed, owner = self._former.commands[name].removed, name.rpartition(".")[0]
+        if 0 < removed <= self._now.baseline:
+            return
+        is_object = owner not in self._now.objects
+        what = f"the object {owner!r}" if is_object else name
+        if not self._now.objects or not owner:
+            yield f"{name or 'the entry type'} was removed: {command_remedy(self._now.version)}"
+        elif removed:
+            yield f"{what} was deleted: {_deletion(removed)}"
+        elif is_object:
+            yield (
+                f"{what} was removed: keep it in objects= as Removed({self._next}, ...) for one release; "
+                f"if you renamed its class, pass name={owner!r}"
+            )
+        elif self._former.commands[name].is_builtin:
+            yield f"the object {owner!r} was of another class: keep it, and give the new object another name"
+        else:
+            yield f"{what} was removed: keep it with @command(removed={self._next}) for one release"
+
+    def _new(self, name: str) -> Iterator[str]:
+        command, owner = self._now.commands[name], name.rpartition(".")[0]
+        if 0 < command.removed <= self._former.baseline:
+            return
+        known = (
+            each for each, former in self._former.commands.items() if includes(self._version, former.since)
+        )
+        if owner in self._now.objects and all(each.rpartition(".")[0] != owner for each in known):
+            yield f"the object {owner!r} is new: write Since({self._next}, ...) around it in objects="
+        elif not self._now.version:
+            yield f"{name or 'the entry type'} is new: write @evolved(since={self._next}) above its class"
+        elif not command.is_builtin:
+            yield f"{name or 'the entry type'} is new: mark it with @command(since={self._next})"
+
+    def _migrations(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[str]:
+        for version in sorted({*former.migrations, *now.migrations}):
+            more = now.migrations.count(version) - former.migrations.count(version)
+            if not more or not self._baseline < version <= self._program:
+                continue
+            if more > 0:
+                yield f"{name} has a new migration, but version {version} is in force: write @migration({self._next})"
+            else:
+                yield f"a migration of {name} was deleted: {_deletion(version)}"
+
+    # -- values
+
+    def _values(self, name: str, stored: tuple[ValueType, ...], now: tuple[ValueType, ...]) -> Iterator[str]:
+        # A program that has used this data before may always return to it.
+        if now and now[-1] not in stored:
+            remedy = "go back to the former type, or copy the values to an object with another name"
+            for found in self._value_differences(stored, now[-1]):
+                yield found.message(f"the values of {name!r}", remedy)
+
+    def _value_differences(self, stored: tuple[ValueType, ...], now: ValueType) -> Iterator[Difference]:
+        comparisons = [
+            SchemaComparison(each.schema, now.schema, now.use, self._next) for each in reversed(stored)
+        ]
+        missing = {path for each in comparisons for path in each.added}
+        for each in comparisons:
+            if each.conflict is not None:
+                yield each.conflict
+            yield from (found for path, found in each.defaults.items() if path in missing)
+
+
+def _latest_declared(catalog: Catalog) -> int:
+    return max((max(each.schema.versions) for each in catalog.commands.values()), default=1)
+
+
+def _deletion(version: int) -> str:
+    return f"keep it until all members have run version {version}, then add Baseline({version}) to objects="
