@@ -11,8 +11,6 @@ from .config import checked_nodes
 from .errors import ConfigurationError
 from .types import Address, NodeId
 
-__all__ = ["DEV_NODES", "REPLACED_ARGUMENTS", "ClusterConfig", "variable_of"]
-
 DEV_NODES: Final = "TOTORA_DEV_NODES"
 """The node of `totora run --dev` or of a test. For a `Service`, it replaces all other configuration."""
 

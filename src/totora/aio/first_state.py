@@ -21,8 +21,6 @@ from .api.machine_api import codec_of
 from .server.apply.applier import AnyApplier, Applier
 from .system.disk import RealDisk
 
-__all__ = ["write_first_state"]
-
 
 def write_first_state(
     data_dir: Path,

@@ -32,7 +32,6 @@ from .system.tls import tls_contexts
 if TYPE_CHECKING:
     from .node import Node
 
-__all__ = ["Service", "for_new_cluster"]
 
 _LOOPBACK: Final = "127.0.0.1"
 

@@ -9,8 +9,6 @@ from typing import Any, TypeVar, cast
 from ..machines.objects import Objects
 from .node import Node
 
-__all__ = ["between_commands"]
-
 T = TypeVar("T")
 
 

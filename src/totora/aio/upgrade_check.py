@@ -41,8 +41,6 @@ from .system.disk import RealDisk
 from .system.real import real_ports
 from .user_code.program import LIBRARY_ONLY
 
-__all__ = ["UpgradeReport", "check_upgrade"]
-
 POLL_S: Final = 0.01
 SNAPSHOT_TIMEOUT_S: Final = 3_600.0
 

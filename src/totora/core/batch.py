@@ -33,16 +33,6 @@ from typing import Final
 from ..errors import ProtocolError
 from ..types import LogIndex, Term
 
-__all__ = [
-    "HEADER_BYTES",
-    "UNCOMMITTED_BYTES_MAX",
-    "Batch",
-    "Kind",
-    "LogClock",
-    "join_payloads",
-    "split_payloads",
-]
-
 UNCOMMITTED_BYTES_MAX: Final = 64 << 20
 """The maximum size of the uncommitted entries. The leader refuses proposals that exceed it."""
 

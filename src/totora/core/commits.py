@@ -18,13 +18,6 @@ from .messages import AppendAccepted
 from .roles import Follower, Leader
 from .state import State
 
-__all__ = [
-    "commit_awaited",
-    "commit_learned",
-    "report_commit",
-    "set_reported",
-]
-
 AWAITED_COMMITS: Final = 8
 """The number of commits that the leader reports at once after a caller has waited for one.
 

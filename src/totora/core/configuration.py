@@ -19,8 +19,6 @@ from ..config import check_member
 from ..errors import ConfigurationError, ProtocolError
 from ..types import Address, NodeId, Number, format_address
 
-__all__ = ["MEMBERS_MAX", "Change", "Configuration", "Member", "Wanted"]
-
 MEMBERS_MAX: Final = 31
 """The maximum number of members of a cluster, including learners."""
 

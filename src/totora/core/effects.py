@@ -16,36 +16,6 @@ from .configuration import Configuration, Member
 from .messages import Message, RefusalReason, RequestChunk
 from .summary import LogSummary, Snapshot
 
-__all__ = [
-    "Append",
-    "Apply",
-    "Base",
-    "ChangeRefused",
-    "Changed",
-    "Compact",
-    "Effect",
-    "Fetch",
-    "HardState",
-    "Install",
-    "Notification",
-    "Persist",
-    "ReadEntries",
-    "ReadReady",
-    "ReadRefused",
-    "Reconfigured",
-    "Refused",
-    "RequestKey",
-    "RoleChanged",
-    "RolledBack",
-    "Send",
-    "SendChunk",
-    "SnapshotDue",
-    "SnapshotRefused",
-    "SnapshotUpToDate",
-    "TransferRefused",
-    "WriteToken",
-]
-
 RequestKey: TypeAlias = tuple[object, int]
 """The sender of a request, and its number for the request. The core returns the key with the response and does not interpret it.
 """

@@ -14,8 +14,6 @@ from .quorum import has_quorum
 from .roles import Leader
 from .state import State
 
-__all__ = ["broadcast_heartbeat", "is_confirmed", "send_heartbeat", "send_probe"]
-
 
 def send_heartbeat(state: State, leader: Leader, peer: NodeId) -> None:
     """Tell one follower that this server is the leader, and send the commit index (section 5.2)."""

@@ -18,17 +18,6 @@ from .quorum import has_quorum
 from .roles import Leader, LeaderLease
 from .state import State
 
-__all__ = [
-    "LEASE_USED",
-    "asked_ns",
-    "free_ns",
-    "give_up",
-    "grant",
-    "holds_lease",
-    "may_vote",
-    "round_started",
-]
-
 LEASE_USED: Final = 4, 5
 """The part of a lease that a leader uses: 4/5.
 

@@ -16,8 +16,6 @@ from .batch import Batch
 from .effects import Base, HardState
 from .summary import LogSummary, Snapshot
 
-__all__ = ["TAIL_BYTES_MAX", "RaftLog", "Recovered"]
-
 TAIL_BYTES_MAX: Final = 16 << 20
 """The size of the batches that are kept in memory for followers that are almost up to date.
 

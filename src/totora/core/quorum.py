@@ -11,8 +11,6 @@ from collections.abc import Callable, Collection, Mapping
 from ..types import LogIndex, NodeId
 from .configuration import Configuration
 
-__all__ = ["committed_index", "has_quorum"]
-
 
 def _majority(voters: Collection[NodeId]) -> int:
     return len(voters) // 2 + 1

@@ -18,16 +18,6 @@ from ..types import LogIndex, Term
 from .batch import HEADER_BYTES, Batch, Kind
 from .version_numbers import joined, library_of, library_version
 
-__all__ = [
-    "FAR",
-    "INDEXES_PER_S",
-    "require_reached",
-    "resume_index",
-    "skip",
-    "skips_to",
-    "unknown_position",
-]
-
 INDEXES_PER_S: Final = 1 << 18
 """The number of indexes for each second. It is higher than the average number of entries that a cluster appends per second."""
 

@@ -33,16 +33,6 @@ from .summary import Snapshot
 from .transitions import follow_leader, require_leader
 from .versions import require_known
 
-__all__ = [
-    "chunk_requested",
-    "offer_snapshot",
-    "on_install_snapshot",
-    "snapshot_fetched",
-    "snapshot_lost",
-    "snapshot_requested",
-    "snapshotted",
-]
-
 STALL_TIMEOUTS: Final = 10
 
 

@@ -20,17 +20,6 @@ from .roles import PREFER_QUORUMS, Leader, Transfer
 from .state import State
 from .transitions import follow
 
-__all__ = [
-    "advance_transfer",
-    "expire_transfer",
-    "link_lost",
-    "link_up",
-    "prefer",
-    "resend",
-    "retire",
-    "transfer_requested",
-]
-
 PREFER_AGAIN: Final = 10
 """The number of election timeouts between two attempts to transfer the leadership to a server with a higher priority.
 

@@ -8,8 +8,6 @@ from .reads import abandon_reads
 from .roles import Follower, Leader
 from .state import State
 
-__all__ = ["follow", "follow_leader", "require_leader"]
-
 
 def require_leader(state: State, sender: NodeId, term: Term, leader_id: NodeId) -> None:
     """Raise ProtocolError if `sender` cannot be the leader of `term` (Election Safety).

@@ -11,8 +11,6 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["PROGRAM_VERSION_MAX", "includes", "joined", "library_of", "library_version", "program_of"]
-
 _PROGRAM_BITS: Final = 25
 PROGRAM_VERSION_MAX: Final = (1 << _PROGRAM_BITS) - 1
 

@@ -17,17 +17,6 @@ from .version_numbers import joined, library_of, library_version, program_of
 if TYPE_CHECKING:  # Clients need only the constants.
     from .state import State
 
-__all__ = [
-    "KIND_RULES",
-    "MODEL_RULES",
-    "RULES",
-    "common_version",
-    "known_here",
-    "needed_version",
-    "next_rules",
-    "next_version",
-    "require_known",
-]
 
 RULES: Final = 5
 """The latest rules that this release knows.

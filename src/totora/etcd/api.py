@@ -47,8 +47,6 @@ from .wire.message import Kind, M, Message, fields_of
 from .wire.protobuf import decode, encode
 from .wire.status import Code, EtcdError
 
-__all__ = ["QUOTA_BYTES", "Etcd", "end_of_prefix"]
-
 PAGE: Final = 500
 """Keys that `items` reads at a time."""
 

@@ -7,8 +7,6 @@ from typing import Final
 
 from .buffers import Account
 
-__all__ = ["Backlog"]
-
 PART_BYTES: Final = 64
 """The memory for a part, without its data."""
 

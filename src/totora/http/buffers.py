@@ -11,8 +11,6 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Final, Protocol
 
-__all__ = ["BUFFER_BYTES", "LARGE_BYTES", "SMALL_BYTES", "STALL_CHECK_S", "Account", "Buffers", "Upload"]
-
 BUFFER_BYTES: Final = 32 << 20
 """The default size of large requests, and of unread responses, from which further ones wait."""
 

@@ -15,8 +15,6 @@ from .http2 import Http2Connection
 from .protocol import Cancelled, DataReceived, Drained, Ended, Event, HttpConnection, Started
 from .streams import Stream
 
-__all__ = ["Connection", "Owner"]
-
 IDLE_S: Final = 20.0
 """The time that a client has for the headers of a request, for each part of a body with HTTP/1.1, and for the last response."""
 

@@ -9,8 +9,6 @@ from typing import Final
 
 from .buffers import SMALL_BYTES, Account
 
-__all__ = ["Exchange", "Handler", "Headers", "Request"]
-
 Headers = Iterable[tuple[str, str]]
 
 EXCHANGE_BYTES: Final = 3_000

@@ -9,30 +9,6 @@ from typing import Final
 
 from .header_blocks import Fields, encode_fields
 
-__all__ = [
-    "ACK",
-    "CONTINUATION",
-    "DATA",
-    "END_HEADERS",
-    "END_STREAM",
-    "FRAME",
-    "FRAME_BYTES_MAX",
-    "GOAWAY",
-    "HEADERS",
-    "PADDED",
-    "PING",
-    "PREFACE",
-    "PRIORITY",
-    "PUSH_PROMISE",
-    "RST_STREAM",
-    "SETTINGS",
-    "WINDOW_UPDATE",
-    "WITH_PRIORITY",
-    "ErrorCode",
-    "frame",
-    "header_frames",
-]
-
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 """The first data of a client."""
 

@@ -23,8 +23,6 @@ from .protocol import (
     Started,
 )
 
-__all__ = ["Http1Connection"]
-
 PIPELINED_BYTES_MAX: Final = 64 << 10
 """How much a client may send after a request before the response to that is complete."""
 

@@ -34,8 +34,6 @@ from .header_blocks import HeaderReader, HeadersTooLarge, InvalidBlock
 from .protocol import HEADERS_BYTES_MAX, Cancelled, DataReceived, Drained, Ended, HttpConnection, Started
 from .responses import WINDOW_BYTES, WINDOW_MAX, Http2Stream, ResponseWriter
 
-__all__ = ["Http2Connection"]
-
 STREAMS_MAX: Final = 100_000
 """Requests that a client may have open at the same time. Further ones are refused, and the client can send them again.
 Some clients open a stream for each watch. The memory for streams is limited by `Buffers`.

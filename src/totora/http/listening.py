@@ -9,8 +9,6 @@ from ..config import Settings, checked_host_port, require_safety
 from ..errors import ConfigurationError
 from ..types import Address
 
-__all__ = ["checked_listener"]
-
 
 def checked_listener(
     address: str | Address, tls: ssl.SSLContext | None, extra: str, *, insecure_plaintext: bool

@@ -14,19 +14,6 @@ import msgspec
 from .buffers import Account, Buffers
 from .exchange import Exchange
 
-__all__ = [
-    "FULL_BYTES",
-    "HEADERS_BYTES_MAX",
-    "OUTPUT_BYTES",
-    "Cancelled",
-    "DataReceived",
-    "Drained",
-    "Ended",
-    "Event",
-    "HttpConnection",
-    "Started",
-]
-
 HEADERS_BYTES_MAX: Final = 32 << 10
 """Maximum size of the headers of a request."""
 

@@ -23,8 +23,6 @@ from .frames import (
 from .header_blocks import NO_TABLE, Fields
 from .protocol import FULL_BYTES, OUTPUT_BYTES
 
-__all__ = ["WINDOW_BYTES", "WINDOW_MAX", "Http2Stream", "ResponseWriter"]
-
 WINDOW_MAX: Final = (1 << 31) - 1
 
 FIRST_WINDOW_BYTES: Final = 65_535

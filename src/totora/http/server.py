@@ -26,8 +26,6 @@ from .connection import Connection
 from .exchange import Handler
 from .streams import Stream, TlsStream
 
-__all__ = ["HttpServer"]
-
 CONNECTIONS_MAX: Final = 16_384
 """Open connections. Further ones are closed at once."""
 

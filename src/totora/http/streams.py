@@ -13,8 +13,6 @@ from typing import Final, Protocol, cast
 from ..aio.system.sockets import tune
 from ..aio.system.tls import common_name
 
-__all__ = ["Receiver", "Stream", "TlsStream"]
-
 RECORD_BYTES: Final = 16_384
 """Maximum amount of data in a TLS record."""
 

@@ -40,8 +40,6 @@ from .replicated import Method, Replicated
 from .running import running_here
 from .steps import Steps, advance, steps_of
 
-__all__ = ["CallType", "result_schema"]
-
 
 class CallType:
     """A method of an object.

@@ -15,8 +15,6 @@ from .replicated import Call, Replicated, moment_of
 from .running import running_here
 from .timers import TIMERS, Timers
 
-__all__ = ["Context", "delay_ns_of"]
-
 P = ParamSpec("P")
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

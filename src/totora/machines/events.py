@@ -21,8 +21,6 @@ from .own import group_of
 from .replicated import Replicated, moment_of, query
 from .waiting import not_yet, wake
 
-__all__ = ["EVENTS", "EventLog", "EventReader", "event_logs_of", "skip_positions"]
-
 EVENTS: Final = "(events)"
 """The name of the `EventReader`. No class can have it."""
 

@@ -26,8 +26,6 @@ from .running import require_moment
 from .steps import Steps, in_steps
 from .wrapper import require_key
 
-__all__ = ["KEYS", "Keys"]
-
 KEYS: Final = "(keys)"
 """The name of the object. No class can have it."""
 

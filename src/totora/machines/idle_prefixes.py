@@ -11,8 +11,6 @@ from .own import Metadata
 from .steps import STEP_ITEMS
 from .waiters import Topic
 
-__all__ = ["IdlePrefixes"]
-
 SIZE_BYTES_MAX: Final = 64 << 20
 PREFIX_BYTES: Final = 768
 """The memory for all prefixes of an object, and that for each one apart from its characters."""

@@ -7,8 +7,6 @@ from typing import Final
 
 from ..errors import LocalFailure
 
-__all__ = ["is_local"]
-
 LOCAL_RULES: Final = 4
 """The first rules by which errors of the disk are local."""
 

@@ -10,8 +10,6 @@ from ..errors import ConfigurationError
 from ..schema.evolution import require_version
 from .parameters import function_signature
 
-__all__ = ["migration", "migrations_of"]
-
 F = TypeVar("F", bound=Callable[[Any], None])
 
 _ATTRIBUTE: Final = "__totora_migration__"

@@ -21,8 +21,6 @@ else:
     function_signature = inspect.signature
     own_annotations = inspect.get_annotations
 
-__all__ = ["function_signature", "own_annotations", "require_arguments", "require_parameters"]
-
 
 def require_arguments(name: str, function: Callable[..., Any], *args: Any, **kwargs: Any) -> None:
     """Raises TypeError, with the name of the method, if an argument is missing or unknown."""

@@ -12,8 +12,6 @@ from typing import Any, Final, TypeVar
 
 from .running import Moment
 
-__all__ = ["Random"]
-
 T = TypeVar("T")
 
 _EXTRA_BYTES: Final = 16

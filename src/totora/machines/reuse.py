@@ -10,8 +10,6 @@ from .snapshots.capture import Capture
 from .snapshots.contents import is_used, restore
 from .snapshots.preparing import add_uncompared
 
-__all__ = ["begin", "require_free"]
-
 
 def require_free(replica: Replicated) -> None:
     """Raises ConfigurationError if a running node or client uses this object."""

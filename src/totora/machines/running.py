@@ -13,8 +13,6 @@ from ..core.batch import Batch
 from ..errors import ConfigurationError
 from .steps import STEP_ITEMS, Steps, Unfinished, advance
 
-__all__ = ["RUNNING", "Moment", "Running", "marked_steps", "require_moment", "running_here"]
-
 T = TypeVar("T")
 
 

@@ -15,8 +15,6 @@ from ..schema.type_info import classes_in
 from ..schema.value_forms import Form
 from .snapshots.checksums import fingerprint
 
-__all__ = ["Described", "Signature", "signature_of", "versions_of"]
-
 
 class Signature(msgspec.Struct, frozen=True):
     """The types of a state machine. Any: the type is unknown.

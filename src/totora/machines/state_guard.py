@@ -14,8 +14,6 @@ from .own import is_ready_made
 from .replicated import Replicated
 from .running import running_here
 
-__all__ = ["guard", "is_check", "unguard"]
-
 _ADVICE: Final = {
     "__getattribute__": "read it in a method with @query",
     "__setattr__": "set it in a method with @command",

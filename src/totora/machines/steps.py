@@ -13,22 +13,6 @@ from heapq import merge
 from itertools import islice
 from typing import Any, Final, ParamSpec, TypeAlias, TypeVar
 
-__all__ = [
-    "STEP_ITEMS",
-    "Steps",
-    "Unfinished",
-    "advance",
-    "collect",
-    "complete",
-    "drain",
-    "finish",
-    "in_steps",
-    "portions",
-    "sort",
-    "steps_of",
-    "total",
-]
-
 P = ParamSpec("P")
 T = TypeVar("T")
 

@@ -24,8 +24,6 @@ from .running import require_moment
 from .steps import Steps, Unfinished
 from .timers import TIMERS
 
-__all__ = ["StoredCalls", "name_of_command"]
-
 FINGERPRINT_BYTES: Final = 16
 
 

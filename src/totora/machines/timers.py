@@ -19,8 +19,6 @@ from .replicated import Replicated, command
 from .running import Moment, require_moment, running_here
 from .steps import Steps, in_steps
 
-__all__ = ["TIMERS", "TIMERS_RULES", "Timers", "skip_timer"]
-
 TIMERS: Final = "(timers)"
 """The name of the object. No class can have it."""
 

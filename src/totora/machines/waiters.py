@@ -10,8 +10,6 @@ from weakref import WeakKeyDictionary
 
 from ..errors import NotYet
 
-__all__ = ["Topic", "Waiters", "topic_of"]
-
 _Callbacks: TypeAlias = dict[Callable[[], None], None]
 
 

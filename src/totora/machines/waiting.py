@@ -14,8 +14,6 @@ from ..errors import NotYet
 from .replicated import Replicated
 from .waiters import Topic
 
-__all__ = ["not_yet", "wake"]
-
 
 def not_yet(replica: Replicated, why: str, *, key: Hashable = None, prefix: str | None = None) -> NotYet:
     """A `NotYet` for a query that need not be repeated until `wake` is called for this object.

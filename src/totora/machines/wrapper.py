@@ -11,8 +11,6 @@ from ..session.requests import Leased, Stale, level_of, timeout_ns_of
 from .own import Caller
 from .parameters import function_signature
 
-__all__ = ["NO_OPTIONS", "Options", "Wrapper", "checked_options", "require_key"]
-
 P = ParamSpec("P")
 R = TypeVar("R")
 A_co = TypeVar("A_co", bound=Awaitable[Any], covariant=True)

@@ -7,8 +7,6 @@ from typing import Final
 
 from ..aio.server.health.metrics import Metric, Sample
 
-__all__ = ["OPENMETRICS", "TEXT", "to_openmetrics", "to_text"]
-
 OPENMETRICS: Final = "application/openmetrics-text; version=1.0.0; charset=utf-8"
 TEXT: Final = "text/plain; version=0.0.4; charset=utf-8"
 

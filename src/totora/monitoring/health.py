@@ -9,8 +9,6 @@ from ..aio.node import Node
 from ..errors import NodeStopped, RaftError
 from ..types import LogIndex
 
-__all__ = ["Readiness"]
-
 POLL_INTERVAL_S: Final = 0.01
 
 ASK_S: Final = 0.5

@@ -16,8 +16,6 @@ from ..session.requests import timeout_ns_of
 from ..types import FAR_NS
 from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause
 
-__all__ = ["Acquisition"]
-
 UNDO_NS: Final = 250_000_000
 """A caller that gives up waits this long for the end of its lease, because its process may exit next."""
 

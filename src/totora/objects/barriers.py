@@ -9,8 +9,6 @@ from .acquiring import Acquisition
 from .holding import TTL_S, LeaseKeeper, ttl_ns_of
 from .requests import Options, ReadyMade, waits
 
-__all__ = ["Barriers"]
-
 
 class Barriers(ReadyMade[Machine]):
     """Barriers by name. Pass it to `Node(..., objects=[...])` and to every `Client`."""

@@ -11,8 +11,6 @@ from .collections import Dict
 from .locks import Locks
 from .queues import Queue
 
-__all__ = ["Batteries"]
-
 
 class Batteries:
     """The dictionary, locks, job queue and barriers of a cluster that was started with `totora serve`. Pass it to a client:

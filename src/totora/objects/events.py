@@ -13,8 +13,6 @@ from ..machines.replicated import Replicated
 from .feed import feed_of
 from .requests import Stream
 
-__all__ = ["Event", "EventSource", "Events"]
-
 E = TypeVar("E")
 
 HISTORY: Final = 10_000

@@ -15,8 +15,6 @@ from ..machines.own import group_of
 from ..machines.replicated import Replicated
 from .holding import until_answered
 
-__all__ = ["Feed", "feed_of"]
-
 RECENT_MAX: Final = 4_096
 RECENT_BYTES_MAX: Final = 4 << 20
 """The latest events are kept in memory, for listeners that are a little slower than others."""

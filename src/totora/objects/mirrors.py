@@ -35,8 +35,6 @@ from .holding import alarm
 from .requests import Options, caller_of, waits
 from .values import Values
 
-__all__ = ["Mirror"]
-
 V = TypeVar("V")
 
 CONFIRM_NS: Final = 1_000_000_000

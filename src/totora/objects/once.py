@@ -26,8 +26,6 @@ from .holding import OUTAGE_S, PAUSE_NS, TTL_S, Held, pause
 from .locks import Locks
 from .requests import on_loop, wait_for
 
-__all__ = ["PERIOD_MAX_S", "Once", "Run", "format_period"]
-
 PREFIX: Final = "once/"
 
 PERIOD_MAX_S: Final = 366 * 86_400

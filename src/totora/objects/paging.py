@@ -9,8 +9,6 @@ from ..errors import InvalidRequest, VersionTooNew
 from ..machines.replicated import Replicated
 from .requests import Stream
 
-__all__ = ["known", "pages"]
-
 R = TypeVar("R")
 T = TypeVar("T")
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-__all__ = ["CAPTIONS", "Caption", "Kind"]
-
 Kind: TypeAlias = Literal["routine", "change", "important", "fault"]
 """How important a step is. The player first hides routine."""
 

@@ -9,8 +9,6 @@ from ..trace.records import Crashed, ServerState, Started, Step
 from ..trace.text import shorten
 from .server import LogChange, Server, Span
 
-__all__ = ["Case", "Labels", "case_of"]
-
 LABELS_MAX: Final = 3
 """The maximum number of entries that are described with their content."""
 

@@ -15,8 +15,6 @@ from .cases import Labels, case_of
 from .messages import Arrow, Arrows, Network
 from .server import Server, Span
 
-__all__ = ["Failure", "Note", "page_data"]
-
 T = TypeVar("T")
 
 COLUMNS: Final = ("kinds", "at", "short", "why", "rule", "state")

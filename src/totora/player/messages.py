@@ -13,8 +13,6 @@ import msgspec
 from ..trace.records import Step
 from ..trace.text import format_message
 
-__all__ = ["LATE", "LOST", "OPEN", "TWICE", "Arrow", "Arrows", "Cut", "Network"]
-
 LATE_NS: Final = 10_000_000
 LATE_TIMES: Final = 10
 """A message is late if it takes at least `LATE_NS`, and `LATE_TIMES` the median of all messages."""

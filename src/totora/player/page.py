@@ -15,8 +15,6 @@ import msgspec
 from .cases import Labels
 from .data import Failure, Note, page_data
 
-__all__ = ["Failure", "Note", "make_page"]
-
 SCRIPTS: Final = ("model.js", "timeline.js", "panel.js", "controls.js")
 
 

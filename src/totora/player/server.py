@@ -7,8 +7,6 @@ from typing import NamedTuple
 
 from ..trace.records import BatchRef, ServerState, Started, Step
 
-__all__ = ["LogChange", "Server", "Span"]
-
 
 class Span(NamedTuple):
     """Consecutive entries of one term."""

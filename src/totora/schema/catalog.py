@@ -14,8 +14,6 @@ from ..errors import ConfigurationError
 from .compatibility import SchemaComparison, Use
 from .schema import Schema
 
-__all__ = ["Catalog", "Command", "ObjectTypes", "ValueType"]
-
 CATALOG_BYTES_MAX: Final = 16 << 20
 
 VALUE_TYPES_MAX: Final = 64

@@ -13,8 +13,6 @@ from .defaults import COMPUTED, are_equal, format_default
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
 from .translation import ToStored
 
-__all__ = ["Difference", "SchemaComparison", "Use", "difference"]
-
 
 class Use(enum.Enum):
     """What the values of a type are used for. This decides which changes are safe."""

@@ -16,8 +16,6 @@ from .model_unions import ModelUnion, with_unions
 from .models import UNSET_KEY, encode, field_values, first_names, is_model, model_hints
 from .type_info import field_types, model_problem
 
-__all__ = ["decoder_of", "instance_check", "model_with"]
-
 _Hook: TypeAlias = Callable[[Any, Any], Any]
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode

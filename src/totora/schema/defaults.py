@@ -11,8 +11,6 @@ from msgspec import inspect as mi
 from .models import is_model, model_data
 from .type_info import fields_of, types_in
 
-__all__ = ["COMPUTED", "are_equal", "default_of", "encode_default", "format_default", "is_constant"]
-
 COMPUTED: Final = b""
 """A default that may differ between calls or processes, such as that of `default_factory=uuid4`."""
 

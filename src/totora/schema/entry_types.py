@@ -24,15 +24,6 @@ from .type_info import has_models
 from .upgrade import Upgrade, command_remedy
 from .value_forms import Form, Forms, encode_forms
 
-__all__ = [
-    "CommandDigests",
-    "EntryTypes",
-    "NodeTypes",
-    "commands_of",
-    "json_schema_digest",
-    "plain_types",
-]
-
 COMMANDS_NAMED_MAX: Final = 64
 """The maximum number of short digests in a handshake. With more commands, a refusal does not name the command that differs."""
 

@@ -10,8 +10,6 @@ import msgspec
 from ..core.version_numbers import PROGRAM_VERSION_MAX
 from ..errors import ConfigurationError
 
-__all__ = ["Evolution", "evolution_of", "evolved", "require_version"]
-
 C = TypeVar("C")
 
 _ATTRIBUTE: Final = "__totora_evolution__"

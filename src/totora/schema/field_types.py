@@ -9,8 +9,6 @@ from enum import Enum, EnumType
 from types import UnionType
 from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin
 
-__all__ = ["Scalar", "StandIn", "as_text", "field_type", "has_text", "rewritten", "union_of"]
-
 _VALUE_TYPES: Final[dict[str, Any]] = {
     "EmailStr": str,
     "JsonValue": Any,

@@ -16,8 +16,6 @@ from msgspec import structs
 
 from .type_info import class_of, fields_of, type_info, walk
 
-__all__ = ["VARIABLE", "LossCheck", "Losses", "losses_of"]
-
 VARIABLE: Final = "type variable"
 """The key in `msgspec.Meta.extra` for the name of a type variable that was replaced by `Any`."""
 

@@ -12,8 +12,6 @@ from .evolution import evolution_of
 from .field_types import StandIn, rewritten, union_of
 from .models import is_model
 
-__all__ = ["ModelUnion", "with_unions"]
-
 
 class ModelUnion(StandIn):
     """A union with a model and more than `None`.

@@ -15,17 +15,6 @@ import msgspec
 from .evolution import evolution_of
 from .field_types import as_text, field_type, has_text, union_of
 
-__all__ = [
-    "UNSET_KEY",
-    "encode",
-    "encode_member",
-    "field_values",
-    "first_names",
-    "is_model",
-    "model_data",
-    "model_hints",
-]
-
 UNSET_KEY: Final = "__unset__"
 
 

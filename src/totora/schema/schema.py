@@ -15,8 +15,6 @@ from typing import Final, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-__all__ = ["Compound", "Constant", "Field", "Kind", "Record", "Schema", "members_of"]
-
 Kind: TypeAlias = "str | int | Compound"
 """A type without parameters ("int"), the index of a record in `Schema.records`, or any other type as a `Compound`."""
 

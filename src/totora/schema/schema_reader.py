@@ -27,8 +27,6 @@ from .type_info import (
     type_info,
 )
 
-__all__ = ["schema_of", "unsupported"]
-
 
 def schema_of(kind: Any, name: str = "type", *, allows_custom: bool = False) -> Schema:
     """Create the schema of a type. Raises ConfigurationError if msgspec cannot encode it, or an annotation cannot be resolved.

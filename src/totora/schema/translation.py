@@ -19,8 +19,6 @@ from ..errors import VersionTooNew
 from .defaults import are_equal
 from .schema import Compound, Field, Kind, Record, Schema, members_of
 
-__all__ = ["FromStored", "Rewriter", "ToStored", "is_default"]
-
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE: Final = msgspec.msgpack.Decoder().decode
 _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode

@@ -21,23 +21,6 @@ from .field_types import Scalar, as_text, union_of
 from .model_unions import ModelUnion, with_unions
 from .models import is_model, model_hints
 
-__all__ = [
-    "EnumValueType",
-    "ModelType",
-    "RecordInfo",
-    "TextType",
-    "children",
-    "class_of",
-    "classes_in",
-    "field_types",
-    "fields_of",
-    "has_models",
-    "model_problem",
-    "type_info",
-    "types_in",
-    "walk",
-]
-
 RecordInfo: TypeAlias = mi.StructType | mi.DataclassType | mi.TypedDictType | mi.NamedTupleType
 """The type of a record. attrs classes and models are described as dataclasses."""
 

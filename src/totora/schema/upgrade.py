@@ -8,8 +8,6 @@ from ..core.version_numbers import includes, joined, program_of
 from .catalog import Catalog, Command, ObjectTypes, ValueType
 from .compatibility import Difference, SchemaComparison, Use
 
-__all__ = ["Upgrade", "command_remedy"]
-
 
 def command_remedy(version: int) -> str:
     """The advice for a changed command that no declaration allows. version: 0: there is no state machine."""

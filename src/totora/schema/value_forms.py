@@ -19,8 +19,6 @@ from ..errors import ConfigurationError
 from .schema import Kind, Schema
 from .schema_reader import schema_of
 
-__all__ = ["OBJECTS_MAX", "Form", "Forms", "conflict", "encode_forms", "form_of"]
-
 
 class Form(IntFlag):
     """The encoded forms that a value can have. The numbers are part of the handshake."""

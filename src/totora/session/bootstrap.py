@@ -22,8 +22,6 @@ from ..errors import ConfigurationError
 from ..types import Address, NodeId, format_address
 from ..wire.presence import Present, digest_of, match_member
 
-__all__ = ["ADDRESSES_MAX", "Begin", "Bootstrap", "Join", "Promise", "Step", "Wait"]
-
 ADDRESSES_MAX: Final = 2 * MEMBERS_MAX
 """Addresses that a name may stand for: each member may have one of each family."""
 

@@ -14,8 +14,6 @@ from typing import Final, Generic, TypeVar
 
 from ..errors import Overloaded
 
-__all__ = ["REQUESTS_MAX", "RESPONSES_MAX", "Channel", "Ticket"]
-
 REQUESTS_MAX: Final = 1_024
 """Requests that were sent and not yet taken by the node."""
 

@@ -8,8 +8,6 @@ from typing import Final
 from ..ports import Clock
 from ..types import NodeId
 
-__all__ = ["TOLERANCE_NS", "Clocks"]
-
 TOLERANCE_NS: Final = 600_000_000
 """A leader corrects its time by whole seconds if it is off by more than this."""
 

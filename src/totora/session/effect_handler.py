@@ -14,8 +14,6 @@ from ..types import LogIndex, NodeId, RoleName, Term
 from .forwarded import ClientKey
 from .snapshots import SnapshotHandler
 
-__all__ = ["EffectHandler"]
-
 
 class EffectHandler(SnapshotHandler, Protocol):
     """Carries out the effects of the engine. Its methods must not call back into the engine."""

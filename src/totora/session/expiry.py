@@ -9,8 +9,6 @@ from typing import Final
 
 from ..types import FAR_NS
 
-__all__ = ["SCAN_NS", "next_scan_ns"]
-
 FEW: Final = 64
 SCAN_NS: Final = 2_000
 """The minimum time between two searches for each pending request. It is many times what the search takes, so that an overloaded

@@ -11,9 +11,6 @@ from ..core.raft import Raft
 from ..core.roles import Candidate, Leader, PreCandidate
 from ..types import BEHIND, NodeId
 
-__all__ = ["explain", "explain_version"]
-
-
 LATE_S: Final = 1.0
 """A write or an answer that takes longer than this is reported as a problem."""
 

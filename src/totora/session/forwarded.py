@@ -13,16 +13,6 @@ from ..core.messages import Propose, ProposeAccepted, ProposeRejected
 from ..errors import ProtocolError
 from ..types import FAR_NS, NUMBER_MAX, NodeId
 
-__all__ = [
-    "FORWARDED_MAX",
-    "FORWARD_TIMEOUT_NS",
-    "ClientKey",
-    "ClientRef",
-    "ForwardedRequest",
-    "ForwardedRequests",
-    "check_shape",
-]
-
 FORWARDED_MAX: Final = 65_536
 
 FORWARD_TIMEOUT_NS: Final = 1_000_000_000

@@ -13,8 +13,6 @@ from ..core.messages import Propose, ProposeRejected
 from ..errors import RaftError
 from ..types import LogIndex, Term
 
-__all__ = ["LENGTH_BYTES", "Appended", "Proposal", "Request", "RequestGroup", "Resolve", "ResolvePart"]
-
 LENGTH_BYTES: Final = 4
 """The size of an entry in a batch without its payload."""
 

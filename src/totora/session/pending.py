@@ -27,8 +27,6 @@ from ..errors import (
 )
 from ..types import FAR_NS, LogIndex, NodeId, Term
 
-__all__ = ["PENDING_MAX", "Change", "ChangeRequests", "SnapshotRequests", "TransferRequests"]
-
 PENDING_MAX: Final = 64
 """Limit for each kind of request."""
 

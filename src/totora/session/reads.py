@@ -19,8 +19,6 @@ from ..errors import NodeStopped, Overloaded, RaftError, Unavailable
 from ..types import FAR_NS, LogIndex
 from .expiry import next_scan_ns
 
-__all__ = ["PENDING_READS_MAX", "ReadIndexes"]
-
 PENDING_READS_MAX: Final = 65_536
 
 RETRY_NS: Final = 5_000_000

@@ -11,25 +11,6 @@ from ..config import SECONDS_MAX
 from ..errors import InvalidRequest, RaftError
 from ..types import NUMBER_MAX, Entry, LogIndex, Term
 
-__all__ = [
-    "LINEARIZABLE",
-    "AppendRequest",
-    "ClientRequest",
-    "Err",
-    "IndexRange",
-    "Leased",
-    "Level",
-    "Ok",
-    "Response",
-    "Result",
-    "Stale",
-    "append_request",
-    "check_numbers",
-    "index_range",
-    "level_of",
-    "timeout_ns_of",
-]
-
 T = TypeVar("T")
 V = TypeVar("V")
 

@@ -17,8 +17,6 @@ from ..types import LogIndex, NodeId, Term
 from .effect_handler import EffectHandler
 from .forwarded import ClientRef, ForwardedRequest
 
-__all__ = ["Answer", "Responder"]
-
 Answer: TypeAlias = fx.ReadReady | fx.ReadRefused | fx.TransferRefused | fx.Changed | fx.ChangeRefused
 """The effects that only tell the origin of a request something."""
 

@@ -16,8 +16,6 @@ import msgspec
 from ..core.effects import Persist, Send, WriteToken
 from ..types import LogIndex, Term
 
-__all__ = ["CommitTracker", "Scheduler"]
-
 K = TypeVar("K")
 
 

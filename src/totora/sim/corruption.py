@@ -12,8 +12,6 @@ from ..storage.segment import FIRST_RECORD, read_header
 from .env.disk import MemoryDisk
 from .env.sampling import between
 
-__all__ = ["Corruption"]
-
 
 @dataclass(slots=True, frozen=True)
 class _Damage:

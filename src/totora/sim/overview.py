@@ -12,8 +12,6 @@ from ..types import Entry, NodeId
 from .env.network import Link
 from .world import Host, World
 
-__all__ = ["Overview"]
-
 ENTRIES_SHOWN: Final = 6
 EVENTS_SHOWN: Final = 12
 

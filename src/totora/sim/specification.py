@@ -1,5 +1,6 @@
 """The public names of the executable specification, which `totora.trace.spec` implements."""
 
-from ..trace.spec.specification import RULES, ServerState, Specification, Violation
+from ..trace.spec.rules import RULES
+from ..trace.spec.specification import ServerState, Specification, Violation
 
 __all__ = ["RULES", "ServerState", "Specification", "Violation"]

@@ -10,8 +10,6 @@ from typing import Final
 from ..config import Settings
 from .env.sampling import pick
 
-__all__ = ["SmallThresholds"]
-
 COUNTS: Final = (1, 3, 16)
 SIZES_BYTES: Final = (256, 1 << 10, 4 << 10)
 """The values for limits. A limit is a size if its default is larger than all of these."""

@@ -44,8 +44,6 @@ from .snapshot_format import (
     read_header,
 )
 
-__all__ = ["Backup", "BackupContents", "BackupWriter", "Details", "open_backup"]
-
 BATCH_BYTES_MAX: Final = 64 << 20
 """An upper limit for the size of a batch. A larger size is treated as damage."""
 

@@ -39,8 +39,6 @@ from ..ports import File
 from ..types import LogIndex, NodeId, Term
 from .snapshot_format import Damage, NewerFormat
 
-__all__ = ["END_MAGIC", "HEADER_BYTES", "MAGIC", "BackupContents", "Details", "encode_header", "read_details"]
-
 FORMAT_VERSION: Final = 2
 DETAILS_BYTES_MAX: Final = 1 << 20
 MAGIC: Final = b"TOTORABK"

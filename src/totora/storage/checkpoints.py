@@ -23,8 +23,6 @@ from ..types import LogIndex, Term
 from .segment import named
 from .snapshots import SnapshotFiles, SnapshotWriter, index_of
 
-__all__ = ["CheckpointFiles", "Label", "Labelled", "state_of"]
-
 _NO_SUMMARY: Final = LogSummary(Configuration.unknown()).encode()
 
 

@@ -16,8 +16,6 @@ from ..core.effects import HardState
 from ..ports import Disk, File
 from .segment import Footer, SegmentHeader, name_of, opened
 
-__all__ = ["CLOSED", "ENTRIES_MIN", "Closed", "read_closed", "write_closed"]
-
 CLOSED: Final = "CLOSED"
 
 ENTRIES_MIN: Final = 4_096

@@ -9,8 +9,6 @@ from ..errors import ConfigurationError
 from ..ports import File
 from .identity import IDENTITY
 
-__all__ = ["BOLT_MAGIC", "is_etcd_snapshot", "refuse_etcd_directory"]
-
 BOLT_MAGIC: Final = b"\xed\xda\x0c\xed"
 """Follows the header of the first page in a database of etcd."""
 

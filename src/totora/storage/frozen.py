@@ -25,8 +25,6 @@ from .segment import named
 from .snapshots import SnapshotFiles
 from .wal import WriteAheadLog
 
-__all__ = ["Frozen", "frozen"]
-
 PAGE_BYTES: Final = 8 << 20
 
 _NOT_LOCKABLE: Final = (errno.EROFS, errno.EACCES, errno.EPERM)

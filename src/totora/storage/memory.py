@@ -15,8 +15,6 @@ from ..core.summary import LogSummary
 from ..ports import File, Lock
 from ..types import LogIndex
 
-__all__ = ["MemoryDisk", "MemoryStore"]
-
 NAME: Final = "memory"
 ENDLESS_BYTES: Final = 1 << 62
 

@@ -16,8 +16,6 @@ from .record import RECORD_HEADER_BYTES, RecordType, read_record
 from .recovery import Extent, valid_records
 from .segment import FIRST_RECORD, REPLACE_NODE, RESTORE_FILE, named, opened, read_footer
 
-__all__ = ["Segments", "batches_of", "damage", "find_damage"]
-
 INDEXES_MAX: Final = 8
 """The maximum number of sealed segments whose sparse index is kept in memory."""
 

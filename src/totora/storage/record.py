@@ -30,16 +30,6 @@ from ..core.batch import Batch
 from ..core.effects import HardState
 from ..types import LogIndex
 
-__all__ = [
-    "RECORD_HEADER_BYTES",
-    "Record",
-    "RecordType",
-    "encode_record",
-    "find_record",
-    "is_of_later_version",
-    "read_record",
-]
-
 _HEADER: Final = struct.Struct("<IIIIQB7x")
 _POSITION: Final = struct.Struct("<QQ")
 _POSITION_AND_REST: Final = struct.Struct("<QQIIQB7x")

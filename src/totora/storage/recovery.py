@@ -43,8 +43,6 @@ from .segment import (
 )
 from .snapshots import index_of, snapshot_name
 
-__all__ = ["Extent", "Kept", "LogContents", "Tail", "recover", "term_at", "valid_records"]
-
 _ZEROS: Final = bytes(64 << 10)
 _SALT_BYTES: Final = 4
 

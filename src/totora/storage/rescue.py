@@ -26,8 +26,6 @@ from .restoring import initial_batches
 from .snapshots import SnapshotFiles
 from .wal import WriteAheadLog
 
-__all__ = ["RecoveryReport", "inspect", "rescue"]
-
 
 @dataclass(frozen=True, slots=True)
 class RecoveryReport:

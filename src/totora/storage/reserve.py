@@ -19,8 +19,6 @@ from ..errors import StorageError
 from ..ports import Disk, File
 from .segment import is_shortage, named, zero_fill
 
-__all__ = ["RESERVE", "Reserve"]
-
 RESERVE: Final = "reserve"
 SLICE_BYTES: Final = 256 << 10
 SPARE_BYTES: Final = 64 << 10

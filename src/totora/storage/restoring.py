@@ -32,8 +32,6 @@ from .segment import named
 from .snapshots import SnapshotFiles
 from .wal import WriteAheadLog
 
-__all__ = ["RestorePlan", "initial_batches", "plan", "restore", "start_from_snapshot"]
-
 GROUP_BYTES: Final = 4 << 20
 """Batches are written and synced in groups of about this size."""
 

@@ -30,29 +30,6 @@ from ..ports import Disk, File
 from ..types import LogIndex, Term
 from .record import Record, RecordType, read_record
 
-__all__ = [
-    "FIRST_RECORD",
-    "FOOTER_BYTES",
-    "FOOTER_PAIR_BYTES",
-    "REPLACE_NODE",
-    "RESTORE_FILE",
-    "SPARSE_BYTES",
-    "TRAILER_BYTES",
-    "Footer",
-    "SegmentHeader",
-    "is_of_the_disk",
-    "is_shortage",
-    "name_of",
-    "named",
-    "number_of",
-    "opened",
-    "read_footer",
-    "read_header",
-    "records_of",
-    "storage_error",
-    "zero_fill",
-]
-
 FIRST_RECORD: Final = 4096
 SPARSE_BYTES: Final = 64 << 10
 """The distance between two entries of the sparse index, approximately."""

@@ -13,8 +13,6 @@ from ..core.effects import Persist
 from ..core.log import Recovered
 from ..types import LogIndex
 
-__all__ = ["LogStore"]
-
 
 class LogStore(Protocol):
     """Stores the log and the hard state."""

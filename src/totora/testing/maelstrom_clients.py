@@ -18,8 +18,6 @@ from ..trace.history.operations import Operation, Status, Value
 from .maelstrom_cluster import ProtocolViolation
 from .maelstrom_messages import DEFINITE, Code
 
-__all__ = ["Clients"]
-
 TIMEOUT_S: Final = 1.0
 TIMEOUT_LATENCIES: Final = 10
 """The time that a client waits for an answer, as a multiple of the mean latency. It waits at least TIMEOUT_S."""

@@ -23,8 +23,6 @@ import msgspec
 
 from .maelstrom_messages import Lines, Packet, WriteEnd, encode_packet
 
-__all__ = ["Cluster", "Distribution", "NetworkFaults", "ProtocolViolation", "halves", "isolated", "ring"]
-
 INIT_S: Final = 10.0
 """The maximum time until a node answers `init`, as in Maelstrom."""
 

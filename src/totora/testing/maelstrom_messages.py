@@ -15,24 +15,6 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-__all__ = [
-    "DEFINITE",
-    "LINE_BYTES_MAX",
-    "Cas",
-    "Code",
-    "Datagram",
-    "Init",
-    "Lines",
-    "Packet",
-    "Read",
-    "Reply",
-    "Request",
-    "Write",
-    "WriteEnd",
-    "canonical_json",
-    "encode_packet",
-]
-
 LINE_BYTES_MAX: Final = 1 << 20
 """The maximum length of a line. Longer lines are ignored."""
 

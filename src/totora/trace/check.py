@@ -8,8 +8,6 @@ from dataclasses import dataclass, field
 from .records import Header, Record, ServerState, Started, Step, numbered_trace
 from .spec.specification import Specification, Violation
 
-__all__ = ["Refused", "Verdict", "check_trace"]
-
 
 @dataclass(frozen=True)
 class Refused:

@@ -19,23 +19,6 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
-__all__ = [
-    "BatchRef",
-    "Crashed",
-    "EntryId",
-    "Header",
-    "Record",
-    "ServerState",
-    "Started",
-    "Step",
-    "Wrote",
-    "dump_record",
-    "key_of",
-    "load_record",
-    "load_trace",
-    "numbered_trace",
-]
-
 VERSION: Final = 1
 
 

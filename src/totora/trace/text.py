@@ -9,8 +9,6 @@ import msgspec
 
 from .records import BatchRef, Crashed, Header, Record, ServerState, Started, Step, Wrote
 
-__all__ = ["format_message", "format_record", "format_records", "format_state", "shorten"]
-
 OMITTED_FIELDS: Final = frozenset(("type", "batches", "round", "current_leader", "candidate_id", "leader_id"))
 """Fields of messages that are not listed by name. Most follow from the sender."""
 

@@ -29,39 +29,6 @@ from ..errors import (
 from ..types import LogIndex, Membership, NodeId, NodeStatus, Number, RepairStatus, SnapshotStatus, Term
 from .results import Results
 
-__all__ = [
-    "CLIENT_MESSAGES",
-    "PIECE_BYTES_MAX",
-    "AskMachine",
-    "AwaitCommit",
-    "BackupStarted",
-    "BeginBackup",
-    "ChangeMembers",
-    "ClientMessage",
-    "CommandsDone",
-    "CommitReached",
-    "HandOver",
-    "HandedOver",
-    "MachineAnswered",
-    "MembersReport",
-    "PieceRead",
-    "RangesRead",
-    "ReadPiece",
-    "ReadRanges",
-    "RepairReport",
-    "RepairState",
-    "RequestFailed",
-    "RequestMembers",
-    "RequestStatus",
-    "SnapshotReport",
-    "StatusReport",
-    "SubscribeResults",
-    "TakeSnapshot",
-    "VersionAnswer",
-    "error_of",
-    "failure",
-]
-
 PIECE_BYTES_MAX: Final = 1 << 20
 """The maximum size of a part of a snapshot file in one answer."""
 

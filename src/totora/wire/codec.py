@@ -18,8 +18,6 @@ from ..errors import ProtocolError
 from .client import ClientMessage, RangesRead
 from .frames import frame
 
-__all__ = ["Decoder", "WireMessage", "encode"]
-
 WireMessage: TypeAlias = Message | ClientMessage
 
 _EMPTY: Final = memoryview(b"")

@@ -19,8 +19,6 @@ from ..schema.decoding import decoder_of
 from ..schema.models import encode
 from ..schema.type_info import classes_in
 
-__all__ = ["ANY_EXCEPTION", "Raised", "decode_exception", "encode_exception", "place_of"]
-
 ANY_EXCEPTION: Final = "*"
 """In a set of packages: exceptions of all other imported modules keep their class too."""
 

@@ -26,8 +26,6 @@ from ..schema.entry_types import CommandDigests
 from ..types import Address, NodeId, Number
 from .handshake import MAGIC, Hello, Refusal, RefusalCode
 
-__all__ = ["DATAGRAM_BYTES_MAX", "Datagram", "decode_datagram", "encode_datagram"]
-
 DATAGRAM_BYTES_MAX: Final = 65_507
 """The maximum size of a UDP datagram over IPv4: 64 KiB without both headers. A batch of 44 KiB fits, including base64 and the
 envelope.

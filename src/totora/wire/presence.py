@@ -32,18 +32,6 @@ from .handshake import (
     version_refusal,
 )
 
-__all__ = [
-    "MemberMatch",
-    "Present",
-    "check_discovery_hello",
-    "decode_presence",
-    "digest_of",
-    "discovery_hello",
-    "encode_presence",
-    "match_member",
-    "present_of",
-]
-
 MemberMatch: TypeAlias = Literal["absent", "unmet", "same", "another"]
 """How a member list contains the node that asks.
 

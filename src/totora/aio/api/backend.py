@@ -15,8 +15,6 @@ from ...session.requests import LINEARIZABLE, Level
 from ...types import LogIndex, Membership, NodeId, Term
 from .ranges import RangeGroup, ResolveRanges
 
-__all__ = ["Backend", "Deliver"]
-
 Deliver: TypeAlias = Callable[[Sequence[object] | RaftError], None]
 """Gets the results of commands in their order (`msgspec.Raw`: encoded) or RaftErrors; or one error for all."""
 

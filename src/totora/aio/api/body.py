@@ -6,8 +6,6 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
-__all__ = ["Body"]
-
 
 class Body:
     """Create it in `__aenter__`, in the task that runs the body.

@@ -7,8 +7,6 @@ from collections.abc import Coroutine
 from typing import Any, Final
 from weakref import WeakSet
 
-__all__ = ["finish_cleanups", "register_holder", "start_cleanup"]
-
 CLEANUP_S: Final = 0.5
 
 NESTING_MAX: Final = 8

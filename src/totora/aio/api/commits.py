@@ -11,8 +11,6 @@ from ...ports import Clock
 from ...types import LogIndex
 from .futures import new_future, settle
 
-__all__ = ["WATCHERS_MAX", "Watchers"]
-
 WATCHERS_MAX: Final = 4_096
 """Limit for one node, or one client process."""
 

@@ -10,8 +10,6 @@ from typing import Any, Final
 from ...errors import Overloaded, RaftError, Unavailable
 from .backend import Backend
 
-__all__ = ["Delayed"]
-
 DELAYED_BYTES_MAX: Final = 64 << 20
 OVERHEAD_BYTES: Final = 1_024
 """What each command counts in addition to its size."""

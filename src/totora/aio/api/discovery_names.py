@@ -14,8 +14,6 @@ from ...errors import ConfigurationError
 from ...types import Address, NodeId
 from ..system.resolving import is_name, look_up
 
-__all__ = ["Discovery", "Resolve", "id_of_host"]
-
 NAMES_MAX: Final = 2 * MEMBERS_MAX
 
 Resolve: TypeAlias = Callable[[Address], Awaitable[Sequence[Address]]]

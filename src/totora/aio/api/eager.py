@@ -6,8 +6,6 @@ from collections.abc import Coroutine
 from types import CoroutineType
 from typing import Any, Self, TypeVar, cast
 
-__all__ = ["eager"]
-
 R = TypeVar("R")
 
 

@@ -12,8 +12,6 @@ from typing import Any, TypeAlias, TypeVar
 from ...errors import ConfigurationError, RaftError
 from ...session.requests import Err, Ok, Result
 
-__all__ = ["asked", "failed", "new_future", "own_copy", "running_loop", "settle", "submitted"]
-
 R = TypeVar("R")
 
 Ask: TypeAlias = Callable[[Callable[[Any], None]], None]

@@ -11,8 +11,6 @@ from ...errors import ConfigurationError, InvalidRequest
 from ...types import NUMBER_MAX, Address, MemberRole, Membership, MemberStatus, NodeId
 from .backend import Backend
 
-__all__ = ["Members", "lease_s_of", "membership_of", "role_of"]
-
 
 class Members:
     """Lists and changes the members of the cluster.

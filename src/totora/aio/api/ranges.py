@@ -17,8 +17,6 @@ from ...session.requests import LINEARIZABLE, Level
 from ...types import Entry, LogIndex
 from ...wire.entries import EntryCodec
 
-__all__ = ["RANGES_MAX", "RangeGroup", "Readers", "ResolveRanges", "entries_of"]
-
 T = TypeVar("T")
 
 RANGES_MAX: Final = 1_024

@@ -9,8 +9,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final, Generic, Self, TypeVar
 
-__all__ = ["Steps"]
-
 T = TypeVar("T")
 
 RUN_MAX: Final = 256

@@ -8,8 +8,6 @@ from typing import Final
 from ...ports import Clock
 from .streams import Accepted
 
-__all__ = ["ClientBuffers"]
-
 CLIENT_BYTES_MAX: Final = 64 << 20
 """Beyond this total, clients are disconnected. They reconnect and send their requests again."""
 

@@ -14,8 +14,6 @@ from ...wire.client import ClientMessage
 from ...wire.handshake import Hello, Local, Refusal, Welcome
 from .streams import Accepted, StreamEnd
 
-__all__ = ["Client", "Counters", "LinkObserver", "PeerLinks"]
-
 Client = Accepted
 """A connected client process, as `LinkObserver.client_received` names it."""
 

@@ -10,8 +10,6 @@ from ...types import Address
 from ...wire.handshake import Hello, Refusal, Welcome
 from .streams import Dialled, StreamEnd
 
-__all__ = ["Probe"]
-
 
 class Probe:
     """One handshake on a connection of its own.

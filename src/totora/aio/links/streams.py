@@ -20,8 +20,6 @@ from ...wire.handshake import (
     encode_handshake,
 )
 
-__all__ = ["Accepted", "Dialled", "StreamEnd", "StreamOwner", "read_answer"]
-
 BUFFERED_BYTES_MAX: Final = 64 << 20
 """The connection to a receiver with more unread data than this is closed. The data is sent again after it reconnects."""
 

@@ -35,8 +35,6 @@ from .interface import Client, Counters, LinkObserver
 from .probe import Probe
 from .streams import Accepted, Dialled, StreamEnd
 
-__all__ = ["Links"]
-
 UNIDENTIFIED_MAX: Final = 128
 """Streams that have not said who they are; beyond that the oldest is dropped."""
 

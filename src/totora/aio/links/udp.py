@@ -26,8 +26,6 @@ from .interface import LinkObserver
 from .streams import Accepted
 from .tcp import Links
 
-__all__ = ["UdpLinks"]
-
 REFUSE_EVERY_NS: Final = 500_000_000
 
 HOSTS_MAX: Final = 256

@@ -42,8 +42,6 @@ from ...wire.client import (
 from ..system.worker import on_worker
 from .client_stream import ClientIdentity, NodeConnection
 
-__all__ = ["back_up"]
-
 AnswerT = TypeVar("AnswerT")
 
 PIECE_BYTES: Final = 256 << 10

@@ -9,17 +9,6 @@ from typing import Final, TypeAlias
 from ...errors import RaftError, Unavailable
 from ...types import BEHIND, Address, NodeId, NodeStatus, format_address
 
-__all__ = [
-    "ASK_S",
-    "Statuses",
-    "diagnose",
-    "format_nodes",
-    "leader_of",
-    "summarize",
-    "why_unavailable",
-    "why_unreachable",
-]
-
 Statuses: TypeAlias = Mapping[NodeId, NodeStatus | RaftError]
 """The status of each node that was asked, or the reason why there is none."""
 

@@ -15,8 +15,6 @@ from ...types import FAR_NS
 from ...wire.client import AskMachine, ClientMessage
 from ..api.ranges import RangeGroup
 
-__all__ = ["PendingRequest", "RequestQueue"]
-
 PARKED_NS: Final = 10_000_000_000
 """The maximum time for which a node keeps a query that had no answer before."""
 

@@ -17,8 +17,6 @@ from ...wire.client import RangesRead, ReadRanges, RequestFailed, error_of
 from ...wire.entries import EntryCodec
 from ...wire.handshake import Refusal
 
-__all__ = ["EntrySample"]
-
 ENTRIES_MAX: Final = 64
 """How many of the latest entries are looked at."""
 

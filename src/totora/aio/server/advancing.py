@@ -15,8 +15,6 @@ from ..system.clock import LoopClock
 from ..system.real import real_ports
 from .timer_runner import TimerRunner
 
-__all__ = ["advance", "client_ports"]
-
 ROUNDS_MAX: Final = 100_000
 """The number of times at which timers may run during one call."""
 

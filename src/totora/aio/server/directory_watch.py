@@ -9,8 +9,6 @@ from ...errors import StorageError
 from ...ports import Ports, Timer
 from ..system.worker import on_worker
 
-__all__ = ["DirectoryWatch"]
-
 CHECK_NS: Final = 500_000_000
 
 

@@ -31,8 +31,6 @@ from ..remote.client_stream import ClientIdentity, probe
 from ..system.worker import on_worker
 from .replica.opening import cannot_listen
 
-__all__ = ["BootstrapRunner"]
-
 UNIDENTIFIED_MAX: Final = 128
 """The maximum number of connections that have not identified themselves. Beyond it the oldest one is closed."""
 

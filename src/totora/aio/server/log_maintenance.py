@@ -10,8 +10,6 @@ from ...storage.segment import is_shortage
 from ...storage.store import LogStore
 from ...types import LogIndex
 
-__all__ = ["LogMaintenance"]
-
 AGAIN_NS: Final = 1_000_000_000
 """How long nothing is prepared after there was no room or no file descriptor for it."""
 

@@ -12,8 +12,6 @@ from ...core.version_numbers import includes, library_of, library_version, progr
 from ...session.engine import Engine
 from ...types import LogIndex
 
-__all__ = ["Requirements"]
-
 
 @runtime_checkable
 class _Requiring(Protocol):

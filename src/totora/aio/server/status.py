@@ -15,8 +15,6 @@ from .health.delays import Delays
 from .replica.opening import Opened
 from .replica.replica import Replica
 
-__all__ = ["describe"]
-
 
 def describe(
     engine: Engine,

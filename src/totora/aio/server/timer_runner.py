@@ -18,8 +18,6 @@ from ...types import LogIndex
 from .replica.context import Context
 from .requests.requests import Requests
 
-__all__ = ["TimerRunner"]
-
 ENTRIES_MAX: Final = 512
 """So many entries are appended at once. The next ones follow when these are executed, so other commands go in between."""
 

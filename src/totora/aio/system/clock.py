@@ -11,8 +11,6 @@ from typing import Any, Final, Protocol, cast
 
 from ...ports import Timer
 
-__all__ = ["LoopClock"]
-
 SLEEP_CHECK_NS: Final = 1_000_000_000
 """The timers of an event loop stand still while the host sleeps. Ours are at most this late afterwards."""
 

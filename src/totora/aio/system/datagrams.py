@@ -14,8 +14,6 @@ from .dialling import task_of
 from .log_messages import log_event
 from .resolving import is_name, look_up
 
-__all__ = ["UdpSocket"]
-
 LOOK_UP_EVERY_S: Final = 5.0
 
 

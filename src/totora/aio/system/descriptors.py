@@ -14,19 +14,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
-__all__ = [
-    "FOR_FILES",
-    "KEPT",
-    "close_now",
-    "has_spare",
-    "hold",
-    "make_room",
-    "opened",
-    "raise_limit",
-    "refill",
-    "release",
-]
-
 KEPT: Final = 32
 FOR_FILES: Final = 8
 """The number of descriptors that connections leave to the files of the log and snapshots."""

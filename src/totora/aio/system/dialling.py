@@ -10,8 +10,6 @@ from typing import Any, Final, TypeVar
 from ...types import Address
 from .resolving import AddrInfo, look_up
 
-__all__ = ["Dialler", "task_of"]
-
 HEAD_START_S: Final = 0.25
 """How long to wait for the lookup, and then for each address, before the next address is tried at the same time."""
 

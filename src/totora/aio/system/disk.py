@@ -13,8 +13,6 @@ from ...ports import LARGE_BYTES
 from .descriptors import close_now, opened
 from .forking import keep_from_children
 
-__all__ = ["FlockLock", "RealDisk", "RealFile"]
-
 PARTS_MAX: Final = 1_024
 """What every system takes in one call."""
 

@@ -14,8 +14,6 @@ from typing import Any, Final, TypeAlias
 
 from .log_messages import log_event
 
-__all__ = ["CertificateWatch", "Watched"]
-
 WARN_AT: Final = 5 / 6
 """The part of its lifetime after which a certificate should have been renewed; usual tools do that after two thirds."""
 

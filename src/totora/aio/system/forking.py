@@ -9,8 +9,6 @@ from __future__ import annotations
 import os
 from typing import Final
 
-__all__ = ["keep_from_children"]
-
 _kept: Final[dict[int, tuple[int, int]]] = {}
 """By descriptor, which file or socket it was: the number may belong to something else by the time of a fork."""
 

@@ -20,8 +20,6 @@ from .dialling import task_of
 from .resolving import is_name, look_up, name_of
 from .tls import adjusted_context, common_name
 
-__all__ = ["HostCheck", "host_check_of", "host_contexts"]
-
 NAMES_MAX: Final = 32
 """The number of DNS names in a certificate that are resolved."""
 

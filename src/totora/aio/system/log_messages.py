@@ -6,8 +6,6 @@ import logging
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-__all__ = ["EVENTS", "log_event", "message_of"]
-
 EVENTS: Final[Mapping[str, str]] = {
     "looking": "is {address} and looks for {expect} nodes at {names}",
     "waiting": "waits: {why}",

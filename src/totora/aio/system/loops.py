@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-__all__ = ["new_event_loop"]
-
 
 def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
     """A new event loop; that of uvloop if it is wanted and installed."""

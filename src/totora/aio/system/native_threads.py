@@ -12,8 +12,6 @@ from contextlib import closing
 from importlib import import_module
 from typing import Final, Protocol
 
-__all__ = ["Signal", "is_own_thread", "mark_own_thread", "new_signal", "start_thread", "uses_gevent"]
-
 _local: Final = threading.local()
 
 

@@ -17,8 +17,6 @@ from .descriptors import opened
 from .disk import FlockLock, RealDisk, RealFile
 from .forking import keep_from_children
 
-__all__ = ["NodeDisk"]
-
 DESCRIPTOR_SHARE_MAX: Final = 1 / 16
 """The share of the process's file descriptors that keep files readable after their deletion."""
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Final
 
-__all__ = ["CAUSES_MAX", "RateLimiter"]
-
 CAUSES_MAX: Final = 1_024
 """The maximum number of remembered causes. While there are this many recent ones, events with other causes are not logged."""
 

@@ -19,8 +19,6 @@ from .log_messages import log_event
 from .network import AsyncioNetwork
 from .worker import ThreadWorker
 
-__all__ = ["node_ports", "real_ports", "release_abandoned"]
-
 _LEVELS: Final = {
     "debug": logging.DEBUG,
     "info": logging.INFO,

@@ -18,8 +18,6 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from ...types import Address
 
-__all__ = ["LOOKUPS_MAX", "AddrInfo", "is_name", "look_up", "name_of"]
-
 T = TypeVar("T")
 
 LOOKUPS_MAX: Final = 64

@@ -10,8 +10,6 @@ from typing import Final
 from .forking import keep_from_children
 from .resolving import AddrInfo
 
-__all__ = ["all_bound", "bound", "tune"]
-
 BACKLOG: Final = 1024
 
 

@@ -13,17 +13,6 @@ from typing import Any, Final, NoReturn, TypeAlias
 from ...errors import ConfigurationError
 from .log_messages import log_event
 
-__all__ = [
-    "TlsFailed",
-    "adjusted_context",
-    "common_name",
-    "current_context",
-    "share_authority",
-    "tls_contexts",
-    "tls_failure",
-    "tls_server_context",
-]
-
 _Path: TypeAlias = str | PathLike[str]
 
 

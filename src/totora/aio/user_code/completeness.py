@@ -36,8 +36,6 @@ from ...schema.models import is_model
 from ...schema.type_info import fields_of
 from .program import Walk, is_library, is_reserved, wrapped_by
 
-__all__ = ["Completeness"]
-
 WATCHED_MAX: Final = 100_000
 COMPARED_MAX: Final = 5_000
 """The limits for values outside the state, and for the mutable ones, which each checkpoint compares in one step."""

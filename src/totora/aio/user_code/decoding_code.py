@@ -16,8 +16,6 @@ from ...schema.models import is_model
 from ...schema.type_info import classes_in
 from .program import describe, is_of_user, names_in, wrapped_by
 
-__all__ = ["DecodingCode"]
-
 _HOOKS: Final = ("__post_init__", "__attrs_post_init__")
 
 

@@ -28,8 +28,6 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from ...schema.models import is_model
 
-__all__ = ["EXEMPT", "Listener", "Report", "Source", "caller_of", "intercepted", "package_of"]
-
 CLOCKS: Final = (
     "time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "process_time", "process_time_ns",
     "thread_time", "thread_time_ns", "clock_gettime", "clock_gettime_ns",

@@ -34,8 +34,6 @@ from ..system.log_messages import log_event
 from .interception import Report, Source, caller_of, intercepted, package_of
 from .program import is_library
 
-__all__ = ["checked_objects", "warning_of_mistakes"]
-
 BUDGET_S: Final = 2.0
 SHARE: Final = 0.1
 """The checks may use `BUDGET_S` of processor time, and then this share of the time. Other calls are not checked."""

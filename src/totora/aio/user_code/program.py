@@ -25,19 +25,6 @@ from zipimport import zipimporter
 
 from ...schema.models import is_model
 
-__all__ = [
-    "LIBRARIES",
-    "LIBRARY_ONLY",
-    "Walk",
-    "describe",
-    "fingerprint_of",
-    "is_library",
-    "is_of_user",
-    "is_reserved",
-    "names_in",
-    "wrapped_by",
-]
-
 LIBRARY_ONLY: Final = 1
 """The fingerprint of a state machine without code of the user. The rules of totora keep its behaviour."""
 

@@ -25,8 +25,6 @@ from ..support.lines import Source, Splitter
 from ..support.running import new_client, run, why_failed
 from ..support.text import count, to_json, why
 
-__all__ = ["append"]
-
 GROUP_LINES: Final = 256
 GROUP_CHARACTERS: Final = 8_192
 """At most 32 KiB of UTF-8, which every transport sends as one request."""

@@ -36,7 +36,6 @@ from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
 if TYPE_CHECKING:
     from ..support.etcd_import import Imported
 
-__all__ = ["backup", "restore"]
 
 _SALVAGED: Final = (
     "warning: the data directory of node {} was deleted. The backup lacks writes that other members have acknowledged since: "

@@ -15,8 +15,6 @@ from ..support.exits import Failed
 from ..support.options import json_option, nodes_option
 from ..support.text import escape, to_json
 
-__all__ = ["certs"]
-
 _HELP: Final = """Create NAME.pem and NAME.key for each name, and a CA if the directory has none.
 
 \b

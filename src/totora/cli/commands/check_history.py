@@ -19,8 +19,6 @@ from ..support.exits import Unusable
 from ..support.options import json_option
 from ..support.text import count, escape, to_json, why
 
-__all__ = ["check_history"]
-
 FRAME_S: Final = 0.1
 KEYS_SHOWN_MAX: Final = 3
 VALUE_CHARS_MAX: Final = 60

@@ -17,8 +17,6 @@ from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json
 
-__all__ = ["check_trace"]
-
 
 @click.command("check-trace")
 @click.argument("file", type=click.Path(), default="-")

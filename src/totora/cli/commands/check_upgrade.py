@@ -13,8 +13,6 @@ from ..support.text import escape, to_json
 from ..support.user_code import import_objects
 from .state import objects_option, source_option
 
-__all__ = ["check_upgrade"]
-
 
 @click.command("check-upgrade")
 @source_option

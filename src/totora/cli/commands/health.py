@@ -14,8 +14,6 @@ from ...types import Address, format_address
 from ..support.exits import Failed
 from ..support.options import Seconds, Security, parse_address, security_options
 
-__all__ = ["health"]
-
 PAUSE_S: Final = 0.2
 
 _OTHER: Final = "this is not the --http address of a node"

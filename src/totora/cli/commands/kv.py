@@ -17,8 +17,6 @@ from ..support.options import Seconds
 from ..support.running import ask
 from ..support.text import escape, to_json
 
-__all__ = ["kv"]
-
 R = TypeVar("R")
 
 

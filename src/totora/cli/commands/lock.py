@@ -25,8 +25,6 @@ from ..support.options import Period, Seconds
 from ..support.running import new_client, run, why_failed
 from ..support.text import escape
 
-__all__ = ["elect", "lock", "once"]
-
 F = TypeVar("F", bound=Callable[..., Any])
 
 SILENT_S: Final = 3.0

@@ -18,8 +18,6 @@ from ..support.running import ask
 from ..support.text import begins_later, escape, is_colorful, to_json
 from .offline import print_offline
 
-__all__ = ["log"]
-
 
 @click.command()
 @click.option(

@@ -20,8 +20,6 @@ from ..support.options import INDEX, ParamType, Seconds, parse_address
 from ..support.running import ask
 from ..support.text import escape, is_colorful, table, to_json
 
-__all__ = ["members"]
-
 PROGRESS_EVERY_S: Final = 1.0
 STYLES: Final = {"joining": "33", "leaving": "33", "learner": "2"}
 

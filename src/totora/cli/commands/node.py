@@ -25,8 +25,6 @@ from ..support.options import Security, require_encryption
 from ..support.running import run
 from ..support.served_objects import served_objects
 
-__all__ = ["DISCOVERY_AND_JSON_HELP", "node", "run_node", "serve"]
-
 _Server: TypeAlias = AbstractAsyncContextManager[object]
 """Opens an additional port of a node."""
 

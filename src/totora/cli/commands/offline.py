@@ -23,8 +23,6 @@ from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import begins_later, count, escape, is_colorful, to_json
 
-__all__ = ["print_offline", "verify"]
-
 SOUND: Final = "nothing is missing, all checksums match"
 
 

@@ -17,8 +17,6 @@ from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import ADD_OTHERS, NEW_NUMBERS, to_json
 
-__all__ = ["recover"]
-
 
 @click.command()
 @click.option(

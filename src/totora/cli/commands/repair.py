@@ -14,8 +14,6 @@ from ..support.options import INDEX
 from ..support.running import ask
 from ..support.text import escape, to_json
 
-__all__ = ["repair"]
-
 
 @click.command()
 @click.option(

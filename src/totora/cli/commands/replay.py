@@ -12,8 +12,6 @@ from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json
 
-__all__ = ["failures_of", "replay"]
-
 
 @click.command()
 @click.argument("trace", type=click.Path(path_type=Path, dir_okay=False))

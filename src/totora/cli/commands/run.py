@@ -28,8 +28,6 @@ from ..support.reloader import DevDirectory, run_with_reloads
 from ..support.user_code import import_named
 from .node import DISCOVERY_AND_JSON_HELP, run_node
 
-__all__ = ["run"]
-
 _HELP: Final = """Run a node for the Service MODULE:NAME, and after -- a command such as your web server.
 
 \b

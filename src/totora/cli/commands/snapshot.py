@@ -17,8 +17,6 @@ from ..support.options import INDEX
 from ..support.running import ask
 from ..support.text import count, escape, to_json
 
-__all__ = ["snapshot"]
-
 
 @click.command()
 @click.option("--id", "node_id", type=INDEX, metavar="N", help="Only on this node. Default: on every node.")

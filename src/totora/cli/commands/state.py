@@ -18,8 +18,6 @@ from ..support.options import INDEX, json_option
 from ..support.text import escape, to_json
 from ..support.user_code import import_objects
 
-__all__ = ["objects_option", "source_option", "state"]
-
 source_option = click.option(
     "--data",
     "--data-dir",

@@ -19,8 +19,6 @@ from ..support.exits import Failed
 from ..support.running import ask
 from ..support.text import escape, is_colorful, table, to_json
 
-__all__ = ["report", "status"]
-
 COLUMNS: Final = ("node", "address", "role", "term", "last", "commit", "applied", "snapshot", "first")
 OPTIONAL_COLUMNS: Final = ("address", "applied", "first", "snapshot", "last")
 """Columns that are left out, in this order, if the terminal is too narrow."""

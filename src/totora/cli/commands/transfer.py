@@ -10,8 +10,6 @@ from ..support.options import INDEX
 from ..support.running import ask
 from ..support.text import to_json
 
-__all__ = ["transfer"]
-
 
 @click.command()
 @click.option(

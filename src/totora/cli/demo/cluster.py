@@ -16,8 +16,6 @@ import msgspec
 from ...types import Address, Entry, NodeId, NodeStatus
 from .node import Setup
 
-__all__ = ["LocalCluster", "NodeFailed", "NodeProcess", "free_addresses"]
-
 STOP_S: Final = 10.0
 """The maximum time for a node to close its log. It is reached only if the node hangs."""
 

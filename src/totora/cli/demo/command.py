@@ -28,8 +28,6 @@ from .text import Text, load
 from .verify import compare
 from .views import JsonView, PlainView, Scene, View
 
-__all__ = ["demo", "run_demo"]
-
 NODES: Final = 3
 SEGMENT_BYTES: Final = 4 << 20
 """A small limit, so that the log of a short text has several segments."""

@@ -12,8 +12,6 @@ from ...errors import RaftError
 from ...types import Entry, Term
 from ..support.exits import Failed
 
-__all__ = ["Feed", "Proposer", "TakeOver"]
-
 IN_FLIGHT: Final = 256
 """The maximum number of lines that are sent and not acknowledged yet."""
 

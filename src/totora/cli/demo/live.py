@@ -14,8 +14,6 @@ from ...types import NodeId
 from ..support.text import escape
 from .views import SIGNS, Event, Scene, Tone
 
-__all__ = ["LiveView"]
-
 STYLES: Final[dict[Tone, str]] = {"fact": "", "good": "green", "bad": "bold red", "kill": "bold red"}
 
 STATE_STYLES: Final = {

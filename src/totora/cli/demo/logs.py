@@ -11,8 +11,6 @@ from ...storage.frozen import frozen
 from ...types import Entry
 from ...wire.entries import EntryCodec
 
-__all__ = ["read_log"]
-
 
 def read_log(data_dir: Path) -> list[Entry[str]]:
     """Return the users' entries that the node would have after a restart. The node must be stopped.

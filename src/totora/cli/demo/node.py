@@ -21,8 +21,6 @@ from ...config import Settings
 from ...errors import RaftError
 from ...types import Address, NodeId, NodeStatus
 
-__all__ = ["Setup"]
-
 REPORT_S: Final = 0.1
 
 

@@ -16,8 +16,6 @@ from .cluster import LocalCluster, NodeFailed
 from .verify import Finding
 from .views import Event, Scene, Tone, View
 
-__all__ = ["ReadLog", "Script", "together"]
-
 HANG_S: Final = 300.0
 """The maximum time for all steps. It is reached only if something hangs."""
 

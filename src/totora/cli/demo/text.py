@@ -10,8 +10,6 @@ import msgspec
 from ..support.exits import Failed
 from ..support.lines import all_lines
 
-__all__ = ["Text", "load"]
-
 _PROJECT = ("*.md", "docs/**/*.md", "src/**/*.py", "tests/**/*.py", "bench/*.py")
 
 

@@ -21,8 +21,6 @@ from .steps import ReadLog, Script, together
 from .verify import compare
 from .views import JsonView, PlainView, Scene
 
-__all__ = ["run_tour"]
-
 SIZE: Final = 5
 LEFT: Final = 3
 SEGMENT_BYTES: Final = 4 << 20

@@ -10,8 +10,6 @@ import msgspec
 
 from ...types import Entry, LogIndex, NodeId
 
-__all__ = ["FINDINGS_MAX", "Acknowledged", "Finding", "compare"]
-
 FINDINGS_MAX: Final = 5
 """The maximum number of findings for each log. Later ones are mostly consequences of the first."""
 

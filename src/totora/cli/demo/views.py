@@ -10,8 +10,6 @@ from typing import Any, Final, Literal, Protocol, TypeAlias
 from ...types import NodeId, NodeStatus
 from ..support.text import escape, to_json
 
-__all__ = ["Event", "JsonView", "Mark", "PlainView", "Scene", "Tone", "View"]
-
 Tone: TypeAlias = Literal["fact", "good", "bad", "kill"]
 
 Mark: TypeAlias = Literal["starting", "killed", "catching up", "stopped", "reading", "verified", "damaged"]

@@ -29,7 +29,6 @@ from .table import SUPPORTED
 if TYPE_CHECKING:
     from .configuration import Configuration
 
-__all__ = ["etcd"]
 
 _HELP: Final = """Run one node in place of etcd, until SIGTERM or Ctrl-C, and log its events on stderr.
 

@@ -13,8 +13,6 @@ from ..support.exits import Unusable
 from .flags import Flags
 from .table import KNOWN, SWITCHES
 
-__all__ = ["read_file"]
-
 FILE_BYTES_MAX: Final = 256 << 10
 
 _CLIENT_KEYS: Final = (

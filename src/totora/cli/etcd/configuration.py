@@ -20,8 +20,6 @@ from .members import peer_urls
 from .security import CLIENT_FLAGS, PEER_FLAGS, client_context, peer_contexts, require_supported
 from .table import IGNORED, SWITCHES
 
-__all__ = ["Configuration", "translate"]
-
 ELECTION_MS_MAX: Final = 50_000
 NUMBER_MAX: Final = 1 << 62
 

@@ -12,8 +12,6 @@ from ...errors import ConfigurationError
 from ...types import Address, format_address
 from ..support.exits import Unusable
 
-__all__ = ["Flags", "Url", "parse_url"]
-
 SHOWN_CHARS_MAX: Final = 200
 """The length of a value in a message."""
 

@@ -24,8 +24,6 @@ from ..support.running import run
 from .flags import Flags, Url, parse_url
 from .table import DISCOVERY
 
-__all__ = ["InitialMembers", "data_directory", "find_members", "founders", "peer_urls"]
-
 
 @dataclass(frozen=True, slots=True)
 class InitialMembers:

@@ -13,8 +13,6 @@ from ..support.exits import Unusable
 from .flags import Flags
 from .table import REFUSED, SUPPORTED, SWITCHES
 
-__all__ = ["CLIENT_FLAGS", "PEER_FLAGS", "client_context", "peer_contexts", "require_supported"]
-
 CLIENT_FLAGS: Final = ("cert-file", "key-file", "trusted-ca-file", "client-cert-auth")
 PEER_FLAGS: Final = tuple(name for name in SUPPORTED if name.startswith("peer-"))
 

@@ -12,8 +12,6 @@ from ..support.exits import Unusable
 from .flags import Flags
 from .table import KNOWN, SUPPORTED, SWITCHES
 
-__all__ = ["collect", "parse_words"]
-
 
 def parse_words(words: Sequence[str]) -> dict[str, str]:
     """Parse a command line as Go's package `flag` does. The last value of a flag counts. Raises UsageError."""

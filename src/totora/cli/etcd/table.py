@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["DISCOVERY", "IGNORED", "KNOWN", "REFUSED", "SUPPORTED", "SWITCHES"]
-
 SUPPORTED: Final[dict[str, tuple[str, str]]] = {
     "config-file": ("FILE", "YAML file. All other flags and variables are then ignored."),
     "name": ("NAME", "Name of this member. Default: default."),

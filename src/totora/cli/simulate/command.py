@@ -17,8 +17,6 @@ from ...sim.simulation import Plan, WorkloadName
 from ..support.options import Seeds, json_option
 from .runs import print_faults, read_case, replay, run_campaign, unknown_kinds
 
-__all__ = ["simulate"]
-
 OF_A_PLAN: Final = ("seconds", "faults", "workload", "size", "transport", "rate")
 OF_A_CAMPAIGN: Final = ("seeds", "hours", "minutes", "jobs", "ledger", "shrink", "cases")
 OF_A_REPLAY: Final = ("trace", "history")

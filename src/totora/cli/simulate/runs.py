@@ -27,8 +27,6 @@ from ..support.running import run
 from ..support.text import count, escape, to_json
 from .view import FRAME_S, CampaignView, listed_faults, replayed
 
-__all__ = ["print_faults", "read_case", "replay", "run_campaign", "unknown_kinds"]
-
 SHRUNK_MAX: Final = 3
 """The maximum number of violated properties for which a failing run is shrunk."""
 

@@ -21,8 +21,6 @@ from ...sim.simulation import Plan, Report
 from ...trace.text import format_records
 from ..support.text import count, escape, to_json
 
-__all__ = ["CampaignView", "ProgressLine", "listed_faults", "replay_words", "replayed"]
-
 SHOWN_MAX: Final = 5
 """The maximum number of violations that are shown with their last events. For others, the events are left out."""
 

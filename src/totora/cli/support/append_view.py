@@ -20,7 +20,6 @@ from .text import count, escape
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
-__all__ = ["Bar", "Display", "Typed", "display_for"]
 
 FRAME_S: Final = 0.1
 FRAMES_OF_RATE: Final = 20

@@ -25,8 +25,6 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from .exits import Failed, Unusable
 
-__all__ = ["CA", "Authority", "alternative_names"]
-
 CA: Final = "ca"
 CA_DAYS: Final = 3_650
 CLOCK_SKEW: Final = timedelta(hours=1)

@@ -14,8 +14,6 @@ from typing import Any, TypeVar
 from . import supervisor
 from .exits import Failed
 
-__all__ = ["Child", "first_of", "run_server", "supervised"]
-
 T = TypeVar("T")
 
 

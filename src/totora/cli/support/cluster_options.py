@@ -20,8 +20,6 @@ from .options import (
     timeout_option,
 )
 
-__all__ = ["ClusterOptions", "cluster_options"]
-
 P = ParamSpec("P")
 
 _hosts_option = click.option(

@@ -12,8 +12,6 @@ from ...types import Address, NodeId
 if TYPE_CHECKING:
     from ...aio.api.discovery_names import Discovery
 
-__all__ = ["discovered", "listed"]
-
 
 def listed(
     id: NodeId | None, nodes: dict[NodeId, Address] | None, expect: int | None, advertise: Address | None

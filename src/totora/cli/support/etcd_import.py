@@ -17,8 +17,6 @@ from .progress import Progress
 from .served_objects import served_objects
 from .text import count
 
-__all__ = ["Imported"]
-
 
 @dataclass(frozen=True, slots=True)
 class Contents:

@@ -15,8 +15,6 @@ import click
 from ...errors import RaftError
 from .text import escape, why
 
-__all__ = ["Commands", "Failed", "Interrupted", "Unusable", "discard", "leave"]
-
 
 class Failed(Exception):
     """The command failed. The message is the reason, in one line."""

@@ -15,8 +15,6 @@ from typing import Final
 from ...config import ENTRY_BYTES_MAX
 from .exits import Failed
 
-__all__ = ["Source", "Splitter", "all_lines"]
-
 CHUNK_BYTES: Final = 128 << 10
 
 _MARKS: Final = {

@@ -16,8 +16,6 @@ from ...config import is_loopback
 from ...types import Address, format_address
 from .options import Security, parse_address
 
-__all__ = ["ListenerOptions", "listener_options"]
-
 Command: TypeAlias = Callable[..., None]
 
 _FILES: Final = {

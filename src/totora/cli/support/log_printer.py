@@ -17,8 +17,6 @@ from ...types import NodeId
 from .exits import discard
 from .text import to_json
 
-__all__ = ["LogPrinter"]
-
 LINES_MAX: Final = 4_096
 """While this many lines wait, further ones are dropped. The line before the next one gives their number."""
 

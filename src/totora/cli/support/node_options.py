@@ -26,8 +26,6 @@ from .options import (
     security_options,
 )
 
-__all__ = ["NodeOptions", "etcd_options", "node_options"]
-
 
 @dataclass(frozen=True, slots=True)
 class NodeOptions:

@@ -13,8 +13,6 @@ from ...errors import RaftError, ReplayMismatch
 from .exits import Failed, Interrupted
 from .log_printer import LogPrinter
 
-__all__ = ["exiting_on_signal", "reporting", "until_stopped"]
-
 
 async def until_stopped(node: Node[Any]) -> int:
     """Wait until the node stops by itself. Raises the cause, or returns the exit code 0."""

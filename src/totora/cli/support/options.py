@@ -30,25 +30,6 @@ else:
             return cls
 
 
-__all__ = [
-    "INDEX",
-    "ParamType",
-    "Period",
-    "Seconds",
-    "Security",
-    "Seeds",
-    "bind_option",
-    "discovery_options",
-    "json_option",
-    "nodes_option",
-    "parse_address",
-    "parse_names",
-    "parse_nodes",
-    "require_encryption",
-    "security_options",
-    "timeout_option",
-]
-
 F = TypeVar("F", bound=Callable[..., Any])
 
 SECONDS_MAX: Final = 1e6

@@ -6,8 +6,6 @@ import sys
 import time
 from typing import Final
 
-__all__ = ["Progress"]
-
 EVERY_S: Final = 2.0
 
 

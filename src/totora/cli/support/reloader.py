@@ -27,8 +27,6 @@ from .children import Child, first_of, run_server, supervised
 from .exits import Failed
 from .text import escape
 
-__all__ = ["DevDirectory", "run_with_reloads"]
-
 DIRECTORY: Final = "TOTORA_DEV_DIRECTORY"
 POLL_S: Final = 0.2
 NODE_GRACE_S: Final = 30.0

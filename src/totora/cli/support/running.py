@@ -16,8 +16,6 @@ from ...errors import NotLeader, OutcomeUnknown, RaftError, Unavailable
 from .cluster_options import ClusterOptions
 from .exits import Failed, Interrupted, leave
 
-__all__ = ["StopMode", "ask", "new_client", "run", "why_failed"]
-
 T = TypeVar("T")
 
 StopMode: TypeAlias = Literal["at once", "in order", "uninterrupted"]

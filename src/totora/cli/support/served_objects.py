@@ -8,8 +8,6 @@ from ...core.version_numbers import library_version
 from ...machines.objects import Handle, Since
 from ...objects import Batteries
 
-__all__ = ["served_objects"]
-
 STORE_RULES: Final = 3
 """The first rules of `core.versions.RULES` that include the store for etcd's API."""
 

@@ -8,8 +8,6 @@ import socket
 
 from ...aio.system.log_messages import log_event
 
-__all__ = ["notify_ready"]
-
 
 def notify_ready() -> None:
     """Does nothing unless systemd waits for it. A failure is logged."""

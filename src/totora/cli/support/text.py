@@ -10,18 +10,6 @@ import msgspec
 
 from ...errors import Compacted
 
-__all__ = [
-    "ADD_OTHERS",
-    "NEW_NUMBERS",
-    "begins_later",
-    "count",
-    "escape",
-    "is_colorful",
-    "table",
-    "to_json",
-    "why",
-]
-
 NEW_NUMBERS: Final = (
     "its log positions, revisions, fencing tokens and job ids are higher than those of the old cluster"
 )

@@ -14,8 +14,6 @@ import click
 from ...aio.service import Service
 from .exits import Failed
 
-__all__ = ["import_named", "import_objects"]
-
 
 def import_named(name: str) -> Any:
     """Import a value, also from the current directory. A function is called. Raises UsageError, Failed."""

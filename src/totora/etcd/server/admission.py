@@ -11,8 +11,6 @@ from typing import Final
 from ...errors import Overloaded
 from ...http.buffers import Account
 
-__all__ = ["Admission"]
-
 WAITING_MAX: Final = 65_536
 
 

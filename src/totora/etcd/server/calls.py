@@ -14,8 +14,6 @@ from ...ports import Clock
 from ..wire.status import Code
 from .methods import METHODS, Method
 
-__all__ = ["Calls"]
-
 _STREAMS: Final = {
     ("Watch", "Watch"): "bidi_stream",
     ("Lease", "LeaseKeepAlive"): "bidi_stream",

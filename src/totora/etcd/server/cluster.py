@@ -28,8 +28,6 @@ from .keys import Keys, Method
 from .readiness import leader_of
 from .sender import User
 
-__all__ = ["VERSION", "Maintenance"]
-
 VERSION: Final = "3.6.14"
 """The release of etcd that this server behaves like. Clients decide by it which requests they may send."""
 

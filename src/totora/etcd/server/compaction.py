@@ -20,8 +20,6 @@ from ..wire.status import EtcdError
 from .python_calls import PythonCalls
 from .readiness import Readiness
 
-__all__ = ["Retention", "Schedule", "compact_forever"]
-
 BY_REVISIONS_S: Final = 300.0
 """The time between two compactions that keep a number of revisions."""
 

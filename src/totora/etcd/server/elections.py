@@ -25,8 +25,6 @@ from .sender import User
 from .watching.changes import next_change
 from .watching.watches import Watches
 
-__all__ = ["Elections"]
-
 T = TypeVar("T")
 
 NAME_BYTES_MAX: Final = 4_096

@@ -29,8 +29,6 @@ from .refusals import refusal_of
 from .services import Services
 from .streaming import cancel_on_close, send_all
 
-__all__ = ["handle_json", "not_found"]
-
 BODY_BYTES_MAX: Final = 4 << 20
 """Maximum size of a request: the limit for requests, in Base64, and some more for the rest."""
 

@@ -18,8 +18,6 @@ from .sender import User
 from .services import Services
 from .streaming import send_all
 
-__all__ = ["CONTENT_TYPE", "handle_grpc"]
-
 CONTENT_TYPE: Final = "application/grpc"
 
 MESSAGE_BYTES_MAX: Final = 2 << 20

@@ -10,8 +10,6 @@ from ...types import NodeStatus
 from ..wire.kv import ResponseHeader
 from ..wire.protobuf import encode, varint
 
-__all__ = ["Headers", "cluster_number"]
-
 REFRESH_NS: Final = 100_000_000
 """The term in headers may be this old. Clients use it only to notice a change."""
 

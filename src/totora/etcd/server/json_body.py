@@ -7,8 +7,6 @@ from collections.abc import Callable, Iterable, Iterator
 
 from ...http.exchange import Exchange
 
-__all__ = ["JsonBody"]
-
 
 class JsonBody:
     """The body of a response that has begun.

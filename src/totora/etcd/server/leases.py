@@ -8,8 +8,6 @@ from ...ports import Clock
 from ..store import Answer
 from .sender import Sender, User
 
-__all__ = ["TimeToLive"]
-
 AGE_MAX_NS: Final = 500_000_000
 """How much the time of the store may lag when it answers."""
 

@@ -28,8 +28,6 @@ from .grpc import CONTENT_TYPE, handle_grpc
 from .methods import BY_JSON_PATH
 from .services import Services
 
-__all__ = ["Port", "serve"]
-
 RETRY_S: Final = 1.0
 """The pause before the address is announced again if the cluster does not answer."""
 

@@ -27,8 +27,6 @@ from .keys import Method
 from .readiness import Readiness
 from .sender import User
 
-__all__ = ["Members"]
-
 PROMOTE_EVERY_S: Final = 0.5
 """The pause between two searches for learners that should vote."""
 

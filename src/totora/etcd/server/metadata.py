@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from ...http.exchange import Request
 
-__all__ = ["requires_leader", "token_of"]
-
 
 def requires_leader(origin: Request) -> bool:
     """Whether the client prefers an error to a member without a leader."""

@@ -10,8 +10,6 @@ from ..wire import auth, cluster, elections, health, kv
 from ..wire.message import Message
 from ..wire.protobuf import decode
 
-__all__ = ["BY_GRPC_PATH", "BY_JSON_PATH", "BY_NAME", "METHODS", "Method", "Right", "right_of_alarm"]
-
 
 class Right(Enum):
     """Who may call a method while users are enabled. The rights are those of etcd 3.6.14."""

@@ -19,8 +19,6 @@ from .cluster import VERSION
 from .readiness import leader_of
 from .watching.watches import Watches
 
-__all__ = ["member_metrics", "process_metrics"]
-
 _RENAMED: Final = {
     "totora_leaders_found": "etcd_server_leader_changes_seen",
     "totora_write_duration_seconds": "etcd_disk_wal_fsync_duration_seconds",

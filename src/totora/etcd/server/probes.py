@@ -19,8 +19,6 @@ from .readiness import Readiness
 from .refusals import refusal_of
 from .shared_task import SharedTask
 
-__all__ = ["Probe", "Probes"]
-
 WATCH_EVERY_S: Final = 0.25
 """The pause between two checks for the clients that watch the health."""
 

@@ -18,8 +18,6 @@ from ..wire.cluster import StatusResponse
 from ..wire.protobuf import decode
 from .sender import REQUEST_BYTES_MAX, Sender, User
 
-__all__ = ["PythonCalls"]
-
 QUOTA_AGE_NS: Final = 10_000_000_000
 """How long a client reuses the quota of the nodes. It can change when they restart."""
 

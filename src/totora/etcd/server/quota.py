@@ -11,8 +11,6 @@ from ..store import Store
 from ..store.limits import space_exceeded
 from .sender import REQUEST_BYTES_MAX
 
-__all__ = ["Quota"]
-
 WARN_AT: Final = 0.8
 """The part of the quota at which a warning is logged."""
 

@@ -15,8 +15,6 @@ from ..wire.status import Code, EtcdError
 from .metadata import requires_leader
 from .shared_task import SharedTask
 
-__all__ = ["End", "Readiness", "leader_of"]
-
 End: TypeAlias = Callable[[EtcdError], None]
 """Ends a stream with an error."""
 

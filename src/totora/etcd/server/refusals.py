@@ -18,8 +18,6 @@ from ..store import Answer
 from ..wire.message import InvalidMessage
 from ..wire.status import Code, EtcdError
 
-__all__ = ["refusal_of"]
-
 
 def refusal_of(error: BaseException | Answer) -> EtcdError:
     """The error that a client of etcd's API gets.

@@ -25,8 +25,6 @@ from ..store.limits import KEY_READS_MAX, RESERVE_MORE, SMALL_BYTES, with_limits
 from ..wire.status import Code, EtcdError
 from .admission import Admission
 
-__all__ = ["ANYBODY", "CLIENT", "REQUEST_BYTES_MAX", "Outcome", "Pending", "Sender", "User", "when_done"]
-
 T = TypeVar("T")
 
 Outcome: TypeAlias = Answer | Awaitable[Answer]

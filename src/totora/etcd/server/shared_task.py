@@ -10,8 +10,6 @@ from ...aio.api.futures import new_future, settle
 from ...aio.system.dialling import task_of
 from .sender import when_done
 
-__all__ = ["SharedTask"]
-
 
 class SharedTask:
     """A task that continues when a caller is cancelled. With `asyncio.shield`, cancelling all takes quadratic time."""

@@ -24,8 +24,6 @@ from ..wire.status import Code, EtcdError
 from .auth.passwords import is_bcrypt
 from .cluster import STORAGE_VERSION
 
-__all__ = ["Snapshots"]
-
 T = TypeVar("T")
 
 EXPORTS_MAX: Final = 4

@@ -11,8 +11,6 @@ from ...http.exchange import Exchange, Headers
 from ..wire.status import Code, EtcdError
 from .refusals import refusal_of
 
-__all__ = ["cancel_on_close", "send_all"]
-
 TASK_BYTES: Final = 5_000
 """The memory for a call that waits in a task, for example for a lock."""
 

@@ -16,8 +16,6 @@ from . import records
 from .records import REVISION, StoredLease, StoredRole, StoredUser
 from .writer import Buckets, Row
 
-__all__ = ["Export"]
-
 _EMPTY: Final = (b"alarm", b"cluster", b"members", b"members_removed")
 """etcd expects these buckets. A restore fills them for the new cluster."""
 

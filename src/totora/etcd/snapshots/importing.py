@@ -21,8 +21,6 @@ from . import records
 from .reader import Database, Item
 from .records import REVISION, StoredLease, StoredRole, StoredUser
 
-__all__ = ["REVISION_MAX", "load"]
-
 REVISION_MAX: Final = 1 << 61
 """Leaves room for all later revisions and log indexes, which have 63 bits."""
 

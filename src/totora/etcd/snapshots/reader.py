@@ -24,8 +24,6 @@ from .pages import (
     meta_checksum,
 )
 
-__all__ = ["Database", "Item"]
-
 PAGE_SIZES: Final = tuple(1 << bits for bits in range(10, 25))
 """etcd uses the page size of its host."""
 

@@ -24,8 +24,6 @@ from .pages import (
     meta_checksum,
 )
 
-__all__ = ["Buckets", "Row", "count_pages", "file_parts", "size_of"]
-
 PAGE_BYTES: Final = 4_096
 
 NODE_BYTES: Final = 8 * PAGE_BYTES

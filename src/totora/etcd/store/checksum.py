@@ -9,8 +9,6 @@ from zlib import crc32
 from .history import History
 from .ranges import END
 
-__all__ = ["checksums"]
-
 STEP_KEYS: Final = 1_000
 STEP_BYTES: Final = 1 << 20
 """A step ends when it has reached one of these limits."""

@@ -23,8 +23,6 @@ from .ranges import Ranges, bounds
 from .reading import read_limit, select, size_of, versions_in
 from .transactions import operations
 
-__all__ = ["Action", "examines_too_much", "result_bytes", "stored_bytes"]
-
 Action: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest
 """An operation that is no nested transaction."""
 

@@ -11,8 +11,6 @@ from ..wire.kv import Compare, DeleteRangeRequest, PutRequest, RangeRequest, Req
 from ..wire.message import Message
 from ..wire.protobuf import DEPTH_MAX, decode
 
-__all__ = ["WHOLE_BYTES_MAX", "decode_txn"]
-
 WHOLE_BYTES_MAX: Final = 4_096
 """A transaction up to this size is decoded at once."""
 

@@ -9,8 +9,6 @@ from .checksum import checksums
 from .history import Change, History
 from .state import Component
 
-__all__ = ["Feed", "Listeners"]
-
 
 class Feed(Component):
     """What watches read. It is not part of the state.

@@ -14,20 +14,6 @@ from ..wire.status import Code, EtcdError
 from .answers import error
 from .state import Component
 
-__all__ = [
-    "KEY_READS_MAX",
-    "OLD_RESULT_BYTES_MAX",
-    "RESERVE_MORE",
-    "RESULT_BYTES_MAX",
-    "SMALL_BYTES",
-    "Limits",
-    "are_in_force",
-    "keys_too_many",
-    "result_omitted",
-    "space_exceeded",
-    "with_limits",
-]
-
 LIMITS_RULES: Final = 4
 """The first rules by which a command fails if it exceeds a limit."""
 

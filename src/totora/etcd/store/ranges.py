@@ -6,8 +6,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from typing import Final
 
-__all__ = ["END", "Ranges", "bounds", "prefix_of"]
-
 END: Final = "\u0100"
 """The end of a range without end. It is greater than any key, because keys are text in the encoding Latin-1."""
 

@@ -20,8 +20,6 @@ from ..wire.kv import (
 from ..wire.message import Message
 from .ranges import Ranges, bounds
 
-__all__ = ["ROOT", "Access", "Permitted", "Rights", "TokenAddRequest", "User"]
-
 ROOT: Final = "root"
 """The user that must exist, and the role that permits everything."""
 

@@ -11,8 +11,6 @@ from ...machines.own import Metadata
 from .rights import Access, Rights
 from .versions import Version
 
-__all__ = ["Component", "Lease", "StoreState"]
-
 
 class Lease(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
     """A lease.

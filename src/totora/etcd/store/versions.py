@@ -9,8 +9,6 @@ import msgspec
 
 from ..wire.protobuf import varint
 
-__all__ = ["Version", "deletions", "key_of", "pair_of", "value_of", "version_of", "without_value"]
-
 
 class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A key after a change.

@@ -15,8 +15,6 @@ from .history import Change
 from .keys import Keys
 from .ranges import bounds, prefix_of
 
-__all__ = ["EVENTS_TAG", "ChangesRequest", "Cursor", "next_changes"]
-
 EVENTS_TAG: Final = b"\x5a"
 """Precedes the length of each event in an encoded `WatchResponse`."""
 

@@ -21,8 +21,6 @@ from .kv import Compare, RequestOp, WatchRequest
 from .message import Field, InvalidMessage, Kind, M, Message, fields_of
 from .protobuf import DEPTH_MAX
 
-__all__ = ["from_json", "plain", "requests_from_json", "to_json"]
-
 STREAM_REQUESTS_MAX: Final = 1_024
 """Maximum number of requests in one body."""
 

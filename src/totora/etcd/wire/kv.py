@@ -7,47 +7,6 @@ from typing import Annotated
 
 from .message import UNSIGNED, Message
 
-__all__ = [
-    "CompactionRequest",
-    "CompactionResponse",
-    "Compare",
-    "CompareResult",
-    "CompareTarget",
-    "DeleteRangeRequest",
-    "DeleteRangeResponse",
-    "Event",
-    "EventType",
-    "FilterType",
-    "KeyValue",
-    "LeaseGrantRequest",
-    "LeaseGrantResponse",
-    "LeaseKeepAliveRequest",
-    "LeaseKeepAliveResponse",
-    "LeaseLeasesRequest",
-    "LeaseLeasesResponse",
-    "LeaseRevokeRequest",
-    "LeaseRevokeResponse",
-    "LeaseStatus",
-    "LeaseTimeToLiveRequest",
-    "LeaseTimeToLiveResponse",
-    "PutRequest",
-    "PutResponse",
-    "RangeRequest",
-    "RangeResponse",
-    "RequestOp",
-    "ResponseHeader",
-    "ResponseOp",
-    "SortOrder",
-    "SortTarget",
-    "TxnRequest",
-    "TxnResponse",
-    "WatchCancelRequest",
-    "WatchCreateRequest",
-    "WatchProgressRequest",
-    "WatchRequest",
-    "WatchResponse",
-]
-
 
 class ResponseHeader(Message):
     """The header of every response.

@@ -18,8 +18,6 @@ from typing import Annotated, Any, Final, NamedTuple, TypeVar, Union, get_args, 
 
 import msgspec
 
-__all__ = ["UNSIGNED", "UNSIGNED_32", "Field", "InvalidMessage", "Kind", "M", "Message", "fields_of"]
-
 
 class Message(msgspec.Struct):
     """Base class of messages. Every field has a default: the value of a field that is not sent.

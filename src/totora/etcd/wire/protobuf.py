@@ -13,8 +13,6 @@ from msgspec.structs import astuple
 
 from .message import Field, InvalidMessage, Kind, M, Message, fields_of
 
-__all__ = ["DEPTH_MAX", "decode", "encode", "field_spans", "varint"]
-
 DEPTH_MAX: Final = 32
 """Maximum number of messages within each other. Transactions can be nested."""
 

@@ -9,8 +9,6 @@ from .kv import RangeRequest, TxnRequest
 from .message import M, Message
 from .protobuf import decode
 
-__all__ = ["decode_request"]
-
 KEPT_MAX: Final = 128
 KEPT_BYTES_MAX: Final = 4_096
 """Maximum number of requests that are kept, and the size of each. A decoded one can be 80 times as large."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final
 
-__all__ = ["HTTP_STATUS", "Code", "EtcdError"]
-
 
 class Code(IntEnum):
     """Status codes of gRPC (https://grpc.io/docs/guides/status-codes)."""

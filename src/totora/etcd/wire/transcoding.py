@@ -10,8 +10,6 @@ from .gateway_json import to_json
 from .message import Field, Kind, Message, fields_of
 from .protobuf import decode, field_spans
 
-__all__ = ["WHOLE_BYTES_MAX", "json_parts"]
-
 WHOLE_BYTES_MAX: Final = 256 << 10
 """A message up to this size is decoded at once."""
 

@@ -9,8 +9,6 @@ from ..steps import Steps, in_steps
 from ..waiting import not_yet, wake
 from .leases import LeaseHolder
 
-__all__ = ["Barriers", "Gate"]
-
 
 class Gate(msgspec.Struct, array_like=True):
     """A barrier at which processes wait.

@@ -14,8 +14,6 @@ from ..replicated import Replicated, command
 from .dead_letters import DeadLetters
 from .queues import Job
 
-__all__ = ["CLAIMS_RULES", "Claims"]
-
 CLAIMS_RULES: Final = 4
 """The first rules of `core.versions.RULES` that include claims."""
 

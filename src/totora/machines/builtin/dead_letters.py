@@ -14,8 +14,6 @@ from ..containers.sorted_keys import SortedKeys
 from ..replicated import Replicated, command, query
 from .queues import Job, Queue
 
-__all__ = ["DEAD_LETTERS_RULES", "DeadLetter", "DeadLetters"]
-
 DEAD_LETTERS_RULES: Final = 2
 """The first rules of `core.versions.RULES` that include dead letters."""
 

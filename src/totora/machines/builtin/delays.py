@@ -10,8 +10,6 @@ from ..replicated import Replicated, command
 from .dead_letters import DeadLetters
 from .queues import Job
 
-__all__ = ["Delays"]
-
 
 class Delays(Replicated):
     """The commands for the delayed jobs of one queue. Each sets its timer first, because that may fail."""

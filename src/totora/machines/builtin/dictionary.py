@@ -19,8 +19,6 @@ from ..idle_prefixes import IdlePrefixes
 from ..replicated import Replicated, command, query
 from ..steps import Steps, in_steps
 
-__all__ = ["CHANGES_MAX", "Dictionary", "Item"]
-
 CHANGES_MAX: Final = 16_384
 CHANGES_BYTES_MAX: Final = 4 << 20
 """Maximum number and size of the latest changes that are kept for watchers."""

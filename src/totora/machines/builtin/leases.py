@@ -16,8 +16,6 @@ from ..containers.deadlines import Deadlines
 from ..replicated import Replicated, command
 from ..steps import Steps, in_steps
 
-__all__ = ["LEASES", "LeaseHolder", "Leases"]
-
 LEASES = "leases"
 """The name of the object that contains all leases of a state machine."""
 

@@ -15,8 +15,6 @@ from ..steps import Steps, collect, in_steps
 from ..waiting import not_yet, wake
 from .leases import LeaseHolder
 
-__all__ = ["Holder", "Locks", "Room"]
-
 
 class Room(msgspec.Struct, array_like=True):
     """A lock with one or more holders.

@@ -8,8 +8,6 @@ from ..containers.sorted_keys import SortedKeys
 from ..replicated import Replicated, command, query
 from ..steps import Steps, collect, in_steps
 
-__all__ = ["Counter", "Members"]
-
 
 class Counter(Replicated):
     """A replicated integer."""

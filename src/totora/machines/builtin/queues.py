@@ -16,8 +16,6 @@ from ..replicated import command, query
 from ..waiting import not_yet, wake
 from .leases import LeaseHolder
 
-__all__ = ["Job", "Jobs", "Queue"]
-
 
 class Job(msgspec.Struct, frozen=True, array_like=True):
     """A job in a queue.

@@ -12,8 +12,6 @@ from itertools import chain
 from typing import Any, Final, TypeVar, overload
 from zlib import crc32
 
-__all__ = ["BUCKETS", "Buckets"]
-
 BUCKETS: Final = 4_096
 """With ten million keys a bucket is copied in about 50 us."""
 

@@ -7,8 +7,6 @@ from typing import Generic, Self, TypeVar
 
 from .sorted_keys import SortedKeys
 
-__all__ = ["Deadlines"]
-
 K = TypeVar("K", int, str)
 
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, Generic, Self, TypeVar
 
-__all__ = ["Fifo"]
-
 V = TypeVar("V")
 
 OUTDATED_MAX: Final = 64

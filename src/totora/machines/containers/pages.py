@@ -6,8 +6,6 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final, TypeVar
 
-__all__ = ["PAGE_BYTES_MAX", "PAGE_MAX", "page_of"]
-
 T = TypeVar("T")
 
 PAGE_MAX: Final = 1_024

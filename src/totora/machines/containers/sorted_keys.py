@@ -7,8 +7,6 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Any, Final, Generic, Protocol, Self, TypeVar
 
-__all__ = ["CHUNK_MAX", "SortedKeys"]
-
 CHUNK_MAX: Final = 1_024
 
 

@@ -19,8 +19,6 @@ from ...schema.models import UNSET_KEY, is_model
 from .layout import Layout, Variant
 from .pieces import items_of
 
-__all__ = ["Builder", "Members", "set_field"]
-
 _DECODE: Final = msgspec.msgpack.decode
 _decoder_of: Final = lru_cache(maxsize=1_024)(decoder_of)
 

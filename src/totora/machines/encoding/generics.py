@@ -13,8 +13,6 @@ import msgspec
 
 from ...schema.lossless import VARIABLE
 
-__all__ = ["arguments", "filled_in"]
-
 
 def arguments(kind: type, owner: type) -> Mapping[Any, Any]:
     """The types that `kind` uses for the type variables of its base class `owner`."""

@@ -13,8 +13,6 @@ import msgspec
 from ...schema.models import encode
 from ..containers.buffer import BytesIO
 
-__all__ = ["PIECE_ITEMS", "dict_pieces", "large_part", "model_pieces"]
-
 PIECE_ITEMS: Final = 8
 """So many items are encoded at once. Each can have 1 MiB. The header of so few is one byte."""
 

@@ -26,8 +26,6 @@ from ...schema.evolution import evolution_of
 from ...schema.models import is_model
 from ...schema.type_info import EnumValueType, RecordInfo, TextType, class_of, type_info
 
-__all__ = ["Access", "Branch", "Layout", "Variant", "layout_of", "positions_by_class"]
-
 
 class Access(enum.Enum):
     """How values are reached. The first four reach all items of a collection, the others one field."""

@@ -14,8 +14,6 @@ from typing import Final
 
 import msgspec
 
-__all__ = ["LARGE_BYTES", "items_of", "join", "split"]
-
 LARGE_BYTES: Final = 128 << 10
 """Values with fewer bytes are decoded at once."""
 

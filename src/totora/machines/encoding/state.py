@@ -38,17 +38,6 @@ from .values import (
     unsupported,
 )
 
-__all__ = [
-    "NOTHING_CHANGED",
-    "PART",
-    "Attribute",
-    "AttributeChanges",
-    "Declaration",
-    "StateAttributes",
-    "declarations_of",
-    "state_of",
-]
-
 _NOTHING: Final = object()
 _NOT_SAVED: Final = "which a snapshot cannot contain"
 PART: Final = msgspec.msgpack.Decoder(tuple[str, str, msgspec.Raw])

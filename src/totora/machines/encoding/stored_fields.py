@@ -13,8 +13,6 @@ from ...schema.models import encode
 from .builder import Builder
 from .layout import Layout, Variant
 
-__all__ = ["is_changed"]
-
 
 def is_changed(stored: bytes, value: object, layout: Layout) -> bool:
     """Whether decoding has changed what the bytes say. Fields that they lack and the order of sets do not count."""

@@ -25,16 +25,6 @@ from ...schema.models import encode
 from ...schema.type_info import class_of, classes_in, fields_of, types_in, walk
 from .builder import set_field
 
-__all__ = [
-    "class_defaults",
-    "completed",
-    "decoded_default",
-    "has_added_fields",
-    "incomplete_records",
-    "may_be_incomplete",
-    "set_added_fields",
-]
-
 T = TypeVar("T")
 
 _SCALARS: Final = frozenset((str, int, float, bool, bytes, NoneType))

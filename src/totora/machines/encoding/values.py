@@ -17,21 +17,6 @@ from ...schema.field_types import as_text
 from ...schema.models import encode
 from ...schema.type_info import fields_of, model_problem, type_info, types_in
 
-__all__ = [
-    "custom_types",
-    "empty",
-    "format_type",
-    "in_order",
-    "is_limited",
-    "may_change",
-    "refused",
-    "resolved",
-    "shortened",
-    "too_deep",
-    "unresolved",
-    "unsupported",
-]
-
 SHOWN_MAX: Final = 6
 """`shortened` shows only the number of items of a larger collection. `reprlib` would sort all of them."""
 

@@ -24,8 +24,6 @@ from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
 
-__all__ = ["Capture"]
-
 
 class Capture:
     """A snapshot that is being taken. All methods raise SnapshotFailed if a value does not fit its annotation.

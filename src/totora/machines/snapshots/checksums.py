@@ -23,8 +23,6 @@ from ...wire.results import canonical_number
 from ..encoding.layout import Access, Layout, Variant, positions_by_class
 from .keys import as_decoded, encoded_keys, key_fields
 
-__all__ = ["STRICT", "add_checksums", "differing", "fingerprint"]
-
 CHUNK_VALUES_MAX: Final = 4_096
 
 STRICT: Final = "~"

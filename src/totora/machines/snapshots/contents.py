@@ -24,8 +24,6 @@ from .cycles import MARKER
 from .preparing import UNCOMPARED, add_uncompared, decode_uncompared, prepare_restored
 from .unsaved import require_saved
 
-__all__ = ["attribute_gone", "capture", "is_used", "removals", "restore", "used_attributes"]
-
 _WRITER: Final = ""
 """The attribute name of the part with the program version of the writer. Only snapshots of a later program than the version in
 force have this part.

@@ -24,22 +24,6 @@ from ..encoding.layout import Access, Branch, Layout, Variant
 from ..encoding.state import state_of
 from ..replicated import Replicated
 
-__all__ = [
-    "FACTORIES",
-    "PREFIX",
-    "Converted",
-    "Correction",
-    "Link",
-    "Path",
-    "Shared",
-    "conversion",
-    "correct",
-    "decode_corrections",
-    "encode_corrections",
-    "replaced",
-    "variant_for",
-]
-
 PREFIX: Final = "#"
 """Corrections are stored as the name of an attribute with this prefix and an empty value. Releases without
 corrections ignore such a part."""

@@ -22,9 +22,6 @@ from ..encoding.state import Attribute
 from ..encoding.values import in_order, too_deep
 from .corrections import Link, Path, replaced, variant_for
 
-__all__ = ["MARKER", "SpanningTree", "has_cycle", "tree_suffix"]
-
-
 MARKER: Final = encode(("with cycles, which only a later release of totora can read", "", None))
 """The part before a tree. Earlier releases would skip the links, but they refuse an unknown object."""
 

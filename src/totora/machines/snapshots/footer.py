@@ -20,8 +20,6 @@ from ..replicated import Replicated
 from .capture import Capture
 from .checksums import differing
 
-__all__ = ["changed_by_prepare", "changed_since", "check_restored", "footer_of"]
-
 _PREFIX: Final = "="
 """The footer is stored like `corrections`, so that earlier releases ignore it."""
 

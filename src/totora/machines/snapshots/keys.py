@@ -13,8 +13,6 @@ from ...wire.results import canonical_number
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.unset_fields import class_defaults, decoded_default
 
-__all__ = ["as_decoded", "encoded_keys", "key_fields"]
-
 DEPTH_MAX: Final = 32
 """Records that are nested deeper in a key count without their fields."""
 

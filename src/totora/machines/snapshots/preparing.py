@@ -22,8 +22,6 @@ from .corrections import PREFIX, decode_corrections
 from .cycles import MARKER
 from .undo import Undo
 
-__all__ = ["UNCOMPARED", "add_uncompared", "decode_uncompared", "prepare_restored"]
-
 UNCOMPARED: Final = "~"
 """The prefix of the part with `Metadata.uncompared`. It is stored like `corrections`, so that earlier releases ignore it."""
 

@@ -26,8 +26,6 @@ from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_clas
 from ..encoding.values import in_order
 from .corrections import FACTORIES, Correction, Path, Shared, conversion, variant_for
 
-__all__ = ["Scan"]
-
 CHUNK_VALUES_MAX: Final = 1_024
 LOSSES_MAX: Final = 16
 

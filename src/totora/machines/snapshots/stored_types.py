@@ -23,8 +23,6 @@ from ..own import is_ready_made
 from ..replicated import Replicated
 from .contents import attribute_gone
 
-__all__ = ["checked", "may_refuse", "schema_part", "types_of"]
-
 _PREFIX: Final = "$"
 """The catalog is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
 

@@ -21,8 +21,6 @@ from ..encoding.layout import Access, Layout, positions_by_class
 from ..encoding.state import state_of
 from .corrections import variant_for
 
-__all__ = ["Undo"]
-
 
 class _Field(NamedTuple):
     """One field of some records, with its former values."""

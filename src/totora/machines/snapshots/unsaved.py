@@ -31,8 +31,6 @@ from ..encoding.state import state_of
 from ..replicated import Call, Method, Replicated, methods_of
 from ..running import running_here
 
-__all__ = ["Watched", "observe", "require_saved"]
-
 CALLS: Final = 16
 """The number of calls of each command that are checked."""
 

@@ -12,8 +12,6 @@ from ...types import NodeId
 from ..env.clock import EPOCH_NS, S, VirtualClock
 from ..world import Host, World
 
-__all__ = ["HostClocks"]
-
 ERROR_MAX_NS: Final = S
 """The error that is allowed in addition to the drift of the clocks. A leader corrects its time by whole seconds."""
 

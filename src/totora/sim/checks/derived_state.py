@@ -21,8 +21,6 @@ from ...trace.spec.rules import require
 from ...types import LogIndex, NodeId, Term
 from .plain_summary import PlainSummary
 
-__all__ = ["DerivedState", "PlainLog", "check_deadlines"]
-
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class PlainLog:

@@ -23,8 +23,6 @@ from ...wire.entries import EntryCodec
 from ..env.disk import MemoryDisk
 from ..world import Host, Machine, World, read_all
 
-__all__ = ["DataCopy", "NewCluster", "check_no_divergence"]
-
 TIMEOUT_S: Final = 60.0
 ADDED_MAX: Final = 2
 

@@ -16,8 +16,6 @@ from ...core.batch import Batch, Kind
 from ...core.configuration import Configuration
 from ...types import LogIndex, Term
 
-__all__ = ["PlainSummary"]
-
 
 class _Session(NamedTuple):
     number: int

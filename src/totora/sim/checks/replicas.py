@@ -31,8 +31,6 @@ from ...wire.results import KeptOutcome
 from ..determinism.instrumentation import instrument
 from ..world import Machine
 
-__all__ = ["Divergence", "Replicas", "difference", "plain"]
-
 Plain: TypeAlias = "dict[str, Any] | list[Any] | str | int | float | bool | None"
 
 REMEDY: Final = (

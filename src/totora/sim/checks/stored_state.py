@@ -20,8 +20,6 @@ from ...types import NodeId
 from ..env.disk import Change, MemoryDisk, Renamed, Written
 from .derived_state import DerivedState, PlainLog
 
-__all__ = ["StoredState"]
-
 _SALT_BYTES = 4
 
 

@@ -7,8 +7,6 @@ from ...aio.server.runtime import Runtime
 from ...errors import NotYet
 from ...machines.waiters import topic_of
 
-__all__ = ["WOKEN", "check_parked"]
-
 WOKEN = "a query that has an answer is woken"
 
 

@@ -22,8 +22,6 @@ from typing import Final, NoReturn
 from ...aio.user_code.interception import Report, Source, caller_of, intercepted
 from ..env.clock import VirtualLoop
 
-__all__ = ["NondeterminismError", "current_loop", "guarded", "report"]
-
 CLOCK_ADVICE: Final = (
     "read the clock where the command is proposed, and put the time into the command "
     "(a node asks its port Clock)"

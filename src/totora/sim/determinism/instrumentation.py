@@ -25,8 +25,6 @@ from ...aio.user_code.program import names_in
 from .guard import guarded
 from .set_order import compile_with_checks
 
-__all__ = ["instrument"]
-
 INSTALLED: Final = frozenset(("site-packages", "dist-packages"))
 
 WRAPPER_ATTRIBUTES: Final = ("__func__", "__wrapped__", "func", "function", "dispatcher", "fget", "fset")

@@ -23,8 +23,6 @@ from typing import Any, Final, TypeVar
 
 from .guard import current_loop, report
 
-__all__ = ["compile_with_checks"]
-
 T = TypeVar("T")
 
 ANY_ORDER: Final = frozenset(

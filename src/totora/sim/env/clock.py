@@ -16,8 +16,6 @@ from typing import Any, Final, NoReturn, TypeVar
 
 from .gate import ARRIVAL, TIMER, Gate
 
-__all__ = ["CLOCK_ERROR", "MS", "Deadlock", "Endless", "S", "VirtualClock", "VirtualLoop", "VirtualTimer"]
-
 T = TypeVar("T")
 
 S: Final = 1_000_000_000

@@ -11,8 +11,6 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final
 
-__all__ = ["ARRIVAL", "TIMER", "Gate", "spend_command_time"]
-
 ARRIVAL: Final = 0
 TIMER: Final = 1
 """At equal times, arrivals are handled before timers, as `ports.Clock.call_at` promises."""

@@ -21,8 +21,6 @@ from .clock import VirtualLoop
 from .gate import Gate
 from .sampling import between
 
-__all__ = ["Link", "NetworkPort", "VirtualNetwork"]
-
 CONNECT_TIMEOUT_NS: Final = 5_000_000_000
 """The same value as in `aio.system.network`."""
 

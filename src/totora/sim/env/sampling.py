@@ -7,8 +7,6 @@ from typing import TypeVar
 
 from ...ports import Random
 
-__all__ = ["between", "pick"]
-
 T = TypeVar("T")
 
 

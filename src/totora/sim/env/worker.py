@@ -11,8 +11,6 @@ from .clock import VirtualLoop
 from .gate import Gate
 from .sampling import between
 
-__all__ = ["WORK_NS", "VirtualWorker"]
-
 T = TypeVar("T")
 
 _Done: TypeAlias = Callable[[Any, BaseException | None], None]

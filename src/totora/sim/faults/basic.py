@@ -17,8 +17,6 @@ from ..world import Host
 from .injector import Direction, Injector, Undo, fault, node_fault, request
 from .membership import may_be_lost
 
-__all__: list[str] = []
-
 FATES: Final[tuple[Fate, ...]] = ("lost", "torn", "torn", "kept")
 
 

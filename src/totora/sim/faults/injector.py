@@ -24,20 +24,6 @@ from ..env.clock import MS, S
 from ..env.sampling import pick
 from ..world import Host, World
 
-__all__ = [
-    "FAULTS",
-    "Direction",
-    "Fault",
-    "Injector",
-    "Undo",
-    "check_kinds",
-    "fault",
-    "node_fault",
-    "request",
-    "schedule",
-]
-
-
 Undo: TypeAlias = Callable[[], object]
 """A function that ends a fault."""
 

@@ -14,8 +14,6 @@ from ..env.gate import Gate
 from ..world import Host, World
 from .injector import Injector, Undo, fault, request
 
-__all__: list[str] = []
-
 BUSY_CALLS: Final = 10
 """A node is busy if this many calls wait for its state machine."""
 

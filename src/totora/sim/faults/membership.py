@@ -10,8 +10,6 @@ from ...types import NodeId
 from ..env.sampling import pick
 from .injector import Injector, Undo, fault, request
 
-__all__ = ["is_majority_lost", "may_be_lost"]
-
 TIMEOUT_S = 30
 
 

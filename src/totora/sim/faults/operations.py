@@ -22,8 +22,6 @@ from ..env.sampling import pick
 from ..world import PORT, Host, World
 from .injector import Injector, Undo, node_fault, request
 
-__all__ = ["check_new_address"]
-
 BACKUP: Final = "backup"
 TIMEOUT_S: Final = 5.0
 CONNECTS_S: Final = 60.0

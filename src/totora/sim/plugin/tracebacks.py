@@ -11,8 +11,6 @@ from ...errors import RaftError
 from ..checks.replicas import Divergence
 from ..determinism.guard import NondeterminismError
 
-__all__ = ["shorten"]
-
 HIDDEN: Final = frozenset(("asyncio", "totora"))
 """The packages whose functions are left out."""
 

@@ -28,9 +28,6 @@ from ..env.gate import Gate, spend_command_time
 from ..env.sampling import pick
 from ..world import Host, World
 
-__all__ = ["Call", "DictWorkload", "Revisions", "SlowObjects", "fits"]
-
-
 KEYS: Final = ("a/1", "a/2", "b/1")
 PREFIXES: Final = ("", "a/")
 """The key prefixes that are watched."""

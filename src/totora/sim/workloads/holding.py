@@ -34,8 +34,6 @@ from ..env.sampling import pick
 from ..world import Host, World
 from .dictionary import SlowObjects
 
-__all__ = ["HoldingWorkload"]
-
 TTLS_S: Final = (0.8, 2.0)
 TIMEOUT_S: Final = 5.0
 """The maximum time in seconds that a client waits for a lock, job or barrier."""

@@ -14,8 +14,6 @@ import msgspec
 
 from ...machines.containers.buckets import Buckets
 
-__all__ = ["Append", "Command", "CompareAndSet", "Delete", "Get", "KeyValue", "Put", "Value"]
-
 Value: TypeAlias = int | str
 
 PART_KEYS: Final = 256

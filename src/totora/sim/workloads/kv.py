@@ -32,9 +32,6 @@ from ..env.sampling import pick
 from ..world import Host, World
 from .key_value import Append, Command, CompareAndSet, Delete, Get, KeyValue, Put, Value
 
-__all__ = ["KvWorkload"]
-
-
 STALE: Final = 0.3
 LEASED: Final = 0.7
 """Limits for a random number from 0 to 1 that selects the consistency of a get.

@@ -23,9 +23,6 @@ from ..env.gate import Gate
 from ..env.sampling import pick
 from ..world import Host, World
 
-__all__ = ["LogWorkload"]
-
-
 BURST: Final = 50
 """The maximum number of additional requests in a burst."""
 

@@ -34,8 +34,6 @@ from ..env.sampling import pick
 from ..world import Host, World
 from .dictionary import SlowObjects
 
-__all__ = ["TimersWorkload"]
-
 HISTORY: Final = 24
 """The number of events that are kept. Listeners often fall further behind."""
 

@@ -18,8 +18,6 @@ from typing import Final, TypeAlias
 from .linearizability import _ABSENT, Call, _call_of, _Search, _Undecided
 from .operations import Operation
 
-__all__ = ["Part", "smallest_part"]
-
 STEPS_MAX: Final = 50_000
 """The maximum number of search steps for a weakened history. After it, the history is skipped, and the result may be larger."""
 

@@ -24,8 +24,6 @@ import msgspec
 
 from .operations import Operation, Value
 
-__all__ = ["Call", "Verdict", "Violation", "check_calls", "check_history"]
-
 S = TypeVar("S", bound=Hashable)
 
 STEPS_MAX: Final = 500_000

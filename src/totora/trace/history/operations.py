@@ -14,8 +14,6 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
-__all__ = ["Operation", "OperationKind", "Status", "Value", "dump_history", "load_history"]
-
 OperationKind: TypeAlias = Literal["get", "put", "append", "cas", "delete"]
 Status: TypeAlias = Literal["ok", "fail", "unknown"]
 Value: TypeAlias = Any

@@ -14,8 +14,6 @@ from ..records import BatchRef, EntryId, Step, Wrote
 from .rules import Violation
 from .servers import Log, Message, Server, Stable, State, format_voters, is_quorum, voter_sets
 
-__all__ = ["check_voters", "commit", "matches", "verify", "write"]
-
 
 def write(state: State, node: int, server: Server, record: Step, wrote: Wrote) -> None:
     """Check and apply a write to the log: ClientRequest at a leader, or HandleAppendEntriesRequest at a follower."""

@@ -13,8 +13,6 @@ from .log_rules import matches
 from .rules import Violation
 from .servers import Log, Message, Promise, Server, State, is_quorum
 
-__all__ = ["answer_read", "send"]
-
 
 def send(
     state: State, node: int, server: Server, record: Step, to: int, message: Message, leads: bool

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["ANY_MESSAGE", "PROPERTIES", "RULES", "Violation", "require"]
-
-
 RULES: Final = {
     "Restart": "after a restart, a node has the state that was on stable storage, or the result of the first "
     "pending writes; it does nothing before that",

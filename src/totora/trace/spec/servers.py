@@ -10,23 +10,6 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from ..records import BatchRef, EntryId
 from .rules import Violation
 
-__all__ = [
-    "Grant",
-    "Log",
-    "Logs",
-    "Message",
-    "PendingRead",
-    "Promise",
-    "Server",
-    "Stable",
-    "State",
-    "Voters",
-    "format_voters",
-    "is_quorum",
-    "keep_promises",
-    "voter_sets",
-]
-
 Message: TypeAlias = dict[str, Any]
 """A message that was sent or received, in the format of a trace."""
 

@@ -48,10 +48,8 @@ from typing import Final, assert_never
 
 from ..records import Crashed, EntryId, Header, Record, ServerState, Started, Step, key_of
 from . import log_rules, message_rules
-from .rules import RULES, Violation
+from .rules import Violation
 from .servers import Message, PendingRead, Server, Stable, State, is_quorum, keep_promises
-
-__all__ = ["RULES", "ServerState", "Specification", "Violation"]
 
 
 class Specification:

@@ -58,7 +58,6 @@ from .timekeeping import MachineTime
 if TYPE_CHECKING:
     from ....machines.objects import Objects
 
-__all__ = ["PENDING_CALLS_MAX", "AnyApplier", "Applier"]
 
 PENDING_CALLS_MAX: Final = 65_536
 """The maximum number of commands and queries that wait for the state machine. A group that has begun may exceed it."""

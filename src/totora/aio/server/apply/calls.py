@@ -23,8 +23,6 @@ from ....wire.results import Results, decode_results
 from ...api.backend import Deliver
 from .parked import Parked, Query
 
-__all__ = ["RESULTS_MAX", "Calls", "KeptResults"]
-
 RESULTS_MAX: Final = 65_536
 RESULTS_BYTES_MAX: Final = 16 << 20
 """The number and size of the latest results that are kept. The oldest batch may exceed the limit."""

@@ -29,7 +29,6 @@ from .timekeeping import MachineTime
 if TYPE_CHECKING:
     from ....machines.objects import Objects
 
-__all__ = ["MachineState"]
 
 _BETWEEN: Final = b""
 """The part of a snapshot between the kept results and the parts of the state machine."""

@@ -17,17 +17,6 @@ import msgspec
 from ....core.batch import Batch, Kind
 from ....types import LogIndex
 
-__all__ = [
-    "CHECKED_RULES",
-    "NOTED_MAX",
-    "Comparison",
-    "Digests",
-    "Note",
-    "differing_names",
-    "note_in",
-    "pack",
-]
-
 CHECKED_RULES: Final = 4
 """The first rules with marks, and with members that exchange `StateReport`."""
 

@@ -12,8 +12,6 @@ from ....machines.containers.deadlines import Deadlines
 from ....machines.waiters import Topic
 from ....types import FAR_NS, LogIndex
 
-__all__ = ["Parked", "Query"]
-
 
 @dataclass(slots=True, order=True)
 class Query:

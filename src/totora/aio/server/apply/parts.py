@@ -13,8 +13,6 @@ from ....machines.snapshots.capture import Capture
 from ....machines.snapshots.footer import footer_of
 from ....ports import SnapshotMachine
 
-__all__ = ["CustomCapture", "Piece", "StateParts", "parts_of", "pieces_of"]
-
 PIECE_BYTES: Final = (1 << 20) - 1
 _CONTINUES: Final = b"\1"
 _ENDS: Final = b"\0"

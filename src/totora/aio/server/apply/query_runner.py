@@ -11,8 +11,6 @@ from ....machines.steps import Steps, Unfinished, advance
 from ....ports import Clock, StateMachine
 from ...api.execution import Execution
 
-__all__ = ["QueryRunner"]
-
 
 class QueryRunner:
     """Runs queries in the thread that creates it.

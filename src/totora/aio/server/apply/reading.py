@@ -32,8 +32,6 @@ from ....types import FAR_NS, LogIndex
 from ...api.ranges import RANGES_MAX, RangeGroup, ResolveRanges
 from ...system.worker import on_worker
 
-__all__ = ["Answered", "LogReader", "RangeReads"]
-
 READ_CHUNK_BYTES: Final = 1 << 20
 """Storage is read in pieces of about this size."""
 

@@ -30,8 +30,6 @@ from ....schema.translation import FromStored
 from ...api.execution import marked
 from ...user_code.decoding_code import DecodingCode
 
-__all__ = ["StoredValues"]
-
 _Values = Iterator[tuple[str, object, bytes]]
 """For each value: what identifies it, such as "key", that key, and its bytes."""
 

@@ -24,8 +24,6 @@ from ....session.engine import Engine
 from ....types import LogIndex
 from ...system.rate_limit import RateLimiter
 
-__all__ = ["MachineTime", "Timekeeper", "wait_ns"]
-
 INTERVAL_MIN_NS: Final = 10_000_000
 """The minimum time between two empty entries, which limits them to 100 per second for any state machine."""
 

@@ -11,8 +11,6 @@ from ....ports import Clock
 from ....session.engine import Engine
 from ....types import NodeId
 
-__all__ = ["ClockWatch"]
-
 JUMP_NS: Final = 100_000_000
 """The wall clock is reported when it has been set by more than this."""
 

@@ -11,8 +11,6 @@ from ....ports import Clock, Timer
 from ....types import NUMBER_MAX, LogIndex
 from .measures import Measures
 
-__all__ = ["PARTS", "SECOND_NS", "SLOW_NS", "Delays", "Second"]
-
 PROBE_NS: Final = 100_000_000
 SECOND_NS: Final = 1_000_000_000
 HISTORY_MAX: Final = 120

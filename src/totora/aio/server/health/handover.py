@@ -18,8 +18,6 @@ from ....types import NodeId
 from ..replica.divergence import Auditor
 from .delays import SECOND_NS, SLOW_NS, Delays
 
-__all__ = ["Handover"]
-
 REPORT_RULES: Final = 4
 """Members with earlier rules do not know `HealthReport`."""
 

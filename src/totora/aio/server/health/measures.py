@@ -9,8 +9,6 @@ from typing import Any, Final, NamedTuple
 from ....ports import Clock
 from ....types import FAR_NS, LogIndex, NodeId
 
-__all__ = ["Event", "Histogram", "Measures"]
-
 BOUNDS_S: Final = (
     0.0001,
     0.00025,

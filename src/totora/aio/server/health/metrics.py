@@ -17,8 +17,6 @@ from ..apply.applier import PENDING_CALLS_MAX, Applier
 from .delays import PARTS, Delays
 from .measures import BOUNDS_S, Histogram, Measures
 
-__all__ = ["Metric", "Sample", "buckets", "collect", "counter", "gauge", "histogram"]
-
 Kind: TypeAlias = Literal["counter", "gauge", "histogram", "info"]
 
 

@@ -26,8 +26,6 @@ from .opening import Opened
 from .restoring import index_of
 from .saver import SaveJob, ignore
 
-__all__ = ["Checkpoints"]
-
 INTERVAL_NS: Final = 4_500_000_000
 BATCHES_MAX: Final = 20_000
 UNIT_BYTES: Final = 1 << 20

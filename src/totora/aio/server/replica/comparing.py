@@ -15,8 +15,6 @@ from .checkpoints import Checkpoints
 from .context import Context
 from .saver import SaveJob
 
-__all__ = ["Comparer", "Finding"]
-
 NAMES_MAX: Final = 5
 NAMED_ENTRIES_MAX: Final = 1_000
 """A description has at most this many names of commands, from this many entries."""

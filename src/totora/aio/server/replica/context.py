@@ -13,8 +13,6 @@ from ....session.engine import Engine
 from ..apply.applier import AnyApplier
 from .saver import StateSaver
 
-__all__ = ["Context"]
-
 
 @dataclass(frozen=True, slots=True)
 class Context:

@@ -26,8 +26,6 @@ from .repair import Repair
 from .reports import Reports
 from .verdict import decide
 
-__all__ = ["Auditor"]
-
 RETRY_NS: Final = 60_000_000_000
 """The time after a failed repair until the node tries again by itself."""
 

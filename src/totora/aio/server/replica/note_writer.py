@@ -13,8 +13,6 @@ from .checkpoints import Checkpoints
 from .comparing import Comparer
 from .context import Context
 
-__all__ = ["NoteWriter"]
-
 QUIET_NS: Final = 4_500_000_000
 """The digest of a result is written after this time, at the latest."""
 

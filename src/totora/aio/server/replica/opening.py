@@ -33,8 +33,6 @@ from ....wire.entries import EntryCodec
 from ...system.worker import on_worker
 from .restoring import Origin, Restore, Restorer
 
-__all__ = ["Opened", "cannot_listen", "close_workers", "open_node", "open_store", "with_snapshots"]
-
 READ_BYTES: Final = 1 << 20
 """How much of the log is read at once when its entries are checked."""
 

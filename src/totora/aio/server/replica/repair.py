@@ -23,8 +23,6 @@ from .context import Context
 from .restoring import index_of
 from .saver import SaveJob
 
-__all__ = ["Repair", "restore_difference", "restore_warnings"]
-
 COPIES_MAX: Final = 3
 """The number of replaced states that are kept."""
 

@@ -25,8 +25,6 @@ from ..apply.reading import LogReader
 from .opening import Opened
 from .restoring import Replay, explained
 
-__all__ = ["replay"]
-
 
 async def replay(
     plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports, log: Callable[..., None]

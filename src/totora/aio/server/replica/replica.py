@@ -23,8 +23,6 @@ from .note_writer import NoteWriter
 from .opening import Opened
 from .repair import restore_difference, restore_warnings
 
-__all__ = ["Replica"]
-
 TICK_NS: Final = 500_000_000
 BUSY_TICK_NS: Final = 50_000_000
 

@@ -16,8 +16,6 @@ from .checkpoints import Checkpoints
 from .context import Context
 from .repair import Repair
 
-__all__ = ["Reports"]
-
 VIEWS_MAX: Final = 32
 
 

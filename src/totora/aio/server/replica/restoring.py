@@ -14,8 +14,6 @@ from ....storage.snapshots import SnapshotFiles
 from ....types import LogIndex
 from ..apply.stored_values import StoredValues
 
-__all__ = ["Origin", "Replay", "Restore", "Restorer", "explained", "index_of"]
-
 FORMER_PROGRAMS_MAX: Final = 3
 """The last checkpoints of this many earlier programs are kept, so that a node can go back to them."""
 

@@ -22,8 +22,6 @@ from ....types import LogIndex
 from ..apply.applier import AnyApplier
 from ..apply.parts import Piece, StateParts
 
-__all__ = ["SaveJob", "StateSaver", "ignore"]
-
 GROUPS_IN_FLIGHT_MAX: Final = 4
 
 GROUP_BYTES: Final = 256 << 10

@@ -26,8 +26,6 @@ from ..apply.notes import CHECKED_RULES
 from .replica import Replica
 from .saver import SaveJob, StateSaver, ignore
 
-__all__ = ["Snapshots"]
-
 KEPT: Final = 2
 """The older one serves if the newest turns out to be damaged; the log begins behind it."""
 

@@ -11,8 +11,6 @@ from ....core.messages import StateReport
 from ....core.quorum import has_quorum
 from ....types import LogIndex, NodeId
 
-__all__ = ["Verdict", "decide"]
-
 
 @dataclass(frozen=True, slots=True)
 class Verdict:

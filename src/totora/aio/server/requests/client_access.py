@@ -24,8 +24,6 @@ from ..apply.applier import Applier
 from .requests import Requests
 from .serving import serve
 
-__all__ = ["ClientAccess"]
-
 _NODE_NAME: Final = re.compile(r"node-[0-9]+")
 
 

@@ -40,8 +40,6 @@ from ..replica.replica import Replica
 from ..replica.restoring import index_of
 from ..replica.snapshots import Snapshots
 
-__all__ = ["NodeLifecycle", "Requests"]
-
 POLL_S_MAX: Final = 10.0
 """Maximum time that a node keeps a client waiting for a commit: the client may have gone away."""
 

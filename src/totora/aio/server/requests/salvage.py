@@ -33,8 +33,6 @@ from ..replica.replica import Replica
 from .requests import Requests
 from .serving import serve
 
-__all__ = ["Salvage"]
-
 
 class Salvage:
     """Answers requests for the status and for a backup that no leader confirms. Other requests fail with `why`."""

@@ -47,8 +47,6 @@ from ...api.ranges import RANGES_MAX
 from ...links.interface import Client
 from .requests import Requests
 
-__all__ = ["serve"]
-
 R = TypeVar("R")
 
 

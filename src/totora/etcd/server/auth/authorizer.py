@@ -15,8 +15,6 @@ from ..readiness import Readiness
 from ..sender import ANYBODY, User
 from .tokens import Tokens
 
-__all__ = ["Authorizer"]
-
 
 class Authorizer:
     """Most calls are accepted by `try_now`. The others are decided by `decide`, after the member has caught up."""

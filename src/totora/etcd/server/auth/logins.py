@@ -21,8 +21,6 @@ from ..sender import Sender, User
 from .passwords import Passwords
 from .tokens import Tokens
 
-__all__ = ["Logins"]
-
 _QUERIES: Final = frozenset(("AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList"))
 
 

@@ -19,8 +19,6 @@ from typing import Final, TypeVar
 from ....errors import ConfigurationError
 from ...wire.status import Code, EtcdError
 
-__all__ = ["LOGINS_MAX", "Passwords", "is_bcrypt"]
-
 T = TypeVar("T")
 
 HASH_N, HASH_R, HASH_P = 1 << 14, 8, 1

@@ -22,8 +22,6 @@ from ...wire.protobuf import encode
 from ...wire.status import Code, EtcdError
 from ..sender import User
 
-__all__ = ["Tokens"]
-
 STEPS: Final = TOKENS_MAX // 2
 """Expiry times are rounded down to this part of the lifetime. Logins of a user within one step get the same token, so no number
 of logins displaces a valid token from the store.

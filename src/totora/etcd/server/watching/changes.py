@@ -15,8 +15,6 @@ from ...wire.status import Code, EtcdError
 from ..readiness import Readiness
 from .watches import Watches
 
-__all__ = ["next_change"]
-
 _ORIGIN: Final = Request("POST", "", "", {})
 """A request without `hasleader`: the wait outlasts an election."""
 

@@ -16,8 +16,6 @@ from ...store.watching import EVENTS_TAG
 from ...wire.protobuf import varint
 from ..sender import REQUEST_BYTES_MAX
 
-__all__ = ["responses", "split"]
-
 MESSAGE_BYTES: Final = 1 << 20
 """Maximum size of a response with several revisions. gRPC clients accept 4 MiB by default."""
 

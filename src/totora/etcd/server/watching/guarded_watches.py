@@ -21,8 +21,6 @@ from ..readiness import End, Readiness
 from ..sender import User
 from .watches import Watches
 
-__all__ = ["GuardedWatches"]
-
 HELD_BYTES_MAX: Final = 8 << 20
 """Maximum memory for the requests of all streams that wait until the member has caught up."""
 

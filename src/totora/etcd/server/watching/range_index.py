@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final, Generic, TypeVar
 
-__all__ = ["NO_END", "RangeIndex"]
-
 NO_END: Final = b"\0"
 """The end of a range of all keys from its begin on."""
 

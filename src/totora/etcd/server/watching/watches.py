@@ -25,8 +25,6 @@ from ..headers import Headers
 from .events import responses, split
 from .range_index import NO_END, RangeIndex
 
-__all__ = ["WATCHES_MAX", "WatchStream", "Watches"]
-
 WATCHES_MAX: Final = 100_000
 KEYS_BYTES_MAX: Final = 16 << 20
 """Maximum number of watches on a node, and the size of all their keys."""
