@@ -17,7 +17,7 @@ from tests.etcd.recorded import encoded_request, recorded
 from tests.etcd.serving import ask, serving
 from tests.levels import by_level
 from totora import Unavailable
-from totora.core.versions import RULES
+from totora.core.rules import RULES
 from totora.etcd import EtcdError
 from totora.etcd.server import readiness, sender, services
 from totora.etcd.server.watching import events, watches
@@ -108,7 +108,7 @@ def test_reading_transaction_may_exceed_the_result_of_a_command(monkeypatch):
 
 def test_omitted_result_leaves_no_digest(monkeypatch):
     """A leader of an earlier release writes the digest of the whole result to the log."""
-    monkeypatch.setattr(limits, "LIMITS_RULES", RULES + 1)
+    monkeypatch.setattr(limits, "Rule", SimpleNamespace(ETCD_LIMITS=RULES + 1))
     monkeypatch.setattr(limits, "OLD_RESULT_BYTES_MAX", 0)
 
     async def scenario(member, client):

@@ -12,8 +12,9 @@ import msgspec
 from ..config import Settings
 from ..core.configuration import Configuration, Member
 from ..core.effects import Base
+from ..core.rules import RULES
 from ..core.summary import LogSummary
-from ..core.versions import RULES, known_here
+from ..core.versions import known_here
 from ..machines.objects import Objects
 from ..storage.restoring import start_from_snapshot
 from ..types import Address, LogIndex, NodeId

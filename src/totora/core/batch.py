@@ -7,7 +7,7 @@ truncations always start at the beginning of a batch. The header, version 1, has
     0       4     checksum         zlib.crc32 of all bytes after it, including the body
     4       1     version          1
     5       1     kind             `Kind`; later releases may add kinds, and a node stops if it does not know one
-    6       2     rules            rules for the execution of the entries, see `versions.RULES`; 0: those of release 0.1.0
+    6       2     rules            rules for the execution of the entries, see `rules.RULES`; 0: those of release 0.1.0
     8       4     body_bytes       length of the body
     12      4     count            number of entries, at least 1
     16      8     term

@@ -16,6 +16,7 @@ from typing import Final
 from ..errors import Compacted
 from ..types import LogIndex, Term
 from .batch import HEADER_BYTES, Batch, Kind
+from .rules import Rule
 from .version_numbers import joined, library_of, library_version
 
 INDEXES_PER_S: Final = 1 << 18
@@ -27,8 +28,6 @@ FAR: Final = 1 << 32
 No log is expected to reach an index that is further than this after its end.
 """
 
-SKIPPING_RULES: Final = 2
-"""The first rules (`versions.RULES`) by which state machines skip numbers."""
 
 _FIRST_NS: Final = 1_796_083_200_000_000_000
 """1 December 2026. No released cluster is older."""
@@ -55,7 +54,7 @@ def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int,
     A state machine that does not know skipped indexes would get another state than the others. So the batches need a version at
     which older nodes stop.
     """
-    version = joined(machine_version, library_version(SKIPPING_RULES)) if machine_version else 0
+    version = joined(machine_version, library_version(Rule.SKIPPED_NUMBERS)) if machine_version else 0
     rules = max(rules, library_of(version))  # As in `versions.next_rules`.
     batches: list[Batch] = []
     while first_index < end:

@@ -18,7 +18,7 @@ PROGRAM_VERSION_MAX: Final = (1 << _PROGRAM_BITS) - 1
 def library_version(rules: int) -> int:
     """Return the version for `since=` of a command of totora's own objects.
 
-    rules: the rules with which the command was introduced (`versions.RULES`).
+    rules: the rules with which the command was introduced (`rules.RULES`).
     """
     return rules << _PROGRAM_BITS
 

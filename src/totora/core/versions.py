@@ -9,31 +9,14 @@ a release corrects the result of a state machine (docs/design/rules.md).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from ..errors import ConfigurationError
+from .rules import RULES
 from .version_numbers import joined, library_of, library_version, program_of
 
 if TYPE_CHECKING:  # Clients need only the constants.
     from .state import State
-
-
-RULES: Final = 5
-"""The latest rules that this release knows.
-
-0: the rules of release 0.1.0.
-1: a command of a replicated object gets an error if it calls a replicated object as a user does.
-2: queues have dead letters. The numbers that objects assign skip the indexes that a restored cluster skips. Replicas compare the
-    types of errors without their arguments.
-3: there is a store for etcd's API. These are the rules of release 0.2.0.
-4 and 5: see docs/design/rules.md.
-"""
-
-KIND_RULES: Final = 2
-"""The first rules by which replicas compare only the types of errors."""
-
-MODEL_RULES: Final = 4
-"""The first rules by which replicas compare results that are pydantic models, and results get all their fields."""
 
 
 def common_version(state: State) -> int:
@@ -78,12 +61,17 @@ def needed_version(state: State, machine_version: int) -> int:
     return joined(version, machine_version) if library_of(machine_version) <= next_rules(state) else version
 
 
+def known_rules() -> int:
+    """Return the latest rules that a node of this release tells the other members that it knows."""
+    return RULES
+
+
 def known_here(machine_version: int) -> int:
     """Return the latest version that a node of this release knows.
 
     machine_version: the version of its program's state machine. 0: it has no state machine.
     """
-    return library_version(RULES) | program_of(machine_version)
+    return library_version(known_rules()) | program_of(machine_version)
 
 
 def require_known(version: int, known: int) -> None:

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from ..config import SECONDS_MAX
 from ..errors import ConfigurationError, InvalidRequest
 from ..http.listening import checked_listener
-from ..machines.wrapper import checked_options
+from ..machines.wrapper import Options, checked_options
 from ..objects.holding import until_answered
-from ..objects.requests import Options, ReadyMade, Stream, reads, writes
+from ..objects.requests import ReadyMade, Stream, reads, writes
 from ..types import Address
 from .server.python_calls import PythonCalls
 from .store import Answer, Store

@@ -15,8 +15,8 @@ from typing import Any, get_args
 
 import msgspec
 
+from ..core.rules import Rule
 from ..core.version_numbers import joined
-from ..core.versions import MODEL_RULES
 from ..errors import ConfigurationError
 from ..schema.decoding import decoder_of
 from ..schema.evolution import evolved
@@ -124,7 +124,7 @@ def _with_complete_result(function: Callable[..., Any]) -> Callable[..., Any]:
         if not incomplete_records(result):
             return result
         running = running_here()
-        return result if running is not None and running.rules < MODEL_RULES else completed(result)
+        return result if running is not None and running.rules < Rule.MODEL_RESULTS else completed(result)
 
     return run
 
@@ -215,7 +215,7 @@ def _returning_models(function: Callable[..., Any]) -> Callable[..., Any]:
 
     def run(*values: Any) -> Any:
         running = running_here()
-        if running is not None and running.rules < MODEL_RULES:
+        if running is not None and running.rules < Rule.MODEL_RESULTS:
             running.omit_result()
         return function(*values)
 
@@ -243,9 +243,9 @@ def _copying_result(
             return decode(encode(result))
         except Exception as error:
             running = running_here()
-            if running is not None and running.rules == 0:
+            if running is not None and running.rules < Rule.CHECKED_RESULTS:
                 raise
-            # Replicas compare this text. A different text needs a new number in `core.versions.RULES`.
+            # Replicas compare this text. A different text needs a new number in `core.rules.RULES`.
             done = "took effect, but its result" if changes else "returned a value that"
             raise ConfigurationError(
                 f"{name} {done} is not of type {format_type(returns)}, as the method says: {error}"

@@ -5,10 +5,8 @@ from __future__ import annotations
 import errno
 from typing import Final
 
+from ..core.rules import Rule
 from ..errors import LocalFailure
-
-LOCAL_RULES: Final = 4
-"""The first rules by which errors of the disk are local."""
 
 CAUSES_MAX: Final = 8
 
@@ -21,7 +19,7 @@ def is_local(error: BaseException, rules: int, outer: BaseException | None = Non
 
     outer: the error that the thread was handling before the command began, which does not count.
     """
-    if rules < LOCAL_RULES:
+    if rules < Rule.LOCAL_FAILURES:
         return isinstance(error, MemoryError | LocalFailure)
     for _ in range(CAUSES_MAX):
         if (

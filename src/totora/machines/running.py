@@ -37,7 +37,7 @@ class Moment:
 class Running(Protocol):
     """A state machine that is executing a command or query in one thread.
 
-    rules: the rules that it follows (`core.versions.RULES`).
+    rules: the rules that it follows (`core.rules.RULES`).
     moment: None: it executes neither a command nor a migration.
     """
 

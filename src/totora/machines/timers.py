@@ -22,8 +22,6 @@ from .steps import Steps, in_steps
 TIMERS: Final = "(timers)"
 """The name of the object. No class can have it."""
 
-TIMERS_RULES: Final = 5
-"""The first rules of `core.versions.RULES` that include timers and idempotency keys."""
 
 TIMERS_MAX: Final = 4_000_000
 CALL_BYTES_MAX: Final = 16 << 10

@@ -1,14 +1,16 @@
 """Replicated objects that are ready to use. Pass them to `Node(..., objects=[...])` and `Client(..., objects=[...])`."""
 
+from ..machines.builtin.locks import Holder
 from ..machines.builtin.plain import Counter
+from ..machines.builtin.queues import Jobs
 from .barriers import Barriers
 from .batteries import Batteries
 from .collections import Change, Dict, Set, Versioned
 from .holding import Held
-from .locks import Election, Holder, Lock, Locks
+from .locks import Election, Lock, Locks
 from .mirrors import Mirror
 from .once import Once, Run
-from .queues import DeadLetter, DeadLetters, Jobs, Queue, Task
+from .queues import DeadLetter, DeadLetters, Queue, Task
 
 __all__ = [
     "Barriers",

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from ..machines.builtin.barriers import Barriers as Machine
+from ..machines.wrapper import Options
 from .acquiring import Acquisition
 from .holding import TTL_S, LeaseKeeper, ttl_ns_of
-from .requests import Options, ReadyMade, waits
+from .requests import ReadyMade, waits
 
 
 class Barriers(ReadyMade[Machine]):

@@ -30,9 +30,10 @@ from ..errors import (
 )
 from ..machines.builtin.dictionary import Dictionary, Item
 from ..machines.own import Caller
+from ..machines.wrapper import Options
 from ..session.requests import timeout_ns_of
 from .holding import alarm
-from .requests import Options, caller_of, waits
+from .requests import caller_of, waits
 from .values import Values
 
 V = TypeVar("V")

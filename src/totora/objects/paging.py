@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
+from ..core.rules import Rule
 from ..errors import InvalidRequest, VersionTooNew
 from ..machines.replicated import Replicated
 from .requests import Stream
@@ -12,16 +13,13 @@ from .requests import Stream
 R = TypeVar("R")
 T = TypeVar("T")
 
-PAGES_RULES: Final = 4
-"""The rules of the first release that has pages of jobs, holders and sets."""
-
 
 def pages(
     replica: Replicated,
     page: Callable[[Any], Awaitable[Sequence[T]]],
     position: Callable[[T], int | bytes],
     convert: Callable[[T], R],
-    rules: int = PAGES_RULES,
+    rules: int = Rule.PAGES,
     start: int | bytes = 0,
 ) -> Stream[R]:
     """Iterate over all items. page: the query for the items after a position."""

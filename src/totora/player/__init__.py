@@ -5,6 +5,7 @@ It reads the format of traces, but uses neither the simulator nor a node. `totor
 
 from __future__ import annotations
 
-from .page import Failure, Note, make_page
+from .data import Failure, Note
+from .page import make_page
 
 __all__ = ["Failure", "Note", "make_page"]

@@ -25,7 +25,8 @@ from ..errors import ConfigurationError
 from ..ports import Disk
 from ..schema.entry_types import EntryTypes
 from ..types import Address, LogIndex, NodeId, Random, Term
-from .backup import Backup, BackupContents
+from .backup import Backup
+from .backup_format import BackupContents
 from .checkpoints import CheckpointFiles
 from .identity import FORMAT_VERSION, IDENTITY, LOCK, Identity, _Member, _write, _written
 from .segment import named

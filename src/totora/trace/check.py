@@ -6,7 +6,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from .records import Header, Record, ServerState, Started, Step, numbered_trace
-from .spec.specification import Specification, Violation
+from .spec.rules import Violation
+from .spec.specification import Specification
 
 
 @dataclass(frozen=True)

@@ -28,7 +28,8 @@ from ...errors import (
     Unavailable,
 )
 from ...ports import Ports
-from ...storage.backup import BackupContents, BackupWriter, Details
+from ...storage.backup import BackupWriter
+from ...storage.backup_format import BackupContents, Details
 from ...types import Address, LogIndex, format_address
 from ...wire.client import (
     BackupStarted,

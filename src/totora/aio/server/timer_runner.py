@@ -9,9 +9,10 @@ from typing import Final, cast
 import msgspec
 
 from ...core.roles import Leader
+from ...core.rules import Rule
 from ...errors import RaftError
 from ...machines.objects import Objects
-from ...machines.timers import TIMERS, TIMERS_RULES, Timers
+from ...machines.timers import TIMERS, Timers
 from ...ports import Timer
 from ...session.groups import LENGTH_BYTES, Appended
 from ...types import LogIndex
@@ -74,7 +75,7 @@ class TimerRunner:
         is_executed = max(applier.command_index, applier.restored_index) >= self._sent_index
         is_current = is_executed and applier.time.term == raft.current_term
         has_state = not (applier.is_restoring or applier.is_unusable)
-        if not has_state or not is_current or raft.log.summary.rules < TIMERS_RULES:
+        if not has_state or not is_current or raft.log.summary.rules < Rule.TIMERS:
             self._wait(RETRY_NS)
             return
         due_ns, now_ns = self.timers.earliest(), self.now_ns()

@@ -18,7 +18,8 @@ from ...aio.system.disk import RealDisk
 from ...aio.system.real import real_ports
 from ...config import Settings, checked_member
 from ...errors import Unavailable
-from ...storage.backup import Backup, BackupContents, BackupWriter, Details, open_backup
+from ...storage.backup import Backup, BackupWriter, open_backup
+from ...storage.backup_format import BackupContents, Details
 from ...storage.etcd_files import is_etcd_snapshot, refuse_etcd_directory
 from ...storage.identity import LOCK
 from ...storage.restoring import RestorePlan, plan

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 import msgspec
+from click import ParamType
 
 from ...aio.api.members import Members
 from ...aio.client import Client
@@ -16,7 +17,7 @@ from ...errors import OutcomeUnknown
 from ...types import Address, Membership, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Commands, Failed
-from ..support.options import INDEX, ParamType, Seconds, parse_address
+from ..support.options import INDEX, Seconds, parse_address
 from ..support.running import ask
 from ..support.text import escape, is_colorful, table, to_json
 

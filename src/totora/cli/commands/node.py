@@ -66,7 +66,8 @@ def node(**values: Any) -> None:
 )
 def serve(etcd_quota_bytes: int | None, **values: Any) -> None:
     """See `_SERVES`."""
-    from ...etcd.api import QUOTA_BYTES, Etcd  # It takes long to load.
+    from ...etcd.api import Etcd
+    from ...etcd.store.store import QUOTA_BYTES
 
     options = NodeOptions(**values)
     store = Etcd(quota_bytes=etcd_quota_bytes or QUOTA_BYTES)

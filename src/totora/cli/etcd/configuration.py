@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ...config import SECONDS_MAX, Settings
-from ...etcd.api import QUOTA_BYTES
 from ...etcd.server.compaction import Retention
 from ...etcd.server.listener import Port
 from ...etcd.server.sender import REQUEST_BYTES_MAX
+from ...etcd.store.store import QUOTA_BYTES
 from ...etcd.store.transactions import OPERATIONS_MAX
 from ...types import Address
 from ..support.exits import Unusable

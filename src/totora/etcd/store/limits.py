@@ -9,13 +9,11 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final
 
+from ...core.rules import Rule
 from ...machines.running import running_here
 from ..wire.status import Code, EtcdError
 from .answers import error
 from .state import Component
-
-LIMITS_RULES: Final = 4
-"""The first rules by which a command fails if it exceeds a limit."""
 
 RESULT_BYTES_MAX: Final = 8 << 20
 """Maximum size of the keys and values that a command returns. Every replica builds and keeps the result."""
@@ -54,7 +52,7 @@ def with_limits(request: bytes, reserved_bytes: int, quota_bytes: int) -> bytes:
 def are_in_force() -> bool:
     """Whether the current command or query fails if it exceeds a limit."""
     running = running_here()
-    return running is None or running.rules >= LIMITS_RULES
+    return running is None or running.rules >= Rule.ETCD_LIMITS
 
 
 class Limits(Component):
@@ -103,7 +101,7 @@ class Limits(Component):
         A command with earlier rules must keep its effect. Then this returns whether to build its result.
         """
         running = running_here() if size_bytes else None
-        if running is None or running.rules >= LIMITS_RULES:
+        if running is None or running.rules >= Rule.ETCD_LIMITS:
             self.check_result(size_bytes, RESULT_BYTES_MAX)
         elif size_bytes > OLD_RESULT_BYTES_MAX:
             running.omit_result()

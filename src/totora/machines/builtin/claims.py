@@ -6,23 +6,18 @@ separate object because earlier releases do not know them (`core.version_numbers
 
 from __future__ import annotations
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from ..replicated import Replicated, command
 from .dead_letters import DeadLetters
 from .queues import Job
 
-CLAIMS_RULES: Final = 4
-"""The first rules of `core.versions.RULES` that include claims."""
-
 
 class Claims(Replicated):
     """The claims of one queue.
 
     unclaimed: the leases of workers that had to wait, and have not claimed a job yet.
-    is_used: whether a command has changed the queue. From then on the log requires `CLAIMS_RULES`.
+    is_used: whether a command has changed the queue. From then on the log requires `Rule.CLAIMS`.
     """
 
     unclaimed: dict[int, None]

@@ -5,17 +5,12 @@ Dead letters are a separate object because release 0.1.0 of totora does not know
 
 from __future__ import annotations
 
-from typing import Final
-
 import msgspec
 
 from ..containers.pages import page_of
 from ..containers.sorted_keys import SortedKeys
 from ..replicated import Replicated, command, query
 from .queues import Job, Queue
-
-DEAD_LETTERS_RULES: Final = 2
-"""The first rules of `core.versions.RULES` that include dead letters."""
 
 
 class DeadLetter(msgspec.Struct, frozen=True, array_like=True):

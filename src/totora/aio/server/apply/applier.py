@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol, TypeA
 
 from ....config import Settings
 from ....core.batch import Batch, Kind
+from ....core.rules import Rule
 from ....core.skipping import skips_to
 from ....core.version_numbers import joined, library_version, program_of
-from ....core.versions import KIND_RULES
 from ....errors import (
     CommandFailed,
     ConfigurationError,
@@ -49,7 +49,7 @@ from ...system.rate_limit import RateLimiter
 from ...user_code.program import fingerprint_of
 from .calls import Calls
 from .machine_state import MachineState
-from .notes import CHECKED_RULES, Digests
+from .notes import Digests
 from .parked import Query
 from .query_runner import QueryRunner
 from .reading import LogReader
@@ -568,7 +568,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._is_in_batch, self._run.moment = False, None
         try:
             results, digests = encode_with_digests(
-                outcomes, has_arguments=self._rules < KIND_RULES, is_canonical=self._rules >= CHECKED_RULES
+                outcomes,
+                has_arguments=self._rules < Rule.COMPARE_ERROR_TYPES,
+                is_canonical=self._rules >= Rule.MARKS,
             )
         except MemoryError as error:
             self._fail_locally(first_index, f"the results up to entry {self.command_index}", error)

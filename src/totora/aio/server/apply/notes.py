@@ -17,9 +17,6 @@ import msgspec
 from ....core.batch import Batch, Kind
 from ....types import LogIndex
 
-CHECKED_RULES: Final = 4
-"""The first rules with marks, and with members that exchange `StateReport`."""
-
 NOTED_MAX: Final = 16_384
 """The leader writes the digests of the results after this many entries, at the latest."""
 

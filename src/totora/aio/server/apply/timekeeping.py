@@ -15,6 +15,7 @@ import msgspec
 
 from ....core.batch import Batch, LogClock
 from ....core.roles import Leader
+from ....core.rules import Rule
 from ....core.version_numbers import program_of
 from ....machines.local_failures import is_local
 from ....machines.running import RUNNING, Running, marked_steps
@@ -35,8 +36,6 @@ So when a leader is lost, no more than this is lost of the time."""
 FIRST_STEP_NS: Final = 100_000_000
 """After an election, the steps begin with this time and double. Otherwise no time would pass in short terms."""
 
-TERM_RULES: Final = 4
-"""The first rules by which the objects of totora learn that a term begins."""
 
 WARN_EVERY_NS: Final = 60_000_000_000
 
@@ -124,7 +123,7 @@ class MachineTime:
         before_ns, self._rules = self._log_clock.age_ns, batch.rules
         if batch.term != self._log_clock.term and self._log_clock.term:
             self._election_ns = before_ns
-            if self._begin_term is not None and batch.rules >= TERM_RULES:
+            if self._begin_term is not None and batch.rules >= Rule.TERM_BEGINS:
                 self._call(self._begin_term)
         if self._log_clock.advance(batch.term, batch.leader_time_ns) == before_ns:
             return False

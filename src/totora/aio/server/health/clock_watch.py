@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ....core.messages import ClockReport, Message
-from ....machines.timers import TIMERS_RULES
+from ....core.rules import Rule
 from ....ports import Clock
 from ....session.engine import Engine
 from ....types import NodeId
@@ -31,6 +31,6 @@ class ClockWatch:
         if abs(wall_ns - now - self._offset_ns) > JUMP_NS or now >= self._reported_ns + REFRESH_NS:
             self._reported_ns, self._offset_ns = now, wall_ns - now
             for peer in sorted(self._engine.linked):
-                if raft.rules_known.get(peer, 0) >= TIMERS_RULES:
+                if raft.rules_known.get(peer, 0) >= Rule.TIMERS:
                     self._send(peer, ClockReport(wall_ns))
         self._engine.correct_time()

@@ -12,14 +12,12 @@ from typing import Final
 from ....config import Settings
 from ....core.messages import HealthReport, Message
 from ....core.roles import Leader
+from ....core.rules import Rule
 from ....ports import Clock
 from ....session.engine import Engine
 from ....types import NodeId
 from ..replica.divergence import Auditor
 from .delays import SECOND_NS, SLOW_NS, Delays
-
-REPORT_RULES: Final = 4
-"""Members with earlier rules do not know `HealthReport`."""
 
 SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
@@ -94,12 +92,12 @@ class Handover:
 
     @property
     def _is_too_slow(self) -> bool:
-        if self._settings.priority and self._raft.log.summary.rules < REPORT_RULES:
+        if self._settings.priority and self._raft.log.summary.rules < Rule.HEALTH_REPORTS:
             return False  # A leader with an earlier release would return the leadership.
         return self._delays.sustained_ns > self._settings.heartbeat_ns
 
     def _report_to(self, peer: NodeId, *, wants_answer: bool = False) -> None:
-        if self._raft.rules_known.get(peer, 0) < REPORT_RULES:
+        if self._raft.rules_known.get(peer, 0) < Rule.HEALTH_REPORTS:
             return
         penalty_ns = self._penalty_delay_ns if self._clock.now_ns() < self._penalty.until_ns else 0
         is_wrong = self._auditor is not None and self._auditor.is_wrong

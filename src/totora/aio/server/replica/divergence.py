@@ -15,10 +15,10 @@ from typing import Final
 
 from ....core.messages import Message, StateReport, StateView
 from ....core.quorum import has_quorum
+from ....core.rules import Rule
 from ....errors import ConfigurationError, RaftError, RepairFailed, ReplayMismatch
 from ....types import LogIndex, NodeId, RepairStatus
 from ...user_code.program import LIBRARY_ONLY
-from ..apply.notes import CHECKED_RULES
 from .checkpoints import Checkpoints
 from .comparing import Comparer, Finding
 from .context import Context
@@ -236,7 +236,7 @@ class Auditor:
             check.deadline_ns = self._after(1)
         if raft.leader_id is None or self._applier.time.term < raft.current_term:
             return  # The log may have more notes.
-        is_impossible = not raft.link_peers or raft.log.summary.rules < CHECKED_RULES
+        is_impossible = not raft.link_peers or raft.log.summary.rules < Rule.MARKS
         is_shared = check.note_index > 0 and all(
             reports.view_of(peer, check.note_index) for peer in reports.peers
         )

@@ -6,9 +6,10 @@ from functools import partial
 from typing import Final
 
 from ....core.batch import HEADER_BYTES, join_payloads
+from ....core.rules import Rule
 from ....types import FAR_NS, LogIndex, Term
 from ...user_code.program import LIBRARY_ONLY
-from ..apply.notes import CHECKED_RULES, NOTED_MAX, Note, pack
+from ..apply.notes import NOTED_MAX, Note, pack
 from .checkpoints import Checkpoints
 from .comparing import Comparer
 from .context import Context
@@ -80,7 +81,7 @@ class NoteWriter:
 
     def _next_note(self, *, has_results: bool) -> Note | None:
         context, comparer, digests = self._context, self._comparer, self._applier.digests
-        program = context.program if context.raft.log.summary.rules >= CHECKED_RULES else 0
+        program = context.program if context.raft.log.summary.rules >= Rule.MARKS else 0
         note = partial(Note, program=program, is_replayed=comparer.is_replayed)
         if comparer.checksums:
             return note(mark_index=comparer.mark_index, checksums=pack(comparer.checksums))

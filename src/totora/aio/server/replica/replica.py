@@ -9,13 +9,14 @@ from typing import Final
 
 from ....core.batch import Batch
 from ....core.messages import Message, StateReport
+from ....core.rules import Rule
 from ....core.summary import Snapshot
 from ....core.version_numbers import program_of
 from ....errors import ConfigurationError, NodeStopped, RaftError
 from ....ports import Timer
 from ....types import LogIndex, NodeId
 from ...user_code.program import LIBRARY_ONLY
-from ..apply.notes import CHECKED_RULES, note_in
+from ..apply.notes import note_in
 from .checkpoints import Checkpoints
 from .context import Context
 from .divergence import Auditor
@@ -169,7 +170,7 @@ class Replica:
         is_needed = program_of(self._applier.time.version) > 1 or (
             self._has_user_classes and raft.log.summary.last_user_index > context.snapshot_index
         )
-        if is_needed and raft.log.summary.rules >= CHECKED_RULES:
+        if is_needed and raft.log.summary.rules >= Rule.MARKS:
             self.checkpoints.request(raft.commit_index, taken)
         else:
             resolve(None)

@@ -9,9 +9,9 @@ from typing import Final
 import msgspec
 
 from ....core.messages import Message, StateReport, StateView
+from ....core.rules import Rule
 from ....core.summary import Snapshot
 from ....types import LogIndex, NodeId
-from ..apply.notes import CHECKED_RULES
 from .checkpoints import Checkpoints
 from .context import Context
 from .repair import Repair
@@ -49,7 +49,7 @@ class Reports:
     def peers(self) -> list[NodeId]:
         """The other members that are connected, and understand reports."""
         raft = self._context.raft
-        return [each.id for each in raft.link_peers if raft.rules_known.get(each.id, 0) >= CHECKED_RULES]
+        return [each.id for each in raft.link_peers if raft.rules_known.get(each.id, 0) >= Rule.MARKS]
 
     @property
     def latest(self) -> dict[NodeId, StateReport]:

@@ -16,13 +16,13 @@ from typing import Final
 
 from ....core import effects as fx
 from ....core.messages import RequestChunk
+from ....core.rules import Rule
 from ....core.summary import LogSummary, Snapshot
 from ....errors import Overloaded, ProtocolError, RaftError, SnapshotFailed, StorageError
 from ....ports import Worker
 from ....session.engine import Engine
 from ....storage.snapshots import Incoming, SnapshotFiles
 from ....types import NodeId
-from ..apply.notes import CHECKED_RULES
 from .replica import Replica
 from .saver import SaveJob, StateSaver, ignore
 
@@ -87,7 +87,7 @@ class Snapshots:
             job = SaveJob(
                 lambda: self._files.begin(at.index, at.term, at.summary.encode()),
                 partial(self._finished, at),
-                must_be_compatible=self._engine.raft.log.summary.rules < CHECKED_RULES,
+                must_be_compatible=self._engine.raft.log.summary.rules < Rule.MARKS,
             )
             self._saver.start(job)
 

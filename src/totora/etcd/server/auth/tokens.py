@@ -13,9 +13,10 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
+from ....core.rules import Rule
 from ....ports import Clock
 from ...store import Store
-from ...store.guard import ACCESS_RULES, token_invalid
+from ...store.guard import token_invalid
 from ...store.rights import TokenAddRequest
 from ...store.users import TOKENS_MAX
 from ...wire.protobuf import encode
@@ -86,7 +87,9 @@ class Tokens:
             is_valid = is_known and self._use(digest, int(expiry[0]))
         else:
             expected = _legacy_token(user, known.password)
-            is_valid = self._rules() < ACCESS_RULES and hmac.compare_digest(token.encode(), expected.encode())
+            is_valid = self._rules() < Rule.ETCD_ACCESS and hmac.compare_digest(
+                token.encode(), expected.encode()
+            )
         if not is_valid:
             raise token_invalid()
         return user

@@ -1,0 +1,65 @@
+"""`Rule`: each behaviour that depends on the rules of a batch, and the number with which it begins.
+
+A release cannot simply change the effect of an entry, because replicas with an earlier release would get another state, and so
+would a replay of an old log. So each batch has a number, its rules, and code chooses by it (docs/design/rules.md):
+
+    if running.rules >= Rule.TIMERS:
+
+Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3 came with
+0.2.0, 4 and 5 with 0.3.0, and 6 with 0.4.0. The meaning of a released number never changes.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Final
+
+
+class Rule(IntEnum):
+    """The first rules that have a behaviour."""
+
+    REFUSE_NESTED_CALLS = 1
+    """A command or query fails if it calls a replicated object as a client does."""
+    CHECKED_RESULTS = 1
+    """A result that does not fit the annotation of its method is an error."""
+    OWN_VERSION_ATTRIBUTE = 1
+    """An attribute `_version` starts as its class says, not with the version of the program."""
+
+    DEAD_LETTERS = 2
+    """Queues have dead letters."""
+    SKIPPED_NUMBERS = 2
+    """After a restore from a backup, objects skip the numbers that may have been issued."""
+    COMPARE_ERROR_TYPES = 2
+    """Replicas compare only the types of errors, not their arguments."""
+
+    ETCD_STORE = 3
+    """There is a store for etcd's API."""
+
+    ETCD_LIMITS = 4
+    """A request of etcd's API fails if it exceeds a limit."""
+    ETCD_ACCESS = 4
+    """Tokens are stored, and renewing a lease needs the right to change its keys."""
+    TERM_BEGINS = 4
+    """The objects of totora learn that a term begins."""
+    CLAIMS = 4
+    """Workers claim their jobs."""
+    PAGES = 4
+    """Jobs, holders of locks and sets can be read in pages."""
+    LOCAL_FAILURES = 4
+    """An error of the disk in a command stops the node instead of being the result."""
+    MODEL_RESULTS = 4
+    """Replicas compare results that are pydantic models, and results get all their fields."""
+    MARKS = 4
+    """Replicas compare their states at marks, and exchange `StateReport`."""
+    HEALTH_REPORTS = 4
+    """Members exchange `HealthReport`."""
+
+    TIMERS = 5
+    """There are timers, idempotency keys and delayed jobs."""
+
+    TRANSACTIONS = 6
+    """There are transactional objects."""
+
+
+RULES: Final[int] = max(Rule).value
+"""The latest rules that this release knows."""
