@@ -50,7 +50,7 @@ def import_all() -> None:
     import totora
 
     for module in pkgutil.walk_packages(totora.__path__, "totora."):
-        if not module.name.endswith(("__main__", "pytest_plugin", "plugin.seeds")):
+        if not module.name.endswith(("__main__", "pytest_plugin", "plugin.seeds", "plugin.repetition")):
             importlib.import_module(module.name)
     for name in OTHERS:
         importlib.import_module(name)

@@ -1,6 +1,6 @@
 """The entry point of the pytest plugin. It loads `plugin.seeds` if pytest is new enough.
 
-pytest imports this module in every environment in which totora is installed. Only this module and `plugin.seeds` import pytest.
+pytest imports this module in every environment in which totora is installed. So the plugin imports only public names of pytest.
 """
 
 from __future__ import annotations

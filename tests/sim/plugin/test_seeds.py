@@ -432,3 +432,42 @@ def test_foreign_marks_and_fixtures_are_ignored(run: Run) -> None:
     """The plugin is loaded wherever totora is installed."""
     run(OTHERS).assert_outcomes(passed=3)
     run(OWN_FIXTURE).assert_outcomes(passed=1)
+
+
+MIXED: Final = """
+@pytest.mark.simulate(seeds=2, hash_seeds=False)
+def test_simulated(cluster): pass
+
+def test_plain(): pass
+"""
+
+WITHOUT_RUNNER: Final = """
+import _pytest.runner as runner
+
+# pytest itself keeps working, as after a release that renames the function.
+hook = runner.pytest_runtest_protocol
+hook.__code__ = hook.__code__.replace(
+    co_names=tuple(name.replace("runtestprotocol", "renamed") for name in hook.__code__.co_names)
+)
+runner.renamed = vars(runner).pop("runtestprotocol")
+"""
+
+
+def test_changed_internals_of_pytest_fail_only_simulated_tests(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(renaming=WITHOUT_RUNNER, test_it="import pytest\n" + MIXED)
+    result = run_pytest(pytester, "-p", "renaming", is_new=True)
+    assert "1 passed, 1 error" in printed(result)
+    assert f"totora cannot repeat a test with pytest {pytest.__version__}" in printed(result)
+
+
+def test_fixture_that_extends_the_cluster_runs_for_each_seed(run: Run) -> None:
+    source = """
+seen = []
+
+@pytest.fixture
+def cluster(cluster):
+    seen.append(cluster.seed)
+    return cluster
+"""
+    result = run(source + MIXED + "\ndef test_seen(): assert seen == [0, 1]\n")
+    assert "3 passed" in printed(result)

@@ -19,13 +19,14 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 import pytest
-from _pytest.runner import runtestprotocol
+
+from .repetition import Repetition
 
 if TYPE_CHECKING:
     from ..cluster import Cluster
@@ -42,6 +43,7 @@ NAME_CHARACTERS_MAX: Final = 40
 """The maximum length of the test's name in the name of a directory."""
 
 __all__ = [
+    "_totora_simulated",
     "cluster",
     "pytest_addoption",
     "pytest_collection_modifyitems",
@@ -55,6 +57,8 @@ _SEED: Final = pytest.StashKey[int]()
 _DIGESTS: Final = pytest.StashKey[dict[int, str]]()
 _OVERVIEW: Final = pytest.StashKey[str]()
 _PAGE: Final = pytest.StashKey[str]()
+_UNSUPPORTED: Final = pytest.StashKey[str]()
+_FOLDERS: Final[pytest.StashKey[pytest.TempPathFactory]] = pytest.StashKey()
 _RECORDING: Final[pytest.StashKey[Recording]] = pytest.StashKey()
 
 
@@ -84,7 +88,7 @@ class _Marked:
 def _marked(item: pytest.Item) -> _Marked | None:
     """The arguments of the mark, if the test uses this plugin. Other plugins may have a mark with the same name."""
     mark = item.get_closest_marker("simulate")
-    if mark is None or not (_uses(item, "cluster") or _uses(item, "simulate_seed")):
+    if mark is None or not _uses_fixtures(item):
         return None
     known = [field.name for field in fields(_Marked)]
     unknown = sorted(set(mark.kwargs) - set(known))
@@ -97,14 +101,25 @@ def _marked(item: pytest.Item) -> _Marked | None:
     return marked
 
 
-def _uses(item: pytest.Item, name: str) -> bool:
-    """Whether the test uses the fixture of this module.
+def _uses_fixtures(item: pytest.Item) -> bool:
+    """Whether the test uses a fixture of this module.
 
     A fixture of the project with the same name replaces it, unless that fixture itself requests the one of this module.
     """
     if not isinstance(item, pytest.Function):
         return False
-    for definition in reversed(item._fixtureinfo.name2fixturedefs.get(name, ())):
+    if "_totora_simulated" in item.fixturenames:
+        return True
+    # Earlier releases do not list what a replaced fixture requests. Their internals cannot change any more.
+    return pytest.version_tuple[:2] < (9, 1) and any(
+        _extends(item._fixtureinfo.name2fixturedefs.get(name, ()), name)
+        for name in ("cluster", "simulate_seed")
+    )
+
+
+def _extends(definitions: Sequence[Any], name: str) -> bool:
+    """Whether the last of these definitions of a fixture leads to that of this module."""
+    for definition in reversed(definitions):
         if definition.func.__module__ == __name__:
             return True
         if name not in definition.argnames:
@@ -162,7 +177,14 @@ def _seeds(config: pytest.Config, marked: _Marked) -> range:
 
 
 @pytest.fixture
-def simulate_seed(request: pytest.FixtureRequest) -> int:
+def _totora_simulated(request: pytest.FixtureRequest) -> None:
+    """The other fixtures request this one, whose name no project uses. So it shows which tests use them."""
+    if (why := request.node.stash.get(_UNSUPPORTED, None)) is not None:
+        pytest.fail(why, pytrace=False)
+
+
+@pytest.fixture
+def simulate_seed(request: pytest.FixtureRequest, _totora_simulated: None) -> int:
     """The seed of this run of the test."""
     alone: int | None = request.config.getoption("simulate_seed")
     seed: int = request.node.stash.get(_SEED, 0 if alone is None else alone)
@@ -170,11 +192,13 @@ def simulate_seed(request: pytest.FixtureRequest) -> int:
 
 
 @pytest.fixture
-def cluster(request: pytest.FixtureRequest, simulate_seed: int) -> Iterator[Cluster]:
+def cluster(request: pytest.FixtureRequest, simulate_seed: int, _totora_simulated: None) -> Iterator[Cluster]:
     """A `totora.sim.Cluster` with the arguments of the mark `simulate`. By default, all its nodes run."""
     from ..cluster import CHAOS, Cluster
     from ..recording import Recording
 
+    if request.config.pluginmanager.has_plugin("tmpdir"):
+        request.node.stash[_FOLDERS] = request.getfixturevalue("tmp_path_factory")
     recording = Recording()
     marked = _marked(request.node) or _Marked()
     with Cluster(
@@ -230,7 +254,7 @@ def _write_page(item: pytest.Item, cluster: Cluster, error: Exception) -> None:
     from ..recording import TooLong
 
     recording = item.stash[_RECORDING]
-    folders: pytest.TempPathFactory | None = getattr(item.config, "_tmp_path_factory", None)
+    folders = item.stash.get(_FOLDERS, None)
     if folders is None:  # -p no:tmpdir
         return
     name = re.sub(r"\W+", "-", item.name)[:NAME_CHARACTERS_MAX]
@@ -252,11 +276,19 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
     marked = _marked(item)
     if marked is None:
         return None
+    try:
+        repetition = Repetition(item)
+    except (ImportError, AttributeError) as error:
+        item.stash[_UNSUPPORTED] = (
+            f"totora cannot repeat a test with pytest {pytest.__version__} ({error}): "
+            "upgrade totora, or install an earlier pytest"
+        )
+        return None
     from ..determinism.guard import guarded
 
     item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
     with guarded():
-        reports = _each_seed(item, nextitem, _seeds(item.config, marked))
+        reports = _each_seed(item, repetition, nextitem, _seeds(item.config, marked))
     if all(report.passed for report in reports):
         _compare_with_another_process(item, marked, reports)
     for report in reports:
@@ -265,35 +297,27 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
     return True
 
 
-def _each_seed(item: pytest.Item, nextitem: pytest.Item | None, seeds: range) -> list[pytest.TestReport]:
+def _each_seed(
+    item: pytest.Item, repetition: Repetition, nextitem: pytest.Item | None, seeds: range
+) -> list[pytest.TestReport]:
     """Run the test until a seed fails. Returns the reports of the last seed that ran, with the total duration of all seeds."""
     item.stash[_DIGESTS] = {}
     took_s = {"setup": 0.0, "call": 0.0, "teardown": 0.0}
     reports: list[pytest.TestReport] = []
     for number, seed in enumerate(seeds, start=1):
         item.stash[_SEED] = seed
-        item._report_sections.clear()
-        # Between two seeds, only the fixtures with the scope of the test are torn down.
         last = seed == seeds[-1]
-        reports = runtestprotocol(
-            item, log=False, nextitem=nextitem if last else cast(pytest.Item, item.parent)
-        )
+        reports = repetition.run(nextitem, is_last=last)
         for report in reports:
             took_s[report.when] += report.duration
         if not all(report.passed for report in reports):
             _describe_failure(item, reports, seed, number, len(seeds))
             if not last:
-                reports += _tear_down(item, nextitem)
+                reports += repetition.end_early(nextitem)
             break
     for report in reports:
         report.duration = took_s[report.when]
     return reports
-
-
-def _tear_down(item: pytest.Item, nextitem: pytest.Item | None) -> list[pytest.TestReport]:
-    """Tear down shared fixtures that the next test does not need. Returns a report if this fails."""
-    ended = pytest.CallInfo.from_call(lambda: item.session._setupstate.teardown_exact(nextitem), "teardown")
-    return [] if ended.excinfo is None else [pytest.TestReport.from_item_and_call(item, ended)]
 
 
 def _describe_failure(
