@@ -33,7 +33,7 @@ def footer_of(capture: Capture, program: int) -> list[bytes]:
     return [msgspec.msgpack.encode((owner, _PREFIX + text, None)) for owner in owners[:1]]
 
 
-def _read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
+def read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
     """The program and the checksums. A snapshot without a footer has program 0 and no checksums."""
     _, stored, _ = PART.decode(last_part)
     return _DECODE(stored.removeprefix(_PREFIX)) if stored.startswith(_PREFIX) else (0, {})
@@ -42,7 +42,7 @@ def _read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
 def changed_since(objects: Mapping[str, Replicated], last_part: bytes) -> list[str]:
     """The attributes and fields that have other checksums than when this program saved them."""
     try:
-        return differing(_read_footer(last_part)[1], Capture(objects).verify_all().checksums)
+        return differing(read_footer(last_part)[1], Capture(objects).verify_all().checksums)
     except Exception:  # The next checkpoint reports a state that cannot be saved.
         return []
 
@@ -52,7 +52,7 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
 
     Raises ConfigurationError instead if another program has saved them, because only an edit may be refused.
     """
-    writer, saved = _read_footer(last_part)
+    writer, saved = read_footer(last_part)
     objects = {name: each for name, each in objects.items() if not is_ready_made(type(each))}
     # The code of one object may change the others too.
     runs_code = any(_runs_code(type(each)) for each in objects.values())

@@ -9,20 +9,23 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import reduce
 from itertools import chain, dropwhile, islice, takewhile, zip_longest
 from typing import TYPE_CHECKING, Any, Final, cast
+from zlib import crc32
 
 from ....core.version_numbers import program_of
 from ....core.versions import known_here, require_known
 from ....errors import ConfigurationError
 from ....machines.signature import Signature
+from ....machines.snapshots.comparison import recorded_checksums
 from ....machines.snapshots.footer import check_restored
 from ....ports import SnapshotMachine, StateMachine
 from ....types import LogIndex
 from ....wire.entries import EntryCodec
 from ...api.execution import marked
 from .calls import KeptResults
-from .parts import CustomCapture, StateParts, parts_of
+from .parts import WHOLE_SNAPSHOT, CustomCapture, StateParts, parts_of
 from .stored_values import StoredValues
 from .timekeeping import MachineTime
 
@@ -125,6 +128,13 @@ class MachineState:
         self._time.use_version(self._time.version)
         saved = _machine_parts(read())
         return all(one == other for one, other in zip_longest(saved, self.capture().capture.parts()))
+
+    def recorded_checksums(self, pieces: Iterator[bytes]) -> dict[str, int]:
+        """The checksums of a saved state that this program cannot restore, named as in `SaveJob.checksums`."""
+        parts = _machine_parts(pieces)
+        if self._signature.has_objects:
+            return recorded_checksums(cast("Objects", self._machine).objects, parts)
+        return {WHOLE_SNAPSHOT: reduce(lambda checksum, part: crc32(part, checksum), parts, 0)}
 
     def may_refuse(self, pieces: Iterator[bytes]) -> bool:
         """Whether a snapshot may need code or types that this program lacks."""

@@ -17,6 +17,9 @@ PIECE_BYTES: Final = (1 << 20) - 1
 _CONTINUES: Final = b"\1"
 _ENDS: Final = b"\0"
 
+WHOLE_SNAPSHOT: Final = "its snapshot"
+"""The name of the only checksum of a custom state machine."""
+
 
 class Piece(NamedTuple):
     """verify: decodes the part that begins here as a restore would, and raises its errors; None: nothing to verify."""
@@ -35,7 +38,7 @@ class CustomCapture:
         parts = machine.snapshot()
         # A generator has not even begun: each of its parts would belong to a later state.
         self._parts = iter(list(parts)) if isgeneratorfunction(machine.snapshot) else parts
-        self.checksums = self.noted_checksums = {"its snapshot": 0}
+        self.checksums = self.noted_checksums = {WHOLE_SNAPSHOT: 0}
 
     def step(self) -> bool:
         return False
@@ -44,7 +47,7 @@ class CustomCapture:
         return self._parts
 
     def verify(self, part: bytes) -> None:
-        self.checksums["its snapshot"] = zlib.crc32(part, self.checksums["its snapshot"])
+        self.checksums[WHOLE_SNAPSHOT] = zlib.crc32(part, self.checksums[WHOLE_SNAPSHOT])
 
 
 class StateParts:

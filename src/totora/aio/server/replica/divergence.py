@@ -24,6 +24,7 @@ from .comparing import Comparer, Finding
 from .context import Context
 from .repair import Repair
 from .reports import Reports
+from .restoring import Origin
 from .verdict import decide
 
 RETRY_NS: Final = 60_000_000_000
@@ -79,19 +80,27 @@ class _Request:
 
 
 class Auditor:
-    """The judgement of one node about its state. last_program: the fingerprint in its checkpoint; None: it has none."""
+    """The judgement of one node about its state.
+
+    origin: where its state came from at the start.
+    """
 
     def __init__(
         self,
         context: Context,
         checkpoints: Checkpoints,
-        last_program: int | None,
+        origin: Origin,
         send: Callable[[NodeId, Message], object],
     ) -> None:
         self._context, self._applier = context, context.applier
         self._checkpoints = checkpoints
-        self._is_unchanged = context.program in (last_program, LIBRARY_ONLY)
+        last_program = None if origin.label is None else origin.label.program
+        self._has_gone_back = origin.skipped is not None
+        """A later program has saved a state since this one ran, so this one counts as changed."""
+        self._is_unchanged = context.program in (last_program, LIBRARY_ONLY) and not self._has_gone_back
         is_changed = last_program is not None and not self._is_unchanged
+        self.awaits_skipped = self._has_gone_back
+        """Whether the replay is still to be compared with the checkpoint of that program."""
         self.comparer = Comparer(
             context, checkpoints, self._found, lambda: self.repair.source is not None, is_changed=is_changed
         )
@@ -148,7 +157,7 @@ class Auditor:
     @property
     def is_verifying(self) -> bool:
         """Whether calls wait."""
-        return self._check is not None or self.is_contradicted
+        return self._check is not None or self.is_contradicted or self.awaits_skipped
 
     @property
     def is_wrong(self) -> bool:
@@ -186,11 +195,12 @@ class Auditor:
     @property
     def _has_replayed_before(self) -> bool:
         """Whether this program has run on this log without the checkpoint of another member, so it is unchanged."""
-        return self.wrote_last_note and not (self._has_checkpoints and self._context.raft.link_peers)
+        may_have_taken = self._has_checkpoints and bool(self._context.raft.link_peers)
+        return self.wrote_last_note and not (may_have_taken or self._has_gone_back)
 
     def may_save(self) -> bool:
         """Whether the state may become the one that the next start begins with."""
-        is_suspect = self._check is not None and self.comparer.is_changed
+        is_suspect = self.awaits_skipped or (self._check is not None and self.comparer.is_changed)
         return not (is_suspect or self.is_contradicted or self.repair.source is not None)
 
     def _gate_calls(self) -> None:
@@ -266,6 +276,13 @@ class Auditor:
             deadline_ns = self._after(timeouts if self._has_members else 0)
             self._await_state(index, _Mismatch(difference, is_fatal, deadline_ns))
 
+    def compared_skipped(self, index: LogIndex, difference: str | None) -> None:
+        """The replay was compared with the checkpoint of a later program. difference: None: they agree."""
+        self.awaits_skipped = False
+        if difference is not None:
+            self.contradicted(index, difference, is_fatal=True)
+        self._gate_calls()
+
     def cannot_execute(self, index: LogIndex, error: ConfigurationError) -> None:
         """A replay cannot pass this entry. Raises the error if there is no member that may have passed it."""
         if not self._has_members:
@@ -315,7 +332,7 @@ class Auditor:
             self._reports.add_view(
                 view if self._mismatch is None else StateView(view.index, view.checksum, True)
             )
-        self._has_own_notes |= not self.comparer.is_foreign(note)
+        self._has_own_notes |= not (self.comparer.is_foreign(note) or self._has_gone_back)
         if difference is None:
             self._confirmed(finding)
         elif view.is_replayed:

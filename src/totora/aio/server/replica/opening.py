@@ -157,8 +157,8 @@ def open_store(
         if restore is not None:
             restorer = Restorer(restore, recovered.snapshot, snapshots, checkpoints)
             origin = restorer.restore_newest(usable, entries.stored)
-        if origin.checkpoint is not None:  # Only committed entries are executed.
-            recovered.commit_index = max(recovered.commit_index, origin.checkpoint.last_included_index)
+        if (newest := origin.skipped or origin.checkpoint) is not None:  # It contains only committed entries.
+            recovered.commit_index = max(recovered.commit_index, newest.last_included_index)
             recovered.summary.settle(recovered.commit_index)
         if recovered.summary.configuration.cluster_id is None:
             require_same_list(ports.disk.path, directory.identity, configuration)

@@ -8,14 +8,16 @@ This happens before the node listens. Afterwards it continues as if it had resto
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import cast
 
 from ....core.log import RaftLog
 from ....machines.objects import Objects
+from ....machines.replicated import Replicated
 from ....machines.snapshots.capture import Capture
+from ....machines.snapshots.comparison import are_same
 from ....machines.snapshots.footer import changed_since
 from ....ports import Ports
 from ....types import LogIndex
@@ -39,17 +41,18 @@ async def replay(
         replayed = await _parts(temporary, ports)
     saved = await on_worker(ports.keeper, lambda: list(applier.state.restore_head(plan.read_checkpoint())))
     applier.state.size_bytes = sum(map(len, saved))
-    has_objects = applier.signature.has_objects
-    if replayed == (saved[:-1] if has_objects else saved):  # The last part of objects is their footer.
+    objects = cast("Objects", applier.machine).objects if applier.signature.has_objects else None
+    if replayed is not None and await on_worker(ports.keeper, partial(_are_same, objects, replayed, saved)):
         return
-    if not (
-        has_objects and replayed and await on_worker(ports.keeper, partial(_agree, applier, replayed, saved))
-    ):
-        with explained(opened.checkpoints):
-            await _restore(plan, applier, replayed, ports, log)
-    if has_objects:
-        objects = cast("Objects", applier.machine).objects
+    with explained(opened.checkpoints):
+        await _restore(plan, applier, replayed, ports, log)
+    if objects is not None:
         applier.state.not_restored = await on_worker(ports.keeper, partial(changed_since, objects, saved[-1]))
+
+
+def _are_same(objects: Mapping[str, Replicated] | None, replayed: list[bytes], saved: list[bytes]) -> bool:
+    """objects: None for a custom state machine. The last part of objects is their footer."""
+    return replayed == saved if objects is None else are_same(objects, replayed, saved[:-1])
 
 
 async def _restore(
@@ -96,24 +99,6 @@ async def _parts(applier: AnyApplier, ports: Ports) -> list[bytes]:
     if isinstance(capture, Capture):
         return await on_worker(ports.keeper, lambda: list(capture.parts()))
     return list(capture.parts())  # A custom `snapshot()` always runs on the event loop.
-
-
-def _agree(applier: AnyApplier, replayed: list[bytes], saved: list[bytes]) -> bool:
-    """Whether a restore would correct nothing. That includes a checkpoint that can no longer be decoded."""
-    return _checksums(applier, saved) in (None, _checksums(applier, replayed))
-
-
-def _checksums(applier: AnyApplier, parts: Iterable[bytes]) -> dict[str, int] | None:
-    """None: the parts cannot be decoded."""
-    capture = applier.state.capture().capture
-    try:
-        for part in parts:
-            capture.verify(part)
-    except MemoryError:
-        raise
-    except Exception:  # A default factory or a hash function may raise anything.
-        return None
-    return capture.checksums
 
 
 def _ignore(*_: object, **__: object) -> None:

@@ -23,6 +23,7 @@ from .divergence import Auditor
 from .note_writer import NoteWriter
 from .opening import Opened
 from .repair import restore_difference, restore_warnings
+from .skipped import SkippedCheckpoint
 
 TICK_NS: Final = 500_000_000
 BUSY_TICK_NS: Final = 50_000_000
@@ -38,9 +39,7 @@ class Replica:
         self.context, self._applier = context, context.applier
         self._opened = opened
         self.checkpoints = Checkpoints(context, opened)
-        self.auditor = Auditor(
-            context, self.checkpoints, opened.origin.label.program if opened.origin.label else None, send
-        )
+        self.auditor = Auditor(context, self.checkpoints, opened.origin, send)
         self.checkpoints.may_save = self.auditor.may_save
         self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
         self._timer: Timer | None = None
@@ -49,7 +48,7 @@ class Replica:
     # -- the start
 
     async def start(self) -> None:
-        """If another program has left notes about commands that must be replayed, wait until they are compared.
+        """Wait until a replay is compared with the notes and the checkpoint that another program has left.
 
         The node has failed afterwards if this program must not run.
         """
@@ -62,7 +61,9 @@ class Replica:
         later = (batch for batch in recovered.tail if batch.first_index > self._applier.applied_index)
         notes = {batch.first_index: note for batch in later if (note := note_in(batch)) is not None}
         self.auditor.wrote_last_note = bool(notes) and notes[max(notes)].program == context.program
-        if not any(map(comparer.is_foreign, notes.values())):
+        if (skipped := self._opened.origin.skipped) is not None:
+            SkippedCheckpoint(context, self.checkpoints.files, skipped, self._compared_skipped)
+        elif not any(map(comparer.is_foreign, notes.values())):
             return
 
         def compare_rest() -> None:
@@ -73,8 +74,12 @@ class Replica:
             notes.clear()
 
         self._applier.at(recovered.commit_index, compare_rest)
-        while (notes or self.auditor.is_contradicted) and not self._is_stopped:
+        while (notes or self.auditor.awaits_skipped or self.auditor.is_contradicted) and not self._is_stopped:
             await context.wait(lambda _: None, BUSY_TICK_NS)
+
+    def _compared_skipped(self, index: LogIndex, difference: str | None) -> None:
+        self.auditor.compared_skipped(index, difference)
+        self.expedite()
 
     # -- events
 

@@ -50,6 +50,7 @@ class Origin(NamedTuple):
     label: of that checkpoint, or else of the newest. former_checkpoints: the last ones of other programs.
     replay: nothing is restored yet, because this must lead to the checkpoint.
     outdated_index: of the snapshot, if this program may be unable to restore it; otherwise 0.
+    skipped: a newer checkpoint of another program, which this one cannot restore. The replay must agree with it.
     """
 
     checkpoint: Snapshot | None = None
@@ -57,6 +58,7 @@ class Origin(NamedTuple):
     former_checkpoints: tuple[Snapshot, ...] = ()
     replay: Replay | None = None
     outdated_index: LogIndex = 0
+    skipped: Snapshot | None = None
 
 
 def index_of(saved: Snapshot | None) -> LogIndex:
@@ -119,7 +121,9 @@ class Restorer:
             if own is None or own is newest:
                 raise
             # After an upgrade that was taken back, the previous program continues from its own last state.
-            return Origin(self._restore(own.checkpoint), own.label, former)
+            # A quarantined state was never the acknowledged one.
+            skipped = newest.checkpoint if newest.label.quarantine is None else None
+            return Origin(self._restore(own.checkpoint), own.label, former, skipped=skipped)
 
     def _replaces_snapshot(self, checkpoint: Snapshot) -> bool:
         return self._machine.has_snapshots and index_of(checkpoint) >= index_of(self._snapshot)
