@@ -206,9 +206,9 @@ class Cluster:
             join=id == 2,
             settings=Settings(request_timeout_s=timeout_s, **SMALL_FILES),
         )
-        if not applies:
-            node._applier._suspended += 1  # `suspend` needs a started applier.
         await self._stack.enter_async_context(node)
+        if not applies:
+            node._applier.suspend()
         return Member(node, kv, await self._stack.enter_async_context(kv.listen("127.0.0.1:0")))
 
     async def set_up(self):

@@ -19,7 +19,7 @@ from ..machines.objects import Objects
 from ..storage.restoring import start_from_snapshot
 from ..types import Address, LogIndex, NodeId
 from .api.machine_api import codec_of
-from .server.apply.applier import AnyApplier, Applier
+from .server.apply.local_machine import AnyLocalMachine, LocalMachine
 from .system.disk import RealDisk
 
 
@@ -53,9 +53,9 @@ def write_first_state(
     summary.configurations = [(index, configuration)]
     summary.machine_version, summary.rules = known_here(objects.signature.version), RULES
     codec = codec_of(None, objects.signature)
-    applier: AnyApplier = Applier(objects, codec, objects.signature)
-    applier.time.use_version(summary.machine_version)
-    state = applier.state.capture()
+    local: AnyLocalMachine = LocalMachine(objects, codec, objects.signature)
+    local.time.use_version(summary.machine_version)
+    state = local.state.capture()
 
     def pieces() -> Iterator[bytes]:
         for piece in state.pieces():

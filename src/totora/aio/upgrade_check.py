@@ -34,7 +34,7 @@ from ..storage.rescue import rescue
 from ..storage.restoring import plan, restore
 from ..types import Address, LogIndex, NodeId
 from .node import Node
-from .server.apply.applier import Applier
+from .server.apply.local_machine import AnyLocalMachine
 from .server.apply.notes import note_in
 from .service import Service
 from .system.disk import RealDisk
@@ -48,6 +48,12 @@ _ADDRESS: Final = ("check.invalid", 1)
 _SETTINGS: Final = Settings(segment_bytes=1 << 20)
 
 _Node: TypeAlias = Node[Any, Any, Any, Any]
+
+
+class _TrialNode(Node[Any, Any, Any, Any]):
+    """A node that tests a program on a copy of the data."""
+
+    _is_trial = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +94,7 @@ def check_upgrade(
     with TemporaryDirectory(prefix="totora-check-") as folder:
         copy = Path(folder, "data")
         id, index = _copy(Path(source), copy)
-        node: _Node = Node(
+        node: _Node = _TrialNode(
             id,
             {id: _ADDRESS},
             objects=objects.objects if isinstance(objects, Service) else objects,
@@ -97,13 +103,8 @@ def check_upgrade(
             settings=_SETTINGS,
             ports=lambda: _ports(copy),
         )
-        if node._applier is not None:
-            node._applier.runs_timers = (
-                False  # Otherwise the state would depend on the time and duration of the check.
-            )
-            node._applier.state.values.checks_all = True
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
-            unchecked = _unchecked(found, node._applier)
+            unchecked = _unchecked(found, node._local_machine)
         try:
             warnings = _run(_try_start(node))
         except ConfigurationError as error:
@@ -115,8 +116,8 @@ def check_upgrade(
             raise
     if unchecked is not None and not allow_unchecked:
         raise ConfigurationError(f"the program starts, but {unchecked}")
-    if node._applier is not None:
-        warnings += node._applier.state.values.problems()
+    if node._local_machine is not None:
+        warnings += node._local_machine.state.values.problems()
     return UpgradeReport(index, unchecked, warnings)
 
 
@@ -139,7 +140,7 @@ def _copy(source: Path, copy: Path) -> tuple[NodeId, LogIndex]:
     return recovery.node_id, recovery.last_index
 
 
-def _unchecked(found: Frozen, applier: Applier[Any, Any, Any, Any] | None) -> str | None:
+def _unchecked(found: Frozen, local: AnyLocalMachine | None) -> str | None:
     """Why a start on this data cannot notice every change of the state; None: it can."""
     if not found.identity.schemas:
         return (
@@ -148,18 +149,14 @@ def _unchecked(found: Frozen, applier: Applier[Any, Any, Any, Any] | None) -> st
         )
     recovered = found.recovered
     notes = [note for note in map(note_in, recovered.tail) if note is not None and note.program]
-    if applier is None or applier.program in (LIBRARY_ONLY, notes[-1].program if notes else None):
+    if local is None or local.program in (LIBRARY_ONLY, notes[-1].program if notes else None):
         return None
-    if (
-        applier.takes_snapshots
-        and not applier.signature.has_objects
-        and not _restores_exactly(found, applier)
-    ):
+    if local.takes_snapshots and not local.signature.has_objects and not _restores_exactly(found, local):
         return (
             "after restore() its snapshot differs from the stored one: if you have changed the format, check "
             "the restored values yourself, and allow an unchecked state"
         )
-    if applier.takes_snapshots:
+    if local.takes_snapshots:
         covered = [note.mark_index for note in notes]
         covered += [*found.checkpoints(), recovered.snapshot.last_included_index if recovered.snapshot else 0]
     else:
@@ -174,13 +171,13 @@ def _unchecked(found: Frozen, applier: Applier[Any, Any, Any, Any] | None) -> st
     )
 
 
-def _restores_exactly(found: Frozen, applier: Applier[Any, Any, Any, Any]) -> bool:
+def _restores_exactly(found: Frozen, local: AnyLocalMachine) -> bool:
     """Whether a custom state machine keeps the newest saved state. It has no schemas that a start compares."""
     states = found.checkpoints()
     if (snapshot := found.recovered.snapshot) is not None:
         states.setdefault(snapshot.last_included_index, partial(found.parts, snapshot))
     try:
-        return not states or applier.state.restores_exactly(states[max(states)])
+        return not states or local.state.restores_exactly(states[max(states)])
     except Exception:  # The start reports the errors of the state machine.
         return False
 
@@ -219,13 +216,13 @@ async def _try_start(node: _Node) -> tuple[str, ...]:
 def _is_settled(node: _Node) -> bool:
     """The first entry of a leader raises the version, so the migrations have run by then."""
     status = node.status()
-    reached = status.commit_index if node._applier is None else status.applied_index
+    reached = status.commit_index if node._local_machine is None else status.applied_index
     is_complete = status.role == "leader" and reached == status.last_index and not status.verifying
     return is_complete or status.quarantined
 
 
 async def _try_snapshot(node: _Node) -> tuple[str, ...]:
-    if node._applier is None or not node._applier.takes_snapshots:
+    if node._local_machine is None or not node._local_machine.takes_snapshots:
         return ()
     try:
         await node.snapshot(timeout_s=SNAPSHOT_TIMEOUT_S)

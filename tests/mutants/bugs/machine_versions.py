@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
-from totora.aio.server.apply.applier import Applier
+from totora.aio.server.apply.migration import Migrator
 from totora.core import replication, versions
 from totora.core.raft import Raft
 
@@ -68,7 +68,7 @@ BUGS: Final = (
         "commands_of_a_later_version_carried_out",
         "Commands of a version that is not yet in use have no effect on any replica.",
         "design/rules.md",
-        [(Applier._know_version, "self._codec.of_version(version)", "self._codec")],
+        [(Migrator._know_version, "self._codec.of_version(version)", "self._codec")],
         tests=["test_premature_command_is_invalid_on_all_nodes"],
         unlikely=ONE,
     ),

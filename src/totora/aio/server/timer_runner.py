@@ -69,7 +69,7 @@ class TimerRunner:
         """Append the entries that are due, or wait for the next timer."""
         self._stop_waiting()
         applier, raft = self.context.applier, self.context.raft
-        if self._is_sending or raft.role_name != "leader" or not applier.runs_timers:
+        if self._is_sending or raft.role_name != "leader" or applier.local.is_trial:
             return
         # The entries that were sent last are one batch.
         is_executed = max(applier.command_index, applier.restored_index) >= self._sent_index

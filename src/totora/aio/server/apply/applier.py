@@ -11,6 +11,7 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from io import BytesIO
 from itertools import islice
@@ -20,12 +21,10 @@ from ....config import Settings
 from ....core.batch import Batch, Kind
 from ....core.rules import Rule
 from ....core.skipping import skips_to
-from ....core.version_numbers import joined, library_version, program_of
 from ....errors import (
     CommandFailed,
     ConfigurationError,
     DecodeFailed,
-    InvalidRequest,
     LocalFailure,
     OutcomeUnknown,
     Overloaded,
@@ -35,25 +34,21 @@ from ....errors import (
 )
 from ....machines.local_failures import is_local
 from ....machines.running import RUNNING, Moment, marked_steps
-from ....machines.signature import Signature
 from ....machines.steps import Steps, Unfinished
 from ....machines.stored_calls import name_of_command
 from ....machines.timers import skip_timer
-from ....ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine, Timer
+from ....ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, Timer
 from ....types import LogIndex
-from ....wire.entries import EntryCodec
 from ....wire.results import encode_with_digests
 from ...api.backend import Deliver
-from ...api.execution import Execution, marked
+from ...api.execution import Execution
 from ...system.rate_limit import RateLimiter
-from ...user_code.program import fingerprint_of
 from .calls import Calls
-from .machine_state import MachineState
+from .local_machine import LocalMachine
+from .migration import Migrator
 from .notes import Digests
-from .parked import Query
-from .query_runner import QueryRunner
+from .query_scheduler import QueryScheduler
 from .reading import LogReader
-from .timekeeping import MachineTime
 
 if TYPE_CHECKING:
     from ....machines.objects import Objects
@@ -85,9 +80,6 @@ CHUNK_BYTES: Final = 256 << 10
 
 WARN_EVERY_NS: Final = 60_000_000_000
 
-MIGRATION_DRAWS: Final = 1 << 64
-"""Migrations get other random numbers than the commands of the same batch."""
-
 T = TypeVar("T")
 
 _Payload: TypeAlias = bytes | memoryview
@@ -117,64 +109,81 @@ class ApplyObserver(Protocol):
         ...
 
 
+def _ignore(*_: object, **__: object) -> None:
+    """Nobody observes this event."""
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """What an applier needs from the node or the tool that runs it.
+
+    guard: runs a slice of work, unless the node has stopped. settle: called with each batch before it is executed.
+    on_idle: called with the last index whenever everything is executed.
+    on_slow: gets the name and the duration of a slow command or query.
+    must_decode: true if nothing has verified our entry type. An entry that does not decode may be our fault then, so
+        it stops the node instead of being skipped.
+    """
+
+    reader: LogReader
+    clock: Clock
+    guard: Callable[[Callable[[], None]], None]
+    settle: Callable[[Batch], None] = _ignore
+    on_idle: Callable[[LogIndex], None] = _ignore
+    on_slow: Callable[[str, int], None] = _ignore
+    log: Callable[..., None] = _ignore
+    must_decode: Callable[[], bool] = lambda: False
+
+
 class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     """The state machine of one node. It starts empty or with a snapshot, and executes the log from there on.
 
     command_index: the last command that it has executed. changed_index: the last entry that may have changed the state.
     replayed_index: the last command or migration that it has executed although it is older than this start.
-    restored_index: the entry after which it has begun. migrated_index: the last one at which it has run a migration.
+    restored_index: the entry after which it has begun.
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
-    state: saves and restores it.
+    machine, signature, program, takes_snapshots, time, state: those of `local`.
     refusal: why calls are refused; None: they are not.
     is_unusable: the state lacks the effect of deleted code or of a migration. Until it is replaced, commands and
         migrations are left out, because they may never end on such a state.
-    on_slow: gets the name and the duration of a slow command or query.
     """
 
     def __init__(
         self,
-        machine: StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co],
-        codec: EntryCodec[T],
-        signature: Signature,
-        settings: Settings | None = None,
+        local: LocalMachine[T, ResultT_co, QueryT_contra, AnswerT_co],
+        around: Surroundings,
+        settings: Settings,
     ) -> None:
-        self._settings = settings = settings or Settings()
+        self.local: Final = local
+        self.machine, self.signature, self.program = local.machine, local.signature, local.program
+        self.takes_snapshots, self.time, self.state = local.takes_snapshots, local.time, local.state
+        self._around, self._clock = around, around.clock
         self._skipped = frozenset(settings.skip_entries)
         self._slice_steps, self._whole_count, self._portion_count, self._chunk_bytes = map(
             settings.threshold, (SLICE_STEPS_MAX, WHOLE_MAX, PORTION, CHUNK_BYTES)
         )
-        self.machine = machine
-        objects = machine if signature.has_objects else None
-        self._start_command: Callable[[T], object] = getattr(objects, "start_command", machine.apply)
-        self.on_slow: Callable[[str, int], None] = lambda name, duration_ns: None
-        self.program: Final = fingerprint_of(signature.classes)
-        self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
-        self._codec = codec
-        self.signature = signature
-        self._commands = codec.of_version(1)
-        """As the version in force knows them."""
-        self._rules = 0
-        """Of the batch that was applied last."""
-        self._queries: EntryCodec[Any] | None = None
+        objects = local.machine if local.signature.has_objects else None
+        self._start_command: Callable[[T], object] = getattr(objects, "start_command", local.machine.apply)
+        self._run = Execution(self._warn)
+        self._turn = partial(around.guard, self._slice)
         self.calls = Calls(lambda name: self._warn("wake_missed", object=name))
-        self.time = MachineTime(machine, has_objects=signature.has_objects)
-        self.state: Final = MachineState(machine, codec, signature, self.time, self.program)
+        self.queries: Final = QueryScheduler(
+            local, self.calls, self._clock, self._slice_steps, SLICE_NS, self._report_if_slow
+        )
+        self.migrator: Final = Migrator(local, around.log, self._report_replay)
         self.digests = Digests()
-        self.must_decode = False
-        """Whether members and clients have other types than this node is not sure: an entry that it cannot decode stops it."""
-        self.runs_timers = True
-        """False: as the leader, this node leaves timers pending."""
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
-        self.migrated_index = self.batch_count = 0
+        self.batch_count = 0
         self.chunk: Sequence[Batch] = ()
+        # Committed batches that are loaded but not started. A restore clears them, because the snapshot may
+        # contain them already.
+        self.upcoming: deque[Batch] = deque()
         self.refusal: str | None = None
         self.is_unusable = False
-        self.listener: ApplyObserver | None = None
+        self._observer: ApplyObserver | None = None
         self._is_replaying = True
         self._pauses = 0
         self._is_held = self._is_in_batch = False
         self._commit_index: LogIndex = 0
-        self.upcoming: deque[Batch] = deque()
         self._payloads: Iterator[_Payload] = iter(())
         self._first_index: LogIndex = 1
         """Of the current batch, or of the next one; its entries with an outcome are applied."""
@@ -182,8 +191,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._unfinished: Steps[None] | None = None
         """The rest of a command, or of the beginning of a batch. The state is not consistent until it ends."""
         self._until_ns = 0
-        self._asked_ns = 0
-        """The time that queries have taken since the last slice."""
         self._scheduled = False
         self._portion: Timer | None = None
         self._loading = False
@@ -191,38 +198,17 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """The number of snapshots that another thread has yet to restore."""
         self._due: list[tuple[LogIndex, Callable[[], None]]] = []
         self._logged = RateLimiter(WARN_EVERY_NS)
-        self._reader: LogReader
-        self._run: Execution
-        self._query_runner: QueryRunner
-        self._clock: Clock
-        self._turn: Callable[[], None]
-        self._settle: Callable[[Batch], None]
-        self._on_idle: Callable[[LogIndex], None]
-        self._log: Callable[..., None]
 
-    def start(
-        self,
-        reader: LogReader,
-        clock: Clock,
-        guard: Callable[[Callable[[], None]], None],
-        settle: Callable[[Batch], None],
-        on_idle: Callable[[LogIndex], None],
-        log: Callable[..., None],
-        applied_index: LogIndex = 0,
-    ) -> None:
-        """The log is open, and the state contains the entries up to `applied_index`.
-
-        guard: runs a slice of work, unless the node has stopped. settle: called with each batch before it is executed.
-        on_idle: called with the last index whenever everything is executed.
-        """
-        self._reader, self._clock, self._settle = reader, clock, settle
-        self._turn = partial(guard, self._slice)
-        self._on_idle, self._log = on_idle, log
-        self._run = Execution(self._warn)
-        self._query_runner = QueryRunner(self.machine, self.signature, clock, self._report_if_slow)
-        self.time.start(clock, log, self._run if self.signature.has_objects else None)
-        self._know_version()
+    def start(self, applied_index: LogIndex, observer: ApplyObserver | None = None) -> None:
+        """The state contains the entries up to `applied_index`. Execute the later ones when they are committed."""
+        self._observer = observer
+        self.time.start(self._clock, self._around.log, self._run if self.signature.has_objects else None)
+        self.migrator.begin()
         self._first_index, self.restored_index = applied_index + 1, applied_index
+
+    @property
+    def migrated_index(self) -> LogIndex:
+        return self.migrator.migrated_index
 
     @property
     def is_between_batches(self) -> bool:
@@ -239,10 +225,6 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return self._first_index - 1 + len(self._outcomes)
 
     # -- snapshots
-
-    def duplicate(self) -> AnyApplier:
-        """Another applier for the same state machine, for use before this one starts."""
-        return Applier(self.machine, self._codec, self.signature, self._settings)
 
     def at(self, index: LogIndex, begin: Callable[[], None]) -> None:
         """Call `begin` between two batches, as soon as the entries up to `index` are executed."""
@@ -262,7 +244,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._suspended += 1
         self.calls.drop_results()
         self.upcoming.clear()
-        self._unfinished = self._query_runner.unfinished = None
+        self._unfinished = self.queries.runner.unfinished = None
         self._payloads = iter(())
 
     def restored(self, index: LogIndex) -> None:
@@ -271,14 +253,14 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._suspended:
             return
         self._first_index, self._outcomes = index + 1, []
-        self.command_index = self.changed_index = self.replayed_index = self.migrated_index = 0
+        self.command_index = self.changed_index = self.replayed_index = 0
         self.restored_index, self._is_in_batch, self._run.moment = index, False, None
         self.is_unusable = False
         self.digests.restart()
         self.time.begin()
-        self._know_version()
-        if self.listener is not None:
-            self.listener.restored()
+        self.migrator.begin()
+        if self._observer is not None:
+            self._observer.restored()
         self._release()
 
     # -- the log
@@ -306,19 +288,20 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return
         # After an exception it stays scheduled forever, so a started entry is neither skipped nor executed twice.
         if not self._has_queries:
-            self._query_runner.drop()
+            self.queries.runner.drop()
         is_idle = self._execute_entries()
         if self._has_queries and self._unfinished is None:
-            self._answer_queries()
-        self._scheduled, self._asked_ns = False, 0
+            self.queries.answer()
+        self._scheduled = False
+        self.queries.end_slice()
         if not is_idle or self._has_queries:
             self.wake()
         if is_idle and not self._pauses:
-            self._on_idle(self.applied_index)
+            self._around.on_idle(self.applied_index)
 
     @property
     def _has_queries(self) -> bool:
-        return bool(self.calls.ready) and not self.calls.is_held and not self._suspended
+        return self.queries.has_ready and not self._suspended
 
     def _execute_entries(self) -> bool:
         """Execute entries for one slice. Returns whether there is nothing more to do."""
@@ -332,19 +315,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                 return False
         return True
 
-    def _answer_queries(self) -> None:
-        """Answer queries for one slice."""
-        until_ns, continued = self._clock.now_ns() + SLICE_NS, self._query_runner.unfinished
-        for _ in range(self._slice_steps):
-            self.calls.ask_next()
-            if not self._has_queries or self._clock.now_ns() >= until_ns:
-                return
-            if continued and self._query_runner.unfinished is None:  # Commands go before the next long query.
-                return
-
     def _step(self, steps: int) -> int:
         """Execute some entries of a batch, or begin the next one. Returns the number of steps; 0: nothing can be done now."""
-        if self._query_runner.unfinished is not None:  # The rest of the slice belongs to that query.
+        if self.queries.runner.unfinished is not None:  # The rest of the slice belongs to that query.
             return steps
         if self._unfinished is not None:
             self._advance(self._unfinished)
@@ -388,12 +361,12 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _enter(self, batch: Batch) -> Steps[None]:
         """Give the state machine the rules, the version and the time of a batch."""
-        self._settle(batch)
+        self._around.settle(batch)
         if batch.rules != self._run.rules:
             self._run.rules = batch.rules
             if batch.first_index == 1:
                 self.time.use_version(self.time.version)  # The initial state may depend on the rules.
-        if batch.machine_version > self.time.version or batch.rules != self._rules:
+        if self.migrator.is_due(batch):
             self._upgrade(batch)
         began_ns = self._clock.now_ns()
         if (yield from self.time.follow_in_steps(batch)):
@@ -410,11 +383,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _report_replay(self, batch: Batch) -> None:
         """The code of the user runs for this batch, which may be older than this start."""
-        if self._is_replaying and self.listener is not None:
-            self._is_replaying = self.listener.is_old(batch)
+        if self._is_replaying and self._observer is not None:
+            self._is_replaying = self._observer.is_old(batch)
             if self._is_replaying:
                 self.replayed_index = batch.last_index
-                self.listener.replaying()
+                self._observer.replaying()
 
     def _pass_internal(self, batch: Batch) -> Steps[None]:
         """Pass a batch of a leader. It has no commands, but something may expire, and a query may wait for it."""
@@ -428,48 +401,26 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self.time.skip_numbers(self._first_index)
             self.calls.parked.wake_all()
             self.changed_index = batch.last_index
-        if self.listener is not None:
-            self.listener.noted(batch)
+        if self._observer is not None:
+            self._observer.noted(batch)
         self.calls.reached(batch.last_index)
 
     def _upgrade(self, batch: Batch) -> None:
         """From this batch on, every node uses another version of the state machine."""
-        before = self.time.version
-        if batch.machine_version > before:
-            self.time.use_version(joined(before, batch.machine_version))
-        self._rules = batch.rules
-        self._know_version()
         try:
-            if not self.is_unusable:
-                self._migrate(batch, before)
+            if self.migrator.upgrade(batch, may_migrate=not self.is_unusable):
+                self.changed_index = batch.last_index
         except ConfigurationError as error:
-            if self.listener is None:  # No member can supply the state.
+            if self._observer is None:  # No member can supply the state.
                 raise
-            self.listener.cannot_execute(batch, error)
+            self._observer.cannot_execute(batch, error)
             self.is_unusable = True
         self.calls.parked.wake_all()
-
-    def _migrate(self, batch: Batch, before: int) -> None:
-        self._codec.types.require_executable(f"entry {batch.first_index:,}", self.time.version)
-        if (version := program_of(self.time.version)) > program_of(before):
-            if self.signature.has_objects:
-                with marked(batch.rules, Moment(batch, self.time.age_at(batch), draws=MIGRATION_DRAWS)):
-                    if cast("Objects", self.machine).migrate(before, self.time.version):
-                        self.migrated_index = batch.first_index
-                        self._report_replay(batch)
-            self.changed_index = batch.last_index
-            self._log("info", "machine_version", version=version, index=batch.first_index)
-
-    def _know_version(self) -> None:
-        """Commands of later versions are not valid yet, as on members that do not know them. Callers here get an error."""
-        version = joined(self.time.version, library_version(self._rules))
-        self._commands = self._codec.of_version(version)
-        self._codec.in_force(version)
 
     def _apply(self, payloads: Iterable[_Payload]) -> None:
         """The work for each entry. Everything that can be done once for a batch is done elsewhere."""
         read, apply = (
-            self._commands.read,
+            self.migrator.commands.read,
             self._apply_unless_skipped if self._skipped else self._start_command,
         )
         if self.is_unusable:
@@ -490,7 +441,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                     done(self._failed(payload, error, outer))
                 if awake_ns() >= until_ns:
                     if (duration_ns := awake_ns() - until_ns + SLICE_NS) >= SLOW_NS:
-                        self.on_slow(self.name_of(payload), duration_ns)
+                        self._around.on_slow(self.name_of(payload), duration_ns)
                     return
         finally:
             if run is not None:
@@ -509,11 +460,11 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _report_if_slow(self, name: str, began_ns: int) -> None:
         if (duration_ns := self._clock.now_ns() - began_ns) >= SLOW_NS:
-            self.on_slow(name, duration_ns)
+            self._around.on_slow(name, duration_ns)
 
     def _apply_unless_skipped(self, command: T) -> object:
         if self.applied_index + 1 in self._skipped:
-            self._log("warning", "command_skipped", index=self.applied_index + 1)
+            self._around.log("warning", "command_skipped", index=self.applied_index + 1)
             if self.signature.has_objects:
                 skip_timer(cast("Objects", self.machine).objects, command)
             raise RuntimeError("the command was not executed, because it is in Settings.skip_entries")
@@ -522,17 +473,17 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def name_of(self, payload: _Payload) -> str:
         """The name of a command, without its arguments."""
         try:
-            return name_of_command(self._codec.decode(payload))
+            return name_of_command(self.local.codec.decode(payload))
         except (ValueError, MemoryError):
             return "unknown command"
 
     def _warn(self, event: str, **fields: str) -> None:
         if self._logged.allows((event, *fields.values()), self._clock.now_ns()):
-            self._log("warning", event, **fields, index=self.applied_index + 1)
+            self._around.log("warning", event, **fields, index=self.applied_index + 1)
 
     def _fail_locally(self, index: LogIndex, name: str, error: BaseException) -> NoReturn:
         """Stop the node, because other nodes may not get this error."""
-        self._log("error", "local_failure", index=index, command=name, cause=type(error).__name__)
+        self._around.log("error", "local_failure", index=index, command=name, cause=type(error).__name__)
         note = f"in entry {index} ({name}); if it stops every node, see Settings.skip_entries"
         if not isinstance(
             error, Exception | SystemExit | KeyboardInterrupt
@@ -544,19 +495,19 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _failed(self, payload: _Payload, error: BaseException, outer: BaseException | None) -> RaftError:
         """The outcome of a command that has raised an error. outer: see `is_local`."""
         index = self.applied_index + 1
-        if not isinstance(error, Exception) or is_local(error, self._rules, outer):
+        if not isinstance(error, Exception) or is_local(error, self.migrator.rules, outer):
             self._fail_locally(index, self.name_of(payload), error)
         try:
-            self._commands.decode(payload)
+            self.migrator.commands.decode(payload)
         except ValueError as wrong:
-            if self.must_decode:
+            if self._around.must_decode():
                 raise ConfigurationError(
                     f"this node has another entry type than its cluster: entry {index}: "
-                    f"{self._codec.explain_payload(payload, wrong)}"
+                    f"{self.local.codec.explain_payload(payload, wrong)}"
                 ) from wrong
             # A client process may send anything. All members have this entry type, so all of them pass it over.
             if self._logged.allows("not decoded", self._clock.now_ns()):
-                self._log("warning", "entry_passed_over", index=index)
+                self._around.log("warning", "entry_passed_over", index=index)
             return DecodeFailed(index, str(wrong))
         return CommandFailed(index, error)
 
@@ -569,8 +520,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         try:
             results, digests = encode_with_digests(
                 outcomes,
-                has_arguments=self._rules < Rule.COMPARE_ERROR_TYPES,
-                is_canonical=self._rules >= Rule.MARKS,
+                has_arguments=self.migrator.rules < Rule.COMPARE_ERROR_TYPES,
+                is_canonical=self.migrator.rules >= Rule.MARKS,
             )
         except MemoryError as error:
             self._fail_locally(first_index, f"the results up to entry {self.command_index}", error)
@@ -588,10 +539,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         start = self._first_index
         if self._loading or start > self._commit_index:
             return False
-        batches = self._reader.log.batches_from(start, self._chunk_bytes)
+        batches = self._around.reader.log.batches_from(start, self._chunk_bytes)
         if batches is None:
             self._loading = True
-            self._reader.load_stored(start, self._commit_index, self._loaded)
+            self._around.reader.load_stored(start, self._commit_index, self._loaded)
             return False
         return self._take(batches)
 
@@ -651,40 +602,19 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         found = self.state.kept.find(index, count, self.signature.packages)
         return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found
 
-    def decode_query(self, query: bytes) -> Any:
-        """Decode a query of a client. Raises InvalidRequest."""
-        if self._queries is None:
-            self._queries = EntryCodec(self.signature.query, name="the machine's query type")
-        try:
-            return self._queries.decode(query)
-        except ValueError as error:
-            raise InvalidRequest(f"this is not a query of the state machine: {error}") from error
-
     def query(
         self, index: LogIndex, query: QueryT_contra, deadline_ns: int, respond: Callable[[Any], None]
     ) -> None:
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
-        ask = partial(self._query_runner.ask, query)
         if self.refusal is not None:
             respond(Unavailable(self.refusal))
         elif index <= self.applied_index and not self._suspended and not self._is_held:
-            self._ask_soon(Query(index, 0, deadline_ns, ask, respond))
+            self.queries.ask_soon(index, query, deadline_ns, respond, self._unfinished is not None)
+            if self.calls.ready:
+                self.wake()
         else:
-            self.calls.await_index(index, deadline_ns, ask, respond)
+            self.queries.ask_later(index, query, deadline_ns, respond)
             self._expedite(index)
-
-    def _ask_soon(self, query: Query) -> None:
-        """Ask at once, unless the state machine is busy, or queries have used the time of a slice."""
-        calls = self.calls
-        if calls.ready or self._unfinished or self._asked_ns >= SLICE_NS:
-            calls.await_index(query.index, query.deadline_ns, query.ask, query.respond)
-            calls.reached(query.index)
-        else:
-            began_ns = self._clock.now_ns()
-            calls.ask(query)
-            self._asked_ns += self._clock.now_ns() - began_ns
-        if calls.ready:
-            self.wake()
 
     def _expedite(self, index: LogIndex) -> None:
         """A caller waits for this entry, so do not wait for more entries to execute together."""

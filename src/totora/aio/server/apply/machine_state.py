@@ -38,7 +38,7 @@ _BETWEEN: Final = b""
 
 
 class MachineState:
-    """What a snapshot or a checkpoint contains of one applier.
+    """What a snapshot or a checkpoint contains of one state machine.
 
     program: the fingerprint of the program.
     kept: the results of the latest commands. A restore replaces this object.
@@ -54,13 +54,17 @@ class MachineState:
         signature: Signature,
         time: MachineTime,
         program: int,
+        *,
+        checks_all_values: bool = False,
     ) -> None:
         self._machine, self._codec, self._signature = machine, codec, signature
         self._time, self._program = time, program
         self.kept = KeptResults()
         self.size_bytes = 0
         self.not_restored: list[str] = []
-        self.values: Final = StoredValues(cast("Objects", machine) if signature.has_objects else None)
+        self.values: Final = StoredValues(
+            cast("Objects", machine) if signature.has_objects else None, checks_all=checks_all_values
+        )
 
     def require_restorable(self, log: Callable[..., None], *, is_new: bool) -> None:
         """Warn about state that a snapshot may not restore.

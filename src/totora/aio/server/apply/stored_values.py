@@ -51,9 +51,9 @@ class StoredValues:
     checks_all: a start also reads the values whose code is known, and `problems` remembers what it finds.
     """
 
-    def __init__(self, objects: Objects | None) -> None:
+    def __init__(self, objects: Objects | None, *, checks_all: bool = False) -> None:
         self._objects: Final = objects
-        self.checks_all = False
+        self._checks_all: Final = checks_all
         self._found: dict[str, str] = {}
 
     @cached_property
@@ -75,7 +75,7 @@ class StoredValues:
         for name in edited:
             if problem := _problem_in(self._sources[name]):
                 raise ConfigurationError(f"{path} holds data that this program would not keep: {problem}")
-        if self.checks_all:
+        if self._checks_all:
             self.problems()  # A restored cluster discards its events.
 
     def problems(self) -> tuple[str, ...]:

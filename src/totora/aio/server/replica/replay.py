@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
+from ....config import Settings
 from ....core.log import RaftLog
 from ....machines.objects import Objects
 from ....machines.replicated import Replicated
@@ -22,32 +23,38 @@ from ....machines.snapshots.footer import changed_since
 from ....ports import Ports
 from ....types import LogIndex
 from ...system.worker import on_worker
-from ..apply.applier import AnyApplier
+from ..apply.applier import Applier, Surroundings
+from ..apply.local_machine import AnyLocalMachine
 from ..apply.reading import LogReader
 from .opening import Opened
 from .restoring import Replay, explained
 
 
 async def replay(
-    plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports, log: Callable[..., None]
+    plan: Replay,
+    local: AnyLocalMachine,
+    opened: Opened,
+    ports: Ports,
+    settings: Settings,
+    log: Callable[..., None],
 ) -> None:
-    """Give an applier that has not started the state of the checkpoint. Raises the errors of `restore()`."""
+    """Give a state machine that has not started the state of the checkpoint. Raises the errors of `restore()`."""
     log("info", "replaying", first_index=plan.base_index + 1, last_index=plan.last_index)
-    temporary, replayed = applier.duplicate(), None
+    temporary, replayed = local.duplicate(), None
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
         if plan.read_base is not None:
             await on_worker(ports.keeper, partial(temporary.state.restore, plan.read_base()))
-        await _execute(plan, temporary, opened, ports)
+        await _execute(plan, temporary, opened, ports, settings)
         replayed = await _parts(temporary, ports)
-    saved = await on_worker(ports.keeper, lambda: list(applier.state.restore_head(plan.read_checkpoint())))
-    applier.state.size_bytes = sum(map(len, saved))
-    objects = cast("Objects", applier.machine).objects if applier.signature.has_objects else None
+    saved = await on_worker(ports.keeper, lambda: list(local.state.restore_head(plan.read_checkpoint())))
+    local.state.size_bytes = sum(map(len, saved))
+    objects = cast("Objects", local.machine).objects if local.signature.has_objects else None
     if replayed is not None and await on_worker(ports.keeper, partial(_are_same, objects, replayed, saved)):
         return
     with explained(opened.checkpoints):
-        await _restore(plan, applier, replayed, ports, log)
+        await _restore(plan, local, replayed, ports, log)
     if objects is not None:
-        applier.state.not_restored = await on_worker(ports.keeper, partial(changed_since, objects, saved[-1]))
+        local.state.not_restored = await on_worker(ports.keeper, partial(changed_since, objects, saved[-1]))
 
 
 def _are_same(objects: Mapping[str, Replicated] | None, replayed: list[bytes], saved: list[bytes]) -> bool:
@@ -56,18 +63,20 @@ def _are_same(objects: Mapping[str, Replicated] | None, replayed: list[bytes], s
 
 
 async def _restore(
-    plan: Replay, applier: AnyApplier, replayed: list[bytes] | None, ports: Ports, log: Callable[..., None]
+    plan: Replay, local: AnyLocalMachine, replayed: list[bytes] | None, ports: Ports, log: Callable[..., None]
 ) -> None:
     """Restore the checkpoint. A failure is only logged if it has left the replayed state intact."""
     try:
-        await on_worker(ports.keeper, partial(applier.state.restore, plan.read_checkpoint()))
+        await on_worker(ports.keeper, partial(local.state.restore, plan.read_checkpoint()))
     except Exception as error:
-        if replayed is None or replayed != await _parts(applier, ports):
+        if replayed is None or replayed != await _parts(local, ports):
             raise
         log("warning", "not_restorable", cause=f"it cannot restore its own checkpoint: {error!r:.200}")
 
 
-async def _execute(plan: Replay, applier: AnyApplier, opened: Opened, ports: Ports) -> None:
+async def _execute(
+    plan: Replay, local: AnyLocalMachine, opened: Opened, ports: Ports, settings: Settings
+) -> None:
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def fail(error: BaseException) -> None:
@@ -86,7 +95,8 @@ async def _execute(plan: Replay, applier: AnyApplier, opened: Opened, ports: Por
             done.set_result(None)
 
     reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, _ignore)
-    applier.start(reader, ports.clock, guard, _ignore, on_idle, _ignore, plan.base_index)
+    applier = Applier(local, Surroundings(reader, ports.clock, guard, on_idle=on_idle), settings)
+    applier.start(plan.base_index)
     applier.committed(plan.last_index)
     try:
         await done
@@ -94,8 +104,8 @@ async def _execute(plan: Replay, applier: AnyApplier, opened: Opened, ports: Por
         await reader.finish()
 
 
-async def _parts(applier: AnyApplier, ports: Ports) -> list[bytes]:
-    capture = applier.state.capture().capture
+async def _parts(local: AnyLocalMachine, ports: Ports) -> list[bytes]:
+    capture = local.state.capture().capture
     if isinstance(capture, Capture):
         return await on_worker(ports.keeper, lambda: list(capture.parts()))
     return list(capture.parts())  # A custom `snapshot()` always runs on the event loop.

@@ -53,7 +53,6 @@ class Replica:
         The node has failed afterwards if this program must not run.
         """
         context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
-        self._applier.listener = self
         self.restored()
         self._arm()
         if self.auditor.quarantine is not None:

@@ -386,7 +386,7 @@ class Requests:
             self._queries_bytes -= size_bytes
             respond(answer)
 
-        self.ask_machine(self._machine().decode_query(query), timeout_s, answered, level)
+        self.ask_machine(self._machine().queries.decode(query), timeout_s, answered, level)
         self._queries_bytes += size_bytes
 
     def accepted_for(self, client: Client, message: ProposeAccepted) -> None:

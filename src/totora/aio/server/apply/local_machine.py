@@ -1,0 +1,49 @@
+"""`LocalMachine`: the state machine of a node and what is known about it. It needs no log and no event loop."""
+
+from __future__ import annotations
+
+from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+from ....machines.signature import Signature
+from ....ports import AnswerT_co, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine
+from ....wire.entries import EntryCodec
+from ...user_code.program import fingerprint_of
+from .machine_state import MachineState
+from .timekeeping import MachineTime
+
+T = TypeVar("T")
+
+
+class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
+    """A state machine with its types, its time and its snapshots. A start restores it before an `Applier` exists.
+
+    is_trial: it only tests a program on a copy of the data. It checks all stored values, and it leaves timers
+        pending, because its state would otherwise depend on the time and the duration of the test.
+    program: the fingerprint of its program. state: saves and restores it.
+    """
+
+    def __init__(
+        self,
+        machine: StateMachine[T, ResultT_co, QueryT_contra, AnswerT_co],
+        codec: EntryCodec[T],
+        signature: Signature,
+        *,
+        is_trial: bool = False,
+    ) -> None:
+        self.machine: Final = machine
+        self.codec: Final = codec
+        self.signature: Final = signature
+        self.is_trial: Final = is_trial
+        self.program: Final = fingerprint_of(signature.classes)
+        self.takes_snapshots: Final = isinstance(machine, SnapshotMachine)
+        self.time: Final = MachineTime(machine, has_objects=signature.has_objects)
+        self.state: Final = MachineState(
+            machine, codec, signature, self.time, self.program, checks_all_values=is_trial
+        )
+
+    def duplicate(self) -> AnyLocalMachine:
+        """The same state machine, with its own time and kept results."""
+        return LocalMachine(self.machine, self.codec, self.signature)
+
+
+AnyLocalMachine: TypeAlias = LocalMachine[Any, Any, Any, Any]

@@ -1,0 +1,76 @@
+"""`Migrator`: takes a state machine to the version and the rules of a batch. The applier decides when."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, cast
+
+from ....core.batch import Batch
+from ....core.version_numbers import joined, library_version, program_of
+from ....machines.running import Moment
+from ....types import LogIndex
+from ...api.execution import marked
+from .local_machine import AnyLocalMachine
+
+if TYPE_CHECKING:
+    from ....machines.objects import Objects
+
+MIGRATION_DRAWS: Final = 1 << 64
+"""Migrations get other random numbers than the commands of the same batch."""
+
+
+class Migrator:
+    """The version in force of one state machine. It changes only at a batch, so it changes at the same entry on all nodes.
+
+    on_migrated: called with a batch at which a migration of the user has run.
+    rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
+    migrated_index: the last entry at which a migration has run since the last restore.
+    """
+
+    def __init__(
+        self, local: AnyLocalMachine, log: Callable[..., None], on_migrated: Callable[[Batch], None]
+    ) -> None:
+        self._local, self._time, self._codec = local, local.time, local.codec
+        self._log, self._on_migrated = log, on_migrated
+        self.rules = 0
+        self.commands = local.codec.of_version(1)
+        self.migrated_index: LogIndex = 0
+
+    def begin(self) -> None:
+        """The state machine is new, or has the state of a snapshot."""
+        self.migrated_index = 0
+        self._know_version()
+
+    def is_due(self, batch: Batch) -> bool:
+        return batch.machine_version > self._time.version or batch.rules != self.rules
+
+    def upgrade(self, batch: Batch, *, may_migrate: bool) -> bool:
+        """Use the version and the rules of this batch from now on. Returns whether the state may have changed.
+
+        Raises ConfigurationError if the version needs deleted code, or if a migration fails.
+        """
+        before = self._time.version
+        if batch.machine_version > before:
+            self._time.use_version(joined(before, batch.machine_version))
+        self.rules = batch.rules
+        self._know_version()
+        return may_migrate and self._migrate(batch, before)
+
+    def _migrate(self, batch: Batch, before: int) -> bool:
+        time = self._time
+        self._codec.types.require_executable(f"entry {batch.first_index:,}", time.version)
+        if (version := program_of(time.version)) <= program_of(before):
+            return False
+        if self._local.signature.has_objects:
+            with marked(batch.rules, Moment(batch, time.age_at(batch), draws=MIGRATION_DRAWS)):
+                if cast("Objects", self._local.machine).migrate(before, time.version):
+                    self.migrated_index = batch.first_index
+                    self._on_migrated(batch)
+        self._log("info", "machine_version", version=version, index=batch.first_index)
+        return True
+
+    def _know_version(self) -> None:
+        """Commands of later versions are not valid yet, as on members that do not know them. Callers here get an error."""
+        version = joined(self._time.version, library_version(self.rules))
+        self.commands = self._codec.of_version(version)
+        self._codec.in_force(version)

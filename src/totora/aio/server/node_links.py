@@ -1,0 +1,120 @@
+"""`NodeLinks`: opens the links of a node, and passes what they report to the engine, the peers and the clients."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Protocol
+
+from ...config import Settings
+from ...core.messages import Message
+from ...errors import ConfigurationError
+from ...ports import Ports
+from ...schema.entry_types import NodeTypes
+from ...session.engine import Engine
+from ...types import NodeId
+from ...wire.codec import WireMessage
+from ...wire.handshake import Hello, Local, Refusal, Welcome
+from ..links.interface import Client, PeerLinks
+from ..links.tcp import Links
+from ..links.udp import UdpLinks
+from .peers import Peers
+from .replica.opening import Opened
+from .requests.client_access import ClientAccess
+from .requests.salvage import Salvage
+
+
+class LinkedNode(Protocol):
+    """The life of the node; see `Runtime`."""
+
+    is_open: bool
+
+    def guard(self, happened: Callable[..., None], *what: object) -> None: ...
+
+    def fail(self, cause: BaseException) -> None: ...
+
+    def rolled_back(self, peer: NodeId, why: str) -> None: ...
+
+
+class NodeLinks:
+    """The `LinkObserver` of one running node.
+
+    clients: serves the clients of an open node. It answers through the links, so it is built after them.
+    salvage: serves them after the data directory was deleted; None: it was not.
+    """
+
+    def __init__(
+        self,
+        node: LinkedNode,
+        engine: Engine,
+        opened: Opened,
+        ports: Ports,
+        settings: Settings,
+        new_peers: Callable[[PeerLinks], Peers],
+        clients: Callable[[], ClientAccess],
+        salvage: Callable[[], Salvage | None],
+        log: Callable[..., None],
+    ) -> None:
+        self._node, self._engine, self._opened, self._ports = node, engine, opened, ports
+        self._clients, self._salvage, self._log = clients, salvage, log
+        self.received: Callable[[NodeId, Message], None] = partial(node.guard, engine.message)
+        self.links: Final[PeerLinks] = (UdpLinks if settings.transport == "udp" else Links)(
+            ports, settings, self
+        )
+        self.peers: Final = new_peers(self.links)
+
+    def rolled_back(self, peer: NodeId, why: str) -> None:
+        self._node.rolled_back(peer, why)
+
+    def local(self) -> Local:
+        return self.peers.local(self._ports.clock.wall_ns())
+
+    def admitted(self, hello: Hello) -> None:
+        """A peer of the first release has sent the fingerprint of the cluster's entry type. A new node takes it over."""
+        opened, fingerprint = self._opened, hello.fingerprint
+        if hello.commands is not None or not opened.types.takes_fingerprint or not self._node.is_open:
+            return
+        if fingerprint == opened.types.fingerprint:
+            return
+        opened.types = NodeTypes(fingerprint, opened.types.program)
+        opened.must_decode = True
+        self._ports.writer.submit(partial(opened.take_fingerprint, fingerprint), self._identity_written)
+
+    def _identity_written(self, _: None, error: BaseException | None) -> None:
+        if error is not None:
+            self._node.fail(error)
+
+    def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None:
+        self.peers.refusals.pop(peer, None)
+        self._log("info", "link_up", peer=peer)
+        self._engine.clocks.reported(peer, handshake.wall_ns)
+        self._node.guard(
+            self._engine.link_up,
+            peer,
+            handshake.store_id,
+            handshake.priority,
+            handshake.machine_version,
+            handshake.rules,
+        )
+
+    def link_lost(self, peer: NodeId) -> None:
+        self._log("info", "link_lost", peer=peer)
+        self._node.guard(self._engine.link_lost, peer)
+
+    def client_refusal(self, client: Client) -> str | None:
+        return self._clients().refusal(client)
+
+    def client_received(self, client: Client, message: WireMessage) -> None:
+        if self._node.is_open:
+            self._clients().receive(client, message)
+        elif (salvage := self._salvage()) is not None:
+            salvage.serve(client, message)
+
+    def client_lost(self, client: Client) -> None:
+        """A client has disconnected. Its requests continue, without anyone to answer."""
+
+    def refused(self, peer: NodeId, refusal: Refusal) -> None:
+        self.peers.refusals[peer] = refusal.text
+        # The process that works with the leader continues, even if its copy was the first to reach some follower.
+        if refusal.code == "duplicate" and self._engine.raft.leader_id in (None, peer):
+            self._node.fail(ConfigurationError(refusal.text))
