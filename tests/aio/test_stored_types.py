@@ -6,7 +6,7 @@ from support.ports import free_addresses
 from support.waiting import run
 from tests.aio.backups import copied, restored
 from tests.nodes import QUICK
-from tests.released.release import programs, python
+from tests.released.release import RELEASES, programs, python
 from totora import Baseline, ConfigurationError, Node, state_at
 from totora.objects import Dict
 
@@ -57,7 +57,7 @@ asyncio.run(main())
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("release", ["55eaf35", "23565f5"])
+@pytest.mark.parametrize("release", RELEASES)
 def test_earlier_release_reads_renamed_fields(release, tmp_path):
     source, nodes = programs(tmp_path / "release", release) / "src", free_addresses(1)
     old = PROGRAM.format(declaration="", field="paid", nodes=nodes)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -14,7 +15,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
 from tests.cli.shell import totora
-from tests.released.release import CONTENT, data
+from tests.released.release import CONTENT, HERE, RELEASES, data, programs, python
 from tests.released.stock import Objects
 from totora import Node, Settings
 
@@ -121,3 +122,13 @@ def test_backup_is_restored(release: str, tmp_path: Path) -> None:
     entries = asyncio.run(scenario())
     assert len(entries) == CONTENT["rotated"]["entries"]
     assert entries[-1][2].startswith(CONTENT["rotated"]["last"])
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("name", RELEASES[2:])
+def test_timers_events_keys_and_models_are_intact(name: str, tmp_path: Path) -> None:
+    """The program that wrote them checks a stopped node, a killed one, and a restored backup."""
+    for path in ("program.json", "data/program.tar.xz"):
+        shutil.copy(HERE / name / path, tmp_path)
+    program = programs(tmp_path / "released", name) / "write_program.py"
+    assert "open whole" in python(program, "check", tmp_path, cwd=tmp_path)

@@ -26,14 +26,14 @@ async def main():
                 print("unknown")
                 index = error.index + 1
             else:
-                print(sku := entry.value.sku)
+                print(sku := getattr(entry.value, "sku", "known"))
                 index = entry.index + 1
 
 asyncio.run(main())
 """
 
 
-def test_reader_gets_an_error_at_each_unknown_entry_and_can_continue(released, tmp_path):
+def test_reader_gets_an_error_at_each_unknown_entry_and_can_continue(release, released, tmp_path):
     """No entry is hidden from it, and the repetition of a call with a key does not look like a second call."""
     (tmp_path / "stock.py").write_text(inspect.getsource(inspect.getmodule(Objects)))
 
@@ -49,4 +49,6 @@ def test_reader_gets_an_error_at_each_unknown_entry_and_can_continue(released, t
             words = "-c", READER, str(nodes[1][1])
             return await asyncio.to_thread(python, *words, cwd=tmp_path, source=released / "src")
 
-    assert run(main()).split() == ["first", *["unknown"] * 4, "last"]
+    # Later releases know keys, timers and delayed jobs.
+    between = "unknown" if release in ("55eaf35", "23565f5") else "known"
+    assert run(main()).split() == ["first", *[between] * 4, "last"]

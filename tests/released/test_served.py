@@ -1,4 +1,4 @@
-"""Tests `totora serve` with the data, routes and metrics of release 23565f5, and in a cluster with that release."""
+"""Tests `totora serve` with the data, routes and metrics of each release, and in a cluster with that release."""
 
 import base64
 import json
@@ -15,12 +15,17 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import totora
 from tests.programs import Program
-from tests.released.release import HERE, data, programs, python
+from tests.released.release import HERE, RELEASES, data, programs, python
 from totora.etcd.server.methods import BY_GRPC_PATH
 from totora.types import format_address
 
-RELEASE = "23565f5"
 EVERY_KEY = {"key": "AA==", "range_end": "AA=="}
+
+
+@pytest.fixture(params=[*(pytest.param(name, marks=pytest.mark.ci) for name in RELEASES[1:-1]), RELEASES[-1]])
+def release(request):
+    """The first release has no server for etcd's API."""
+    return request.param
 
 
 def request(address, path, body=None, token=None):
@@ -106,14 +111,14 @@ def b64(text):
     return base64.b64encode(text.encode()).decode()
 
 
-def test_served_directory_is_intact(tmp_path):
-    data(tmp_path, RELEASE, "served")
+def test_served_directory_is_intact(release, tmp_path):
+    data(tmp_path, release, "served")
     (tmp_path / "served").rename(tmp_path / "1")
     with Servers(tmp_path, 1) as servers:
         for _ in range(2):  # The second start reads what this release has written.
             servers.start(1)
             servers.wait()
-            assert json.loads((HERE / RELEASE / "served.json").read_text()) == {
+            assert json.loads((HERE / release / "served.json").read_text()) == {
                 "range": servers.call("kv/range", **EVERY_KEY),
                 "range at revision 60": servers.call("kv/range", revision=60, **EVERY_KEY),
                 "leases": servers.call("lease/leases"),
@@ -128,8 +133,8 @@ def test_served_directory_is_intact(tmp_path):
         assert servers.call("kv/range", key=b64("k/0"), token=token)["count"] == "1"
 
 
-def test_routes_and_metrics_still_exist(tmp_path):
-    old = json.loads((HERE / RELEASE / "http.json").read_text())
+def test_routes_and_metrics_still_exist(release, tmp_path):
+    old = json.loads((HERE / release / "http.json").read_text())
     assert set(old["grpc"]) <= set(BY_GRPC_PATH)
     with Servers(tmp_path, 2) as servers:
         servers.start(1)
@@ -145,9 +150,9 @@ def test_routes_and_metrics_still_exist(tmp_path):
 
 
 @pytest.mark.ci
-def test_rolling_upgrade_keeps_keys_and_users(tmp_path):
+def test_rolling_upgrade_keeps_keys_and_users(release, tmp_path):
     """One node goes back before the last one is upgraded. After each step, every member has all keys."""
-    old = programs(tmp_path / "released", RELEASE) / "src"
+    old = programs(tmp_path / "released", release) / "src"
     with Servers(tmp_path, 3) as servers:
         for id in (1, 2, 3):
             servers.start(id, old)
@@ -157,7 +162,7 @@ def test_rolling_upgrade_keeps_keys_and_users(tmp_path):
         for step, (id, source) in enumerate([(1, None), (2, None), (2, old), (2, None), (3, None)], start=1):
             servers.start(id, source)
             servers.wait()
-            if id == 3:  # The last upgrade ends the tokens of the release, which have three parts.
+            if id == 3:  # The last upgrade ends the tokens of 23565f5, which have three parts.
                 eventually_in_thread("tokens have the new form", lambda: servers.log_in(3).count(".") == 3)
             token = servers.log_in(id)
             servers.call("kv/put", id=id, token=token, key=b64(f"step {step}"), lease=7)
@@ -193,7 +198,7 @@ except ConfigurationError as error:
 @pytest.mark.ci
 def test_release_refuses_a_store_that_was_used_with_later_rules(tmp_path):
     """It would execute requests that these rules refuse. An unused store does not prevent going back."""
-    old, port = programs(tmp_path / "released", RELEASE) / "src", free_addresses(1)[1][1]
+    old, port = programs(tmp_path / "released", "23565f5") / "src", free_addresses(1)[1][1]
     assert python("-c", PROGRAM, port, cwd=tmp_path) == ""
     assert python("-c", PROGRAM, port, "a", cwd=tmp_path, source=old) == ""
     assert python("-c", PROGRAM, port, "b", cwd=tmp_path) == ""
