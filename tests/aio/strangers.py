@@ -17,6 +17,7 @@ import msgspec
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually
+from tests import probe
 from totora import Address, Node, Settings
 from totora.aio.links.streams import StreamEnd
 from totora.aio.links.tcp import Links
@@ -124,7 +125,7 @@ class Host:
 
     @property
     def links(self) -> Links:
-        links = self.node._started()._links
+        links = probe.links(self.node)
         assert isinstance(links, Links), "it listens on TCP"
         return links
 
@@ -150,7 +151,7 @@ class Host:
     async def alone_again(self) -> None:
         """Wait until all connections are closed, and check that the node keeps nothing about them."""
         await eventually("no stream is left", lambda: not self.unidentified and not self.clients)
-        engine = self.node._started()._engine
+        engine = probe.engine(self.node)
         assert not engine._forwarded
         assert not self.links.unflushed
         assert len(self.links._logged) <= CAUSES_MAX

@@ -8,6 +8,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests import probe
 from tests.aio.strangers import Stranger, hello
 from tests.nodes import QUICK, running
 from totora import InvalidRequest, Node, Wanted
@@ -32,7 +33,7 @@ def test_node_rejoins_while_its_old_address_is_silent(tmp_path, others):
                 started[1] = Node(1, nodes, entry_type=str, data_dir=tmp_path / "node-1", settings=settings)
                 await started[1].start()
             try:
-                peer = started[1]._started()._links._peers[2]
+                peer = probe.links(started[1])._peers[2]
                 await eventually(
                     "node 1 tries the old address", lambda: peer.control and not peer.control.welcomed
                 )

@@ -16,6 +16,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests import probe
 from tests.logs import events
 from tests.nodes import QUICK
 from totora import (
@@ -91,14 +92,9 @@ async def cluster(books: Mapping[NodeId, Book]) -> AsyncGenerator[dict[NodeId, B
         yield {id: await stack.enter_async_context(node_of(book, id, nodes)) for id, book in books.items()}
 
 
-def applier_of(node: Node[Any, Any, Any, Any]) -> applier.Applier[Any, Any, Any, Any]:
-    assert node._applier is not None
-    return node._applier
-
-
 def has_no_pending_calls(node: Node[Any, Any, Any, Any]) -> bool:
     """Return whether the node keeps no pending call and no result."""
-    return not applier_of(node).calls.count
+    return not probe.applier(node).calls.count
 
 
 # -- results
@@ -199,7 +195,7 @@ def test_follower_returns_result_despite_lost_response() -> None:
         async with cluster({id: Book() for id in (1, 2, 3)}) as nodes:
             await nodes[1].apply(Note("first"))
             for node in nodes.values():
-                lose_answers(node._started())
+                lose_answers(probe.runtime(node))
             for n in range(5):
                 await asyncio.gather(
                     *(node.apply(Note(f"note {n}")) for node in nodes.values() for _ in range(5))
@@ -580,7 +576,7 @@ def test_calls_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
             await node.append([Note("x")] * 300)
             waiting: list[asyncio.Future[Any]] = [node.apply(Note("y")) for _ in range(3)]
             waiting.append(node.query(0))
-            await eventually("they wait for the machine", lambda: applier_of(node).calls.count == 4)
+            await eventually("they wait for the machine", lambda: probe.applier(node).calls.count == 4)
             for call in (node.apply(Note("z")), node.query(0)):
                 with pytest.raises(Overloaded):
                     await call

@@ -13,6 +13,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests import probe
 from tests.aio.backups import copied, restored
 from tests.nodes import QUICK, running
 from totora import Address, Client, ConfigurationError, Node, NodeId, Settings, StorageError, Unavailable
@@ -46,7 +47,7 @@ async def machines(
 
 async def wait_for_compaction(node: Node[str]) -> None:
     """Wait until the node has stored all entries, and finished the snapshot that they have caused."""
-    last, snapshots = await node.read_index(), node._started()._snapshots
+    last, snapshots = await node.read_index(), probe.snapshots(node)
     await eventually("it is idle", lambda: node.status().durable_index >= last and not snapshots._taking)
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests import probe
 from tests.aio.strangers import Stranger, hello
 from tests.nodes import QUICK
 from totora import Node
@@ -39,7 +40,7 @@ def member(store_id: bytes, role: StreamRole = "control") -> Hello:
 async def node_1() -> AsyncGenerator[tuple[Node[str], Links]]:
     """Run node 1 without its only peer, so that nothing is committed."""
     async with Node(1, free_addresses(2), entry_type=str, settings=QUICK) as node:
-        links = node._started()._links
+        links = probe.links(node)
         assert isinstance(links, Links)
         yield node, links
 

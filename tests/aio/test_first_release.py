@@ -14,6 +14,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests import probe
 from tests.nodes import QUICK
 from totora import Client, Node, Replicated, command
 from totora.errors import ConfigurationError
@@ -54,7 +55,7 @@ class FirstRelease(EntryTypes):
 
 
 def of_first_release(node: Node[Any]) -> Node[Any]:
-    node._codec.types = FirstRelease(FINGERPRINT)
+    probe.codec(node).types = FirstRelease(FINGERPRINT)
     return node
 
 
@@ -91,7 +92,7 @@ def test_new_node_takes_the_fingerprint_of_its_peers(tmp_path: Path) -> None:
             assert await shops[1].buy(Order("pear")) == 1
             await eventually("both have applied it", lambda: shops[0].sold == shops[1].sold == ["pear"])
         async with Node(2, nodes, objects=[Shop("shop")], settings=QUICK, data_dir=tmp_path / "2") as new:
-            assert new._started().opened.types.fingerprint == FINGERPRINT
+            assert probe.runtime(new).opened.types.fingerprint == FINGERPRINT
 
     run(scenario())
     assert FINGERPRINT.hex() in (tmp_path / "2" / "IDENTITY").read_text()

@@ -18,6 +18,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests import probe
 from tests.aio.strangers import Host, Stranger, hello, ignore_existing_streams, node_alone
 from tests.levels import by_level
 from tests.logs import events
@@ -646,9 +647,9 @@ def test_maximum_term_stops_no_node() -> None:
             await two.propose("after")
 
     def stopped(node: Node[str]) -> bool:
-        return not node._started().is_open
+        return not probe.runtime(node).is_open
 
     def refused(node: Node[str]) -> bool:
-        return node._started()._links.counters.garbage > 0
+        return probe.links(node).counters.garbage > 0
 
     run(scenario())

@@ -13,6 +13,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests import probe
 from tests.aio.answering import Answer, answering, responds_with
 from tests.aio.certificates import connection_warnings, peer, refusal
 from tests.aio.strangers import hello
@@ -55,7 +56,7 @@ def has_dialled(node: Node[str], times: int) -> bool:
 
 
 def dialled(node: Node[str]) -> int:
-    links = node._started()._links
+    links = probe.links(node)
     assert isinstance(links, Links)
     return links.counters.dialled
 

@@ -10,6 +10,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests import probe
 from tests.timeouts import times_out
 from totora import DecodeFailed, Node, RaftError, Replicated, Settings, Stale, Unavailable, command, query
 from totora.aio.api.steps import RUN_MAX
@@ -172,7 +173,7 @@ def test_long_operation_is_named_in_the_status(method, name, times_out, monkeypa
             now_ns = node.clock.now_ns
             node.clock.now_ns = node.clock.awake_ns = lambda: now_ns() + 5 * applier.SLOW_NS
             if times_out:
-                node._applier.expire(node._applier.calls.ready[0].deadline_ns)
+                probe.applier(node).expire(probe.applier(node).calls.ready[0].deadline_ns)
             BLOCKED.clear()
             await asyncio.gather(call, pair.get(), return_exceptions=True)
             assert any(line.endswith(f"to execute {name}") for line in node.status().slow)
@@ -194,7 +195,7 @@ def test_restore_drops_the_remaining_steps(method):
     async def scenario():
         async with node_of(pair := Pair()) as node:
             await pair.add()
-            machine = node._applier
+            machine = probe.applier(node)
             index, pieces = machine.applied_index, [each.data for each in machine.state.capture().pieces()]
             pair.left = pair.right = 100
             call = await block(pair, getattr(pair, method))

@@ -13,6 +13,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, run
+from tests import probe
 from tests.processes.till import Till
 from totora import Client, ConfigurationError, Node, NodeStopped
 from totora.aio.api import portal
@@ -138,7 +139,7 @@ def test_stop_optionally_cancels_body(cancel_on_stop: bool) -> None:
     async def scenario() -> str:
         try:
             async with Node(1, free_addresses(1), entry_type=str, cancel_on_stop=cancel_on_stop) as node:
-                node._started().fail(Disk("broken"))
+                probe.runtime(node).fail(Disk("broken"))
                 assert isinstance(await node.stopped(), Disk)
                 await asyncio.sleep(0)
                 return "went on"
@@ -151,7 +152,7 @@ def test_stop_optionally_cancels_body(cancel_on_stop: bool) -> None:
 def test_cancellation_during_stop_propagates() -> None:
     async def serve() -> None:
         async with Node(1, free_addresses(1), entry_type=str, cancel_on_stop=True) as node:
-            node._started().fail(Disk("broken"))
+            probe.runtime(node).fail(Disk("broken"))
             await node.stopped()
             task = asyncio.current_task()
             assert task is not None

@@ -16,6 +16,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import run
+from tests import probe
 from tests.nodes import QUICK
 from totora import ConfigurationError, Node, Replicated, SnapshotFailed, command
 from totora.machines.encoding.state import Attribute
@@ -247,7 +248,7 @@ def test_abandoned_node_detaches_objects(caplog: pytest.LogCaptureFixture) -> No
 
     async def leave() -> None:
         await left.start()
-        left._started()._links.close()
+        probe.links(left).close()
 
     async def scenario() -> None:
         async with Node(1, free_addresses(1), objects=[seeded], settings=QUICK):
@@ -256,7 +257,7 @@ def test_abandoned_node_detaches_objects(caplog: pytest.LogCaptureFixture) -> No
     caplog.set_level(logging.CRITICAL)
     asyncio.run(leave())
     asyncio.run(scenario())
-    ports = left._started()._ports
+    ports = probe.runtime(left).ports
     for worker in (ports.writer, ports.reader, ports.keeper):
         worker.close()
 

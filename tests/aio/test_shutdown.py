@@ -15,6 +15,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually
+from tests import probe
 from tests.aio.answering import answering, responds_with
 from tests.aio.certificates import run_on
 from tests.aio.strangers import Stranger, hello, ignore_existing_streams, streams_in_memory
@@ -68,7 +69,7 @@ def test_stop_disconnects_stalled_client(uvloop: bool) -> None:
 
 
 def streams(node: Node[Any]) -> list[Stream]:
-    links: Any = node._started()._links
+    links: Any = probe.links(node)
     return [end.stream for end in links._accepted]
 
 
@@ -127,7 +128,7 @@ def test_stop_closes_incoming_connections(kind: str, uvloop: bool) -> None:
 async def of_a_node(address: Any) -> None:
     nodes = free_addresses(1) | {2: address}
     async with Node(1, nodes, entry_type=str, settings=QUICK) as node:
-        links: Any = node._started()._links
+        links: Any = probe.links(node)
         await eventually("it dials", lambda: links.counters.dialled)
 
 
@@ -196,7 +197,7 @@ def test_stopped_node_is_collected(uvloop: bool) -> None:
             node = Node(1, nodes, entry_type=str, settings=settings)
             async with node:
                 await eventually("it asks for votes", partial(asks, node))
-            kept.append(weakref.ref(node._started()))
+            kept.append(weakref.ref(probe.runtime(node)))
             del node
         await eventually("they are gone", lambda: not any(collected(one) for one in kept))
 

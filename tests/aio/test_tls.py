@@ -13,6 +13,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests import probe
 from tests.aio.certificates import (
     Authority,
     Contexts,
@@ -50,7 +51,7 @@ def all_three(authority: Authority) -> dict[NodeId, Contexts | None]:
 
 
 def links(node: Node[str]) -> Links:
-    found = node._started()._links
+    found = probe.links(node)
     assert isinstance(found, Links)
     return found
 

@@ -11,6 +11,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, LOOK_S, eventually, run
+from tests import probe
 from tests.etcd.logins import asked, enable, login
 from tests.etcd.serving import GRPC, Member
 from tests.http.clients import Client2, connected
@@ -208,7 +209,7 @@ class Cluster:
         )
         await self._stack.enter_async_context(node)
         if not applies:
-            node._applier.suspend()
+            probe.applier(node).suspend()
         return Member(node, kv, await self._stack.enter_async_context(kv.listen("127.0.0.1:0")))
 
     async def set_up(self):
@@ -270,7 +271,7 @@ class Cluster:
     async def installing_later_snapshot(self):
         """The first two steps of the installation."""
         member = await self.serving(0.2)
-        member.node._applier.suspend()
+        probe.applier(member.node).suspend()
         member.kv.machine.forget()
         return member
 
@@ -300,11 +301,11 @@ class Cluster:
             case "stopped":
                 await member.node.stop()
             case "quarantined":
-                member.node._applier.refusal = "its state differs"
+                probe.applier(member.node).refusal = "its state differs"
             case "cut off":
                 await self.leader.node.stop()
             case "lagging":
-                member.node._applier.suspend()
+                probe.applier(member.node).suspend()
 
 
 @asynccontextmanager
@@ -509,7 +510,7 @@ def test_lagging_member_changes_no_members(tmp_path):
         async with cluster_with_users(tmp_path) as cluster:
             token = await login(cluster.leader, "bob", "old")
             member = await cluster.serving(0.2)
-            member.node._applier.suspend()
+            probe.applier(member.node).suspend()
             await cluster.change("auth/user/revoke", name="bob", role="root")
             assert (await asked(member.address, "cluster/member/remove", {"ID": 2}, token))[1] == UNAVAILABLE
             assert len((await cluster.leader.node.members.list()).members) == 2

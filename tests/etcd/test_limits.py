@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from support.waiting import HANG_S, eventually, run
+from tests import probe
 from tests.etcd.channel import channel, framed
 from tests.etcd.recorded import encoded_request, recorded
 from tests.etcd.serving import ask, serving
@@ -115,7 +116,7 @@ def test_omitted_result_leaves_no_digest(monkeypatch):
         await eventually("it has announced itself", lambda: member.kv.machine.members)
         with pytest.raises(EtcdError, match="took effect"):
             await member.kv.txn([], [kv.PutRequest(key=b"a"), kv.RangeRequest(**ALL)])
-        assert len(member.node._applier.digests) == 0
+        assert len(probe.applier(member.node).digests) == 0
         assert await member.kv.get("a")
 
     served(scenario)

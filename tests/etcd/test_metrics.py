@@ -12,6 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests import probe
 from tests.etcd.serving import ask, call, serving, subscribed
 from tests.http.clients import Client1, connected
 from totora import RaftError
@@ -181,7 +182,7 @@ def test_return_of_the_same_leader_counts_as_in_etcd():
         async with serving() as [member]:
             await member.kv.put("a", "")
             for leader in (None, None, member.node.status().id, member.node.status().id):
-                member.node._started().measures.became(leader)
+                probe.runtime(member.node).measures.became(leader)
             value = await scrape(member.address)
             assert value("etcd_server_leader_changes_seen_total") == 2
             assert value("totora_leader_changes_total") == 1

@@ -7,6 +7,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests import probe
 from tests.aio.certificates import Authority
 from tests.etcd.serving import ask
 from tests.http.clients import connected
@@ -91,12 +92,12 @@ def test_own_port_decides_after_catching_up(authority, name):
         async with first, second:
             await enable_users(kv)
             # The member forwards requests to the leader, but applies nothing.
-            second._applier.suspend()
+            probe.applier(second).suspend()
             await first.members.add(2, nodes[2], voter=False)
             await eventually("a leader", lambda: second.status().leader)
             answers = [asyncio.create_task(is_served({2: nodes[2]}, tls, each)) for each in REQUESTS]
-            await eventually("waiting requests", lambda: second._applier.calls.count >= len(REQUESTS))
-            second._applier.restored(0)
+            await eventually("waiting requests", lambda: probe.applier(second).calls.count >= len(REQUESTS))
+            probe.applier(second).restored(0)
             assert set(await asyncio.gather(*answers)) == {name == "root"}
 
     run(scenario())
@@ -108,7 +109,7 @@ def test_quarantined_node_accepts_repair_requests(authority, name, answer):
         nodes = free_addresses(1)
         async with Node(1, nodes, objects=[kv := Etcd()], tls=authority.of_node(1)) as node:
             await enable_users(kv)
-            node._applier.gate(refusal="it is quarantined", is_held=False)
+            probe.applier(node).gate(refusal="it is quarantined", is_held=False)
             with pytest.raises(RaftError, match=answer):
                 async with Client(nodes, objects=[Etcd()], tls=named(authority, name)) as client:
                     await client.repair(1, source=2)

@@ -10,6 +10,7 @@ import pytest
 from support.browser import Page, browser
 from support.long_timeouts import TIMEOUTS
 from support.waiting import eventually, run
+from tests import probe
 from tests.monitoring.cluster import cluster
 from totora import Settings
 from totora.monitoring import Monitor
@@ -23,7 +24,7 @@ def test_page_shows_a_failover(tmp_path: Path) -> None:
             await members[0][1].add()
             leader = await eventually("a leader", lambda: members[0][0].status().leader)
             watched = members[leader % 3][0]
-            watched._started()._log("warning", "peer_trouble", peer="<b>x</b>", why="<img src=x>")
+            probe.runtime(watched)._log("warning", "peer_trouble", peer="<b>x</b>", why="<img src=x>")
             async with Monitor(watched).listen("127.0.0.1:0") as (host, port):
                 with browser() as chromium:
                     page: Page = await asyncio.to_thread(chromium.page)

@@ -10,6 +10,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests import probe
 from tests.nodes import QUICK, running
 from totora import ConfigurationError, Node, OutcomeUnknown, RaftError, Unavailable
 from totora.types import Address, NodeId, PeerStatus
@@ -108,8 +109,7 @@ def test_addresses_may_change(tmp_path: Path) -> None:
 
 def known(node: Node[str], count: int) -> bool:
     """Return whether the log contains the stores of `count` members and is completely committed."""
-    runtime = node._started()
-    raft = runtime._engine.raft
+    raft = probe.raft(node)
     stores = [member.store_id for member in raft.configuration.members if member.store_id]
     return len(stores) == count and raft.commit_index == raft.log.last_index
 

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests import probe
 from totora import Settings
 from totora.aio.server.apply import applier
 from totora.core.batch import Kind
@@ -32,17 +33,21 @@ def test_query_waits_for_committed_commands():
             assert cluster.query(Get("k"), at=min(cluster.others(leader))) == n
 
 
-def test_snapshot_arrives_within_a_batch(monkeypatch):
+def test_snapshot_arrives_within_a_batch():
     """The commands of the interrupted batch get their results from the snapshot."""
-    monkeypatch.setattr(applier, "SLICE_STEPS_MAX", 4)
     with Cluster(
         3,
         machine=KeyValue,
-        settings=Settings(snapshot_bytes=1_000, request_timeout_s=50, segment_bytes=1 << 16),
+        settings=probe.Limits(
+            limits={applier.SLICE_STEPS_MAX: 4},
+            snapshot_bytes=1_000,
+            request_timeout_s=50,
+            segment_bytes=1 << 16,
+        ),
     ) as cluster:
         leader = cluster.start().settle().leader()
         follower = min(cluster.others(leader))
-        slow = cluster.host(follower).running._applier
+        slow = probe.applier(cluster.host(follower).running)
         turn, suspend = slow._turn, slow.suspend
 
         def suspend_and_continue():
@@ -74,4 +79,4 @@ def test_checksum_notes_fit_into_a_batch(limit_bytes):
         cluster.advance(11)
         sizes = [batch.size_bytes for batch in cluster.world.written.values() if batch.kind == Kind.NOOP]
         assert max(sizes) <= limit_bytes
-        assert not cluster.host(1).running._applier.digests, "all checksums are in the log"
+        assert not probe.applier(cluster.host(1).running).digests, "all checksums are in the log"

@@ -7,6 +7,7 @@ from functools import partial
 
 import pytest
 
+from tests import probe
 from tests.sim import releases
 from tests.sim.releases import client
 from totora import (
@@ -173,7 +174,7 @@ def test_new_member_says_that_its_source_has_stopped():
         source, host = world.hosts.values()
         host._log = lambda *event: world.log.append(event)  # Otherwise a node that stops ends the run.
         await deploy(world, Third, 2)
-        repair = host.running._runtime._replica.auditor.repair
+        repair = probe.replica(host.running).auditor.repair
         repair.offered = lambda *_: None
         await source.running.members.add(2, world.addresses[2], voter=False)
         await world.until(lambda: repair.wanted_index)

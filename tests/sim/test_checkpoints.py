@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from tests import probe
 from tests.levels import by_level
 from tests.sim.bookings import Service, release
 from totora import Baseline, ReplayMismatch, Replicated, command
@@ -269,7 +270,7 @@ def test_node_takes_the_state_from_before_its_baseline():
 
 def test_late_mark_does_not_cancel_a_snapshot():
     async def snapshot_before_a_mark(node):
-        writer = node._runtime._replica._writer
+        writer = probe.replica(node)._writer
         writer.request_mark(node.status().commit_index)
         writer.write()
         await node.snapshot()

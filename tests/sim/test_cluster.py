@@ -20,6 +20,7 @@ from typing import Any
 import pytest
 
 import totora.sim
+from tests import probe
 from totora.core import election
 from totora.errors import CommandFailed, NodeStopped, OutcomeUnknown, Unavailable
 from totora.sim import FAULTS, Cluster, Divergence, ScriptError, Violation
@@ -259,7 +260,7 @@ def test_evicted_log_is_read_from_disk() -> None:
         for entry in entries:
             cluster.propose(entry)
         cluster.restart().leader()
-        log = cluster.host(1).running._started()._engine.raft.log
+        log = probe.raft(cluster.host(1).running).log
         assert log.batches_from(1, 1) is None, "the test is about a log whose beginning is on the disk alone"
         assert cluster.values(1) == entries
 

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests import probe
 from totora import ConfigurationError, DecodeFailed, InvalidRequest, Settings, VersionTooNew
 from totora.core import versions
 from totora.core.version_numbers import library_of
@@ -148,7 +149,7 @@ def test_delivery_limit_is_validated() -> None:
 def required(cluster: Cluster) -> set[int]:
     """Return the versions of the rules that the logs of the nodes need."""
     nodes = [host.running for host in cluster.world.hosts.values()]
-    return {library_of(node._started()._engine.raft.log.summary.settled_version) for node in nodes}
+    return {library_of(probe.raft(node).log.summary.settled_version) for node in nodes}
 
 
 def test_rolling_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:

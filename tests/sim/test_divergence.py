@@ -5,6 +5,7 @@ from itertools import count, product
 import msgspec
 import pytest
 
+from tests import probe
 from tests.levels import by_level
 from tests.sim.bookings import Extra, Service, release
 from totora import RepairFailed, ReplayMismatch, Replicated, Unavailable, command, migration
@@ -205,8 +206,8 @@ def test_wrong_snapshot_is_not_passed_on():
         for _ in range(2):
             service.ask(2, "reserve", 11)
             service.advance(0.5).call(lambda node: node.snapshot(), at=1)
-        runtime, answers = service.host(1).running._runtime, []
-        runtime.requests.read_piece(runtime._engine.raft.snapshot, 0, 10, answers.append)
+        node, answers = service.host(1).running, []
+        probe.runtime(node).requests.read_piece(probe.raft(node).snapshot, 0, 10, answers.append)
         service.expect(lambda: answers, "it answers")
         assert "differs from a majority" in str(answers[0])
         service.call(lambda node: node.repair(), at=1)
@@ -237,7 +238,7 @@ def test_faults_and_harmless_releases_cause_no_alarm(seed):
         service.start()
 
         def book(node):
-            return node.apply(node._codec.decode(msgspec.msgpack.encode(("Bookings.book", 1))))
+            return node.apply(probe.codec(node).decode(msgspec.msgpack.encode(("Bookings.book", 1))))
 
         service.chaos(30, work=lambda: service.call(book), every=0.5)
         service.advance(8)

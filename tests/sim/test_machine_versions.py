@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import pytest
 
+from tests import probe
 from tests.levels import by_level
 from totora import ConfigurationError, Entry, Node, Replicated, Settings, VersionTooNew, command
 from totora.core import versions
@@ -104,7 +105,7 @@ def test_premature_command_is_invalid_on_all_nodes() -> None:
         cluster.attach(NewTill())
 
         async def unasked(node: Node[Any]) -> Entry[Any]:
-            node._codec.in_force(2)
+            probe.codec(node).in_force(2)
             return await node.propose(NewTill.take.messages["Till.take"]("ann", 1))
 
         assert cluster.call(unasked, at=1).index > 0

@@ -7,6 +7,7 @@ from typing import TypeVar
 
 import pytest
 
+from tests import probe
 from tests.sim.clients import client_of
 from totora.config import Settings
 from totora.core.configuration import Wanted
@@ -165,12 +166,10 @@ def test_removed_node_opens_no_connections(leads: bool, dies: bool) -> None:
         if dies:
             gone.kill()
             await gone.start()
-        runtime = gone.running._runtime
-        assert runtime is not None
-        assert runtime._links is not None
-        dialled = runtime._links.counters.dialled
+        links = probe.links(gone.running)
+        dialled = links.counters.dialled
         await world.sleep(30)
-        assert runtime._links.counters.dialled == dialled
+        assert links.counters.dialled == dialled
         assert gone.running.status().peers == ()
         assert (gone.role, gone.running.status().member) == ("follower", None)
         await world.stop_all()

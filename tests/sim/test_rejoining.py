@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests import probe
 from totora import Settings
 from totora.core import replication
 from totora.sim.world import World
@@ -81,11 +82,11 @@ def test_forgotten_peer_connects_again(id):
         await world.start_all()
         await world.elected()
         await world.sleep(1)
-        runtime = world.hosts[id].running._started()
-        accepted = list(runtime._links._accepted)
-        runtime._links.set_peers({})
+        node = world.hosts[id].running
+        accepted = list(probe.links(node)._accepted)
+        probe.links(node).set_peers({})
         assert all(end.closed for end in accepted)
-        runtime._peers.link()
+        probe.peers(node).link()
         await write(world.hosts[id])
 
     World(1, size=2).run(scenario)

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests import probe
 from tests.levels import by_level
 from totora.aio.server.health.delays import CALL_NAMES_MAX
 from totora.config import Settings
@@ -136,7 +137,7 @@ def test_earlier_release_gets_no_reports_or_leadership(monkeypatch, priority, su
             patch.setattr(versions, "RULES", 3)
             await old.start()
         reports: list[HealthReport] = []
-        old.running._started().reported = lambda _, report: reports.append(report)
+        probe.runtime(old.running).reported = lambda _, report: reports.append(report)
         await asyncio.gather(first.start(), second.start())
         await asyncio.sleep(6)
         await first.running.transfer(1)
@@ -150,7 +151,7 @@ def test_names_of_slow_calls_are_limited():
     async def scenario(world):
         node = await world.hosts[1].start()
         for number in range(CALL_NAMES_MAX + 10):
-            node._started().delays.add_call(f"Command{number}", 10**9)
+            probe.runtime(node).delays.add_call(f"Command{number}", 10**9)
         assert samples(world.hosts[1], "totora_slow_calls")["other calls"] == 10
         assert len(node.status().slow) == len(logged(world, "slow_call")) == CALL_NAMES_MAX + 1
         await asyncio.sleep(61)

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests import probe
 from tests.sim.snapshot_runs import VALUE, events, fill, play, settled
 from totora import Replicated, Settings, command
 from totora.core.messages import ChunkAccepted
@@ -113,7 +114,7 @@ def test_interrupted_transfer_resumes() -> None:
         await settled(world)
         size_bytes = events(world, leader, "snapshotted")[-1]["size_bytes"]
         assert size_bytes > 1_000_000
-        runtime = leader.running._started()
+        runtime = probe.runtime(leader.running)
         send = runtime.send
 
         def counted(peer: int, message: Any) -> object:
@@ -155,8 +156,8 @@ def test_transfer_resumes_with_new_leader() -> None:
         await away.start()
 
         def fetching() -> int:
-            runtime = away.running._runtime
-            coming = None if runtime is None else runtime._engine.snapshots.fetching
+            node = away.running
+            coming = probe.engine(node).snapshots.fetching if probe.has_runtime(node) else None
             return 0 if coming is None else coming[1]
 
         await world.until(lambda: 0 < fetching() < size_bytes / 2)

@@ -5,6 +5,7 @@ import pickle
 
 import pytest
 
+from tests import probe
 from totora import NotYet, Replicated, Settings, command, not_yet, query, wake
 from totora.aio.server.apply.calls import Calls
 from totora.etcd import Etcd
@@ -118,7 +119,7 @@ def test_timeout_leaves_nothing_behind(cluster, by):
     assert vars(pickle.loads(pickle.dumps(raised.value))) == {}  # noqa: S301
     waiters = cluster.machine(1).objects["Flags"].__totora__.waiters
     assert not any(value for name, value in vars(waiters).items() if name != "name")
-    assert cluster.world.hosts[1].running._applier.calls.count == 0
+    assert probe.applier(cluster.world.hosts[1].running).calls.count == 0
 
 
 def test_unhashable_key_fails_the_query(cluster):
@@ -138,7 +139,7 @@ def test_missed_wake_fails_the_simulation():
             flags, waiting = wait_for_flag(cluster, "key", timeout_s=1)
             cluster.call(lambda _: flags.add("a/1", wakes=False))
             with pytest.raises(AssertionError, match=WOKEN):
-                check_parked(cluster.world.hosts[1].running._started())
+                check_parked(probe.runtime(cluster.world.hosts[1].running))
             waiting.result()
 
     with pytest.raises(AssertionError, match="Flags did not call wake"):

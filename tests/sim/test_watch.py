@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 
 import pytest
 
+from tests import probe
 from tests.levels import by_level
 from tests.sim.clients import client_elsewhere
 from totora import Client, Compacted, Entry, Node, NodeId, NodeStopped, Settings
@@ -267,7 +268,7 @@ def test_installed_snapshot_ends_lagging_watch() -> None:
 
 
 def waiting_at(host: Host) -> int:
-    return len(host.running._started()._watchers.waiting)
+    return len(probe.watchers(host.running).waiting)
 
 
 def test_abandoned_watch_is_cleaned_up() -> None:

@@ -14,6 +14,7 @@ from typing import TypeVar
 
 import pytest
 
+from tests import probe
 from totora.config import Settings
 from totora.core.configuration import Configuration, Member
 from totora.errors import LogMismatch, OutcomeUnknown, RaftError, StorageError, Unavailable
@@ -296,7 +297,7 @@ def test_wiped_node_is_refused() -> None:
 
 
 def _members(host: Host) -> list[Member]:
-    return list(host.running._started()._engine.raft.configuration.members)
+    return list(probe.raft(host.running).configuration.members)
 
 
 def test_condition_holds_on_one_of_two_racing_appends() -> None:

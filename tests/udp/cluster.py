@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from support.waiting import HANG_S, eventually
+from tests import probe
 from totora.aio import Node
 from totora.aio.links.interface import Counters
 from totora.aio.system.network import AsyncioNetwork
@@ -157,13 +158,13 @@ def peer(node: Node[Any], id: NodeId) -> PeerStatus:
 
 def stores_known(node: Node[str]) -> bool:
     """The log records the store of every member, and all of it is committed."""
-    raft = node._started()._engine.raft
+    raft = probe.raft(node)
     known = all(member.store_id for member in raft.configuration.members)
     return known and raft.commit_index == raft.log.last_index
 
 
 def counters(node: Node[Any]) -> Counters:
-    links = node._started()._links
+    links = probe.links(node)
     assert links is not None, "the node runs"
     return links.counters
 

@@ -15,6 +15,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually, run
+from tests import probe
 from tests.aio.certificates import connection_warnings
 from tests.levels import by_level
 from tests.udp.cluster import STABLE, Faults, Raw, counters, peer, raw_socket, running
@@ -96,7 +97,7 @@ async def host(*, as_member: bool = False) -> AsyncGenerator[Host]:
         assert (after.term, after.leader) == (before.term, before.leader), "nobody made it stand again"
         assert after.commit_index >= entry.index
         assert not peer(started[1], 3).linked
-        links: Any = started[1]._started()._links
+        links: Any = probe.links(started[1])
         assert len(links._logged) <= CAUSES_MAX
         assert len(links._refusals) <= CAUSES_MAX
 
@@ -260,7 +261,7 @@ def test_foreign_peer_gets_refusal(
 
 async def stores_of_both(node: Node[str]) -> None:
     def known() -> bool:
-        configuration = node._started()._engine.raft.configuration
+        configuration = probe.raft(node).configuration
         found = [configuration.member(id) for id in (1, 2)]
         return all(member is not None and member.store_id is not None for member in found)
 
@@ -347,7 +348,7 @@ def test_maximum_term_stops_no_node() -> None:
                 "it had its effect",
                 lambda: counters(started[1]).garbage > garbage or started[1].status().term == call.term,
             )
-            assert started[1]._started().is_open
+            assert probe.runtime(started[1]).is_open
 
     run(scenario())
 

@@ -4,6 +4,7 @@ from contextlib import suppress
 
 import pytest
 
+from tests import probe
 from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S
 from tests.upgrades.edits import objects_of
@@ -164,7 +165,7 @@ def test_node_keeps_its_state_only_if_the_download_from_each_member_fails(failin
 
     async def scenario(world):
         await miss_commands(world, *(SOURCE.format(hint=hint, body=body) for body in bodies))
-        repair = world.hosts[3].running._runtime._replica.auditor.repair
+        repair = probe.replica(world.hosts[3].running).auditor.repair
         offered, failed = repair.offered, set()
 
         def fail(peer, checkpoint):
@@ -212,7 +213,7 @@ def test_mark_does_not_cancel_the_copy_of_the_own_state():
 
     async def scenario(world):
         await miss_commands(world, *(SOURCE.format(hint=hint, body=body) for body in bodies))
-        replica = world.hosts[3].running._runtime._replica
+        replica = probe.replica(world.hosts[3].running)
         saver, comparer, repair = replica.context.saver, replica.auditor.comparer, replica.auditor.repair
         save_copy = repair._save_copy
 

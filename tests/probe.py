@@ -1,0 +1,83 @@
+"""The internals of a started node, for tests that the public interface cannot serve.
+
+Tests reach the parts of a node only through this module, so that a part can move without changes to them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+from totora import Node, Settings
+from totora.aio.api.commits import Watchers
+from totora.aio.server.apply.applier import AnyApplier
+from totora.aio.server.peers import Peers
+from totora.aio.server.replica.replica import Replica
+from totora.aio.server.replica.snapshots import Snapshots
+from totora.aio.server.runtime import Runtime
+from totora.core.raft import Raft
+from totora.session.engine import Engine
+from totora.wire.entries import EntryCodec
+
+AnyNode: TypeAlias = Node[Any, Any, Any, Any]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limits(Settings):
+    """Settings with other internal limits. limits: the new value of each, by its default: `{SLICE_STEPS_MAX: 4}`."""
+
+    limits: Mapping[int, int]
+
+    def threshold(self, default: int) -> int:
+        return self.limits.get(default, default)
+
+
+def has_runtime(node: AnyNode) -> bool:
+    """Whether the start of the node has opened its log. The functions below need that, except `codec`."""
+    return node._runtime is not None
+
+
+def runtime(node: AnyNode) -> Runtime:
+    return node._started()
+
+
+def engine(node: AnyNode) -> Engine:
+    return runtime(node)._engine
+
+
+def raft(node: AnyNode) -> Raft:
+    return engine(node).raft
+
+
+def links(node: AnyNode) -> Any:
+    """The links over TCP or UDP."""
+    return runtime(node)._links
+
+
+def peers(node: AnyNode) -> Peers:
+    return runtime(node)._peers
+
+
+def snapshots(node: AnyNode) -> Snapshots:
+    return runtime(node)._snapshots
+
+
+def watchers(node: AnyNode) -> Watchers:
+    return runtime(node)._watchers
+
+
+def applier(node: AnyNode) -> AnyApplier:
+    found = runtime(node).applier
+    assert found is not None, "the node has a state machine"
+    return found
+
+
+def replica(node: AnyNode) -> Replica:
+    found = runtime(node)._replica
+    assert found is not None, "the node has a state machine"
+    return found
+
+
+def codec(node: AnyNode) -> EntryCodec[Any]:
+    return node._codec
