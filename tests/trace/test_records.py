@@ -20,7 +20,7 @@ from totora.sim.simulation import Plan, Simulation
 from totora.trace.check import check_trace
 from totora.trace.records import EVENTS, Record, dump_record, load_trace
 from totora.trace.spec import log_rules, message_rules, servers, specification
-from totora.trace.spec.specification import RULES
+from totora.trace.spec.rules import RULES
 from totora.trace.text import format_records
 
 PLAN = Plan(seed=3, seconds=8, size=3)
