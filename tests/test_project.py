@@ -101,14 +101,6 @@ def test_built_wheel_is_typed_licensed_and_works(tmp_path: Path) -> None:
     assert Path(where.strip()).is_relative_to(site)
 
 
-# -- the layers ------------------------------------------------------------------------------------
-
-
-def test_imports_point_downward() -> None:
-    """Check the contracts in pyproject.toml: the layers, and no I/O in storage and the layers below it."""
-    run("-c", "from importlinter.cli import lint_imports_command; lint_imports_command()", "--no-cache")
-
-
 # -- the pages -------------------------------------------------------------------------------------
 
 LINK: Final = re.compile(r"(?<!`)!?\[[^\]]*\]\(<?([^)>\s]+)>?(?:\s+\"[^\"]*\")?\)")

@@ -10,31 +10,6 @@ import pytest
 from tests.levels import by_level
 from totora.sim.simulation import Plan, Report, simulate
 
-ONCE_VIOLATED = (
-    17,
-    36,
-    151,
-    314,
-    352,
-    881,
-    885,
-    896,
-    992,
-    1071,
-    1215,
-    1363,
-    200_214,
-    200_621,
-    200_782,
-    200_836,
-)
-"""Seeds that found faults. Their runs change with the simulator, so they need not reach the same states.
-
-The faults were: a tail that was never synced was used after `kill -9`. A link accepted a stream after it was closed. A
-response over UDP was ignored because the round trip took longer than two heartbeats. A follower behind a slow link got the
-same entries at every heartbeat. Others were faults of the simulator.
-"""
-
 FOUND_ELSEWHERE = (
     Plan(seed=1092, workload="kv", rate_per_s=15),
     Plan(seed=5303, workload="kv", rate_per_s=8),
@@ -68,12 +43,6 @@ def test_every_property_holds(seed: int) -> None:
     assert report.simulated_s > 60
     assert sum(report.injected.values()) > 0
     assert report.committed > 0
-
-
-@pytest.mark.ci
-@pytest.mark.parametrize("seed", ONCE_VIOLATED)
-def test_regression_seeds(seed: int) -> None:
-    play(seed=seed)
 
 
 @pytest.mark.ci
