@@ -1,4 +1,7 @@
-"""The test level: `LEVEL=quick` is the default, and `LEVEL=ci` runs everything and skips nothing."""
+"""The test level. It decides the size of long tests, and `selection.py` uses it to decide which tests run.
+
+`LEVEL=quick` is the default and uses small sizes. `LEVEL=ci` and `LEVEL=all` use large sizes, and allow no skipped test.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Literal, TypeAlias, TypeVar, cast, get_args
 
 __all__ = ["Level", "by_level", "level"]
 
-Level: TypeAlias = Literal["quick", "ci"]
+Level: TypeAlias = Literal["quick", "ci", "all"]
 T = TypeVar("T")
 
 
@@ -20,5 +23,5 @@ def level() -> Level:
 
 
 def by_level(*, quick: T, ci: T) -> T:
-    """Return the value for the level of this run, for example `range(by_level(quick=20, ci=2_000))`."""
-    return ci if level() == "ci" else quick
+    """Return the size for this run, for example `range(by_level(quick=20, ci=2_000))`. LEVEL=all uses `ci` too."""
+    return quick if level() == "quick" else ci

@@ -31,22 +31,24 @@ A program with another value of such a variable gets a new interpreter. The only
 
 
 class NewInterpreters:
-    """Decides which programs get a new interpreter at LEVEL=ci. It shows missing imports, and how a process ends.
+    """Decides which programs get a new interpreter. It shows missing imports, and how a process ends.
 
-    Only one kind is forked: a command of totora that an earlier test of this process has run with the same options.
-    Tests with the mark `ci` fork nothing.
+    Tests with the mark `ci` fork nothing. At LEVEL=quick, other tests fork everything. At the other levels, they fork
+    only a command of totora that an earlier test of this process has run with the same options.
     """
 
     def __init__(self) -> None:
         self._earlier: set[tuple[str, ...]] = set()
         self._current: set[tuple[str, ...]] = set()
-        self._may_fork = False
+        self._may_fork = True
 
     def begin_test(self, *, may_fork: bool) -> None:
         self._earlier |= self._current
         self._may_fork = may_fork
 
     def is_needed(self, words: Sequence[str]) -> bool:
+        if level() == "quick":
+            return not self._may_fork
         names = tuple(word for word in words if re.fullmatch(r"[a-z._-]+", word))
         self._current.add(names)
         is_command = names[:3] == ("-m", "support.long_timeouts", "totora")
@@ -194,7 +196,7 @@ def _start(
 ) -> _Process:
     others = {name for name, value in env.items() if value != os.environ.get(name)}
     is_new |= any(name.startswith(READ_AT_START) for name in others - {"PYTHONWARNINGS"})
-    if is_new or (level() == "ci" and NEW_INTERPRETERS.is_needed(words)):
+    if is_new or NEW_INTERPRETERS.is_needed(words):
         stdin, stdout, stderr = streams
         command = [sys.executable, *words]
         return subprocess.Popen(command, stdin=stdin, stdout=stdout, stderr=stderr, env=env, cwd=cwd)

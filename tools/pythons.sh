@@ -4,9 +4,11 @@
 # The newest Python runs the broad set of tests, the lowest dependencies the small one, and the other Pythons the smallest.
 # TESTS=... replaces all sets.
 # `tools/pythons.sh install` only creates the environments.
+# `tools/pythons.sh test SEED` or `install SEED` uses only the environment that this number chooses, with the smallest set.
 set -eu
 
 action=${1-test}
+seed=${2-}
 newest=3.14
 supported="$newest 3.13 3.12 3.11"
 conda_prefix=build/pythons/conda
@@ -52,20 +54,38 @@ run_tests() {
     [ "$action" != install ] || return 0
     "$venv/bin/totora" demo --entries "$entries" --json >build/pythons/demo.json || { cat build/pythons/demo.json; exit 1; }
     # shellcheck disable=SC2086
-    LEVEL=quick "$venv/bin/python" -m pytest -q -n "$workers" --dist worksteal -p no:cacheprovider ${TESTS:-$tests}
+    LEVEL=quick "$venv/bin/python" -m pytest -q -n "$workers" --dist worksteal -p no:cacheprovider -m 'not ci' ${TESTS:-$tests}
 }
 
 mkdir -p build/pythons
-if [ "$own" != "$newest" ] && ! find_python "$newest" >/dev/null && command -v micromamba >/dev/null; then
+environments=
+for version in $supported; do
+    [ "$version" = "$own" ] || environments="$environments $version"
+done
+if [ -n "$seed" ]; then
+    # shellcheck disable=SC2086
+    set -- $environments lowest
+    shift $((seed % $#))
+    chosen=$1
+else
+    chosen="$environments lowest"
+fi
+
+is_chosen() {
+    case " $chosen " in *" $1 "*) ;; *) return 1 ;; esac
+}
+
+if is_chosen "$newest" && ! find_python "$newest" >/dev/null && command -v micromamba >/dev/null; then
     micromamba create --yes --quiet --prefix "$PWD/$conda_prefix" --override-channels --channel conda-forge \
         "python=$newest" >/dev/null || echo "note: micromamba cannot install Python $newest" >&2
 fi
 
 # Many tests of the broad set wait for timeouts, so it gets as many workers as in the Makefile.
 tests=$broad workers=4 entries=300000
+[ -z "$seed" ] || tests=$smallest workers=2 entries=30000
 missing=
-for version in $supported; do
-    [ "$version" != "$own" ] || continue
+for version in $environments; do
+    is_chosen "$version" || continue
     if python=$(find_python "$version"); then
         run_tests "$version" "$python" test.txt
         tests=$smallest workers=2 entries=30000
@@ -73,6 +93,9 @@ for version in $supported; do
         missing="$missing $version"
     fi
 done
-tests=$small workers=2 entries=30000
-run_tests lowest .venv/bin/python test.txt lowest.txt
+[ -n "$seed" ] || tests=$small workers=2 entries=30000
+# If the chosen Python is missing, the lowest dependencies take its place.
+if is_chosen lowest || [ -n "$missing" ]; then
+    run_tests lowest .venv/bin/python test.txt lowest.txt
+fi
 [ -z "$missing" ] || printf '%-9s %s\n' pythons "not installed here, so not tested:$missing"

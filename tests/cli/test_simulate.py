@@ -30,7 +30,7 @@ SHORT = ("--seconds", "5", "--jobs", "1", "--workload", "log")
 
 def simulate(*words: str | Path) -> Ended:
     """Run `totora simulate`, and wait until it has ended. At LEVEL=quick, it runs in this process."""
-    if level() == "ci":
+    if level() != "quick":
         return totora("simulate", *words)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("totora.cli.simulate.runs.Workers", InThreads)

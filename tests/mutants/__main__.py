@@ -9,9 +9,11 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import as_completed
 
+from tests import costs
 from tests.mutants import BUGS, Bug
+from tests.mutants.detectors import DETECTED_MIN, in_make_test, locations
 from tests.mutants.hunt import SEEDS_MAX, Catch, hunt
-from tests.mutants.named_tests import locations, problem_of
+from tests.mutants.named_tests import problem_of
 from totora.sim.workers import Workers
 
 
@@ -31,6 +33,21 @@ def run_tests(bugs: list[Bug]) -> bool:
             problems.append(problem_of(bug, locations()[test]))
             print(f"{bug.name}: {test} {problems[-1] or 'detects it'}", flush=True)
     return not any(problems)
+
+
+def run_quick_tests(bugs: list[Bug]) -> bool:
+    """Run each bug's test in `make test` at its small size, at which it may miss what it detects at the large one."""
+    os.environ["LEVEL"] = "quick"
+    tests, detected = in_make_test(costs.read()), 0
+    for bug in bugs:
+        if bug.name not in tests:
+            print(f"{bug.name}: make test contains none of its tests", flush=True)
+            continue
+        problem = problem_of(bug, tests[bug.name])
+        detected += problem is None
+        print(f"{bug.name}: {tests[bug.name][0].name} {problem or 'detects it'}", flush=True)
+    print(f"make test detects {detected} of {len(bugs)} bugs")
+    return detected >= DETECTED_MIN * len(bugs)
 
 
 def search(bugs: list[Bug], seeds: range, jobs: int) -> Iterator[Catch]:
@@ -64,6 +81,7 @@ def main() -> int:
     parser.add_argument("--seeds", type=int, default=SEEDS_MAX, help="maximum number of runs for each bug")
     parser.add_argument("--first-seed", type=int, default=0, help="the seed of the first run")
     parser.add_argument("--tests", action="store_true", help="run the named tests instead of random runs")
+    parser.add_argument("--quick", action="store_true", help="count the bugs that make test detects")
     parser.add_argument("--list", action="store_true", help="describe the bugs, and run nothing")
     options = parser.parse_args()
     if options.jobs < 1 or options.seeds < 1:
@@ -74,6 +92,8 @@ def main() -> int:
     if options.list:
         describe(bugs)
         return 0
+    if options.quick:
+        return 0 if run_quick_tests(bugs) else 1
     if options.tests:
         return 0 if run_tests(bugs) else 1
     bugs = [bug for bug in bugs if options.names or bug.violates]

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import io
-import re
 import tempfile
-from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import redirect_stdout
-from functools import cache
 from pathlib import Path
 from typing import Final
 
 import pytest
 
+from tests.costs import Function
+from tests.levels import level
 from tests.mutants import Bug
 from totora.errors import RaftError
 
-__all__ = ["ROOT", "locations", "problem_of"]
+__all__ = ["ROOT", "problem_of"]
 
 ROOT: Final = Path(__file__).parents[2]
 
@@ -28,16 +27,6 @@ OPTIONS: Final = (
     *("-x", "--tb=no", "--assert=plain", "--disable-plugin-autoload", "-p", "timeout"),
     *("-p", "no:cacheprovider", "-p", "no:unraisableexception", "-W", "ignore"),
 )
-
-
-@cache
-def locations() -> dict[str, list[str]]:
-    """The arguments for pytest that select the tests with each name."""
-    found = defaultdict(list)
-    for path in sorted(ROOT.glob("tests/*/test_*.py")):
-        for name in re.findall(r"^def (test_\w+)", path.read_text(), re.MULTILINE):
-            found[name].append(f"{path}::{name}")
-    return dict(found)
 
 
 class _Plugin:
@@ -57,11 +46,14 @@ class _Plugin:
             raise
 
 
-def problem_of(bug: Bug, tests: Sequence[str]) -> str | None:
+def problem_of(bug: Bug, tests: Sequence[Function]) -> str | None:
     """Return why these tests do not detect the bug. None: one of them does."""
     plugin = _Plugin(bug)
+    arguments = [f"{ROOT / 'tests' / file}::{name}" for file, name in tests]
+    if level() == "quick":
+        arguments += ["-m", "not ci"]  # Naming a test would also run its marked cases.
     with tempfile.TemporaryDirectory() as folder, redirect_stdout(io.StringIO()):
-        code = pytest.main([*OPTIONS, "--basetemp", folder, *tests], plugins=[plugin])
+        code = pytest.main([*OPTIONS, "--basetemp", folder, *arguments], plugins=[plugin])
     if plugin.error is None:
         return f"did not fail: pytest ended with {code!r}"
     return None if isinstance(plugin.error, DETECTIONS) else f"crashed: {plugin.error!r}"

@@ -10,10 +10,12 @@ from dataclasses import replace
 
 import pytest
 
+from tests import costs
 from tests.mutants import AREAS, BUGS, Bug
 from tests.mutants.bug import InvalidPatch
+from tests.mutants.detectors import DETECTED_MIN, in_make_test, locations
 from tests.mutants.hunt import hunt
-from tests.mutants.named_tests import ROOT, locations
+from tests.mutants.named_tests import ROOT
 from totora.core import quorum
 
 # A run that ends at a violation leaves coroutines that are never awaited.
@@ -59,6 +61,16 @@ def test_search_reports_its_runs():
 def test_named_tests_fail(area):
     output = run("--tests", *(bug.name for bug in AREAS[area]))
     assert output.count("detects it") == sum(len(bug.tests) for bug in AREAS[area])
+
+
+def test_make_test_contains_a_named_test_of_most_bugs():
+    missing = BUGS.keys() - in_make_test(costs.read()).keys()
+    assert len(missing) <= (1 - DETECTED_MIN) * len(BUGS), "let these bugs name a cheaper test"
+
+
+@pytest.mark.ci
+def test_make_test_detects_most_bugs():
+    assert f" of {len(BUGS)} bugs" in run("--quick")
 
 
 @pytest.mark.parametrize("bug", BUGS.values(), ids=list(BUGS))
