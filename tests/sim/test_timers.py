@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
-from datetime import datetime
+from datetime import datetime, timedelta
 from uuid import UUID
 
 import pytest
@@ -13,6 +14,7 @@ from totora.errors import Compacted, KeyReused, VersionTooNew
 from totora.machines.objects import Objects
 from totora.sim import FAULTS, Cluster
 from totora.sim.env.clock import EPOCH_NS, S
+from totora.sim.env.gate import spend_command_time
 from totora.sim.faults import Injector
 from totora.sim.world import World
 
@@ -40,6 +42,18 @@ class Alarms(Replicated):
         return Context(self).after(delay_s, self.ring, name)
 
     @command
+    def repeat(self, start: datetime, second: int) -> None:
+        if second < 6:
+            Context(self).at(start + timedelta(seconds=second + 1), self.repeat, start, second + 1)
+        self.rung.append((str(second), Context(self).now))
+
+    @command
+    def work(self, timers: int = 0) -> None:
+        spend_command_time()
+        for _ in range(timers):
+            Context(self).after(0, self.ring, "")
+
+    @command
     def cancel(self, timer: int) -> bool:
         return Context(self).cancel(timer)
 
@@ -50,10 +64,14 @@ class Alarms(Replicated):
             raise ValueError(name)
 
 
-def started(size=3, errors_ns=None, transport="tcp"):
-    """A cluster that node 1 leads, and its object. errors_ns: the errors of the clocks, by node."""
+def started(size=3, errors_ns=None, transport="tcp", drift_ppm=0):
+    """A cluster that node 1 leads, and its object.
+
+    errors_ns: the errors of the wall clocks, by node. drift_ppm: of the monotonic clock of node 1.
+    """
     settings = Settings(segment_bytes=4_096, snapshot_bytes=4_096, transport=transport)
     cluster = Cluster(size, seed=1, machine=Alarms, settings=settings)
+    cluster.host(1).drift_ppm, cluster.host(1).is_wall_exact = drift_ppm, True
     for id, error_ns in (errors_ns or {}).items():
         cluster.host(id).clock_error_ns = error_ns
     if cluster.start().leader() != 1:
@@ -131,7 +149,7 @@ def test_time_passes_when_all_clocks_are_set_back():
         for id in cluster.ids:
             cluster.host(id).shift_clock(-DAYS_NS)
         cluster.advance(2)
-        assert 1.9 < (alarms.now.wait() - before).total_seconds() < 2.2
+        assert 1.8 <= (alarms.now.wait() - before).total_seconds() < 2
         cluster.expect(lambda: rung(cluster, 1), "the timer runs", within=2)
 
 
@@ -150,7 +168,97 @@ def test_leader_corrects_its_time_before_its_first_command():
         assert (cluster.leader(), cluster.status(2).term) == (2, term)
 
 
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("drift_ppm", [100_000, -100_000], ids=["fast", "slow"])
+def test_rate_of_the_monotonic_clock_is_ignored(drift_ppm, size):
+    cluster, alarms = started(size, drift_ppm=drift_ppm)
+    with cluster:
+        for _ in range(10):
+            assert abs(error_s(cluster.advance(2.3), alarms.now.wait())) < 0.7
+        if size == 1:  # It still leads after a pause, and the call comes before its timers.
+            cluster.host(1).pause()
+            time = cluster.advance(40).spawn(lambda _: alarms.now(), at=1)
+            cluster.host(1).resume()
+            assert abs(error_s(cluster, time.result())) < 0.7
+
+
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+@pytest.mark.parametrize(
+    ("leave", "wait_s"), [("kill", 4), ("lose_power", 4), ("pause", 4), ("pause", 0), ("stay", 0)]
+)
+def test_clocks_that_are_ahead_in_turn_are_no_majority(leave, wait_s, transport):
+    cluster, alarms = started(errors_ns={3: DAYS_NS}, transport=transport)
+    with cluster:
+        alarms.set.wait("later", 3_600)
+        cluster.advance(2).host(3).shift_clock(-DAYS_NS)
+        if leave != "stay":
+            getattr(cluster.host(3), leave)()
+        cluster.advance(wait_s).host(1).shift_clock(DAYS_NS)
+        assert abs(error_s(cluster.advance(5), alarms.now.wait())) < 1
+        assert not rung(cluster, 1)
+
+
+@pytest.mark.parametrize("id", [1, 2], ids=["leader", "follower"])
+def test_clock_that_is_set_back_is_ignored_while_a_member_is_down(id):
+    cluster, alarms = started()
+    with cluster:
+        cluster.kill(3).advance(5).host(id).shift_clock(-DAYS_NS)
+        assert abs(error_s(cluster.advance(5), alarms.now.wait())) < 1
+
+
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_pause_does_not_set_the_time_back(transport):
+    cluster, alarms = started(transport=transport)
+    with cluster:
+        cluster.advance(25).host(1).pause()
+        cluster.advance(12).host(1).resume()
+        cluster.advance(2).transfer(1)
+        assert abs(error_s(cluster, alarms.now.wait())) < 1
+
+
 # -- timers
+
+
+def test_timers_catch_up_in_the_order_of_their_times():
+    cluster, alarms = started()
+    with cluster:
+        alarms.set.wait("5.5", 5.5)
+        alarms.repeat.wait(alarms.now.wait(), 0)
+        cluster.lose_power(*cluster.ids).advance(10).start()
+        cluster.expect(lambda: len(rung(cluster, 1)) == 8, "the timers run", within=5)
+        assert rung(cluster, 1) == ["0", "1", "2", "3", "4", "5", "5.5", "6"]
+
+
+async def keep_busy(cluster, call, count, seconds):
+    """Several callers send `count` calls at once, again and again. So the leader always has more to execute."""
+    end = cluster.now + seconds
+
+    async def send(delay_s):
+        await cluster.world.sleep(delay_s)
+        while cluster.now < end:
+            await asyncio.gather(*(call() for _ in range(count)))
+
+    await asyncio.gather(*(send(0.01 * number) for number in range(4)))
+
+
+def test_timer_runs_while_the_leader_is_busy():
+    cluster, alarms = started(1)
+    with cluster:
+        cluster.host(1).command_ns = 10_000_000
+        load = cluster.spawn(lambda _: keep_busy(cluster, alarms.work, 6, 5), at=1)
+        cluster.advance(1).call(lambda _: alarms.set("soon", 1), at=1)
+        cluster.expect(lambda: rung(cluster, 1), "the timer runs", within=2)
+        load.result()
+
+
+def test_timers_keep_up_with_the_commands_that_set_them(monkeypatch):
+    monkeypatch.setattr("totora.aio.server.timer_runner.ENTRIES_MAX", 2)
+    cluster, alarms = started(1)
+    with cluster:
+        cluster.host(1).command_ns = 10_000_000
+        load = cluster.spawn(lambda _: keep_busy(cluster, lambda: alarms.work(timers=2), 6, 6), at=1)
+        assert len(cluster.advance(5).machine(1).timers.dues) < 200 < len(rung(cluster, 1))
+        load.result()
 
 
 def test_timer_runs_at_its_time():

@@ -59,6 +59,12 @@ class Rule(IntEnum):
 
     TRANSACTIONS = 6
     """There are transactional objects."""
+    CLOCK_REQUESTS = 6
+    """Members exchange `RequestClock` and `ClockAnswer`."""
+    BOUNDED_TIME = 6
+    """A leader whose monotonic clock is fast does not move the time of commands ahead."""
+    TIMERS_IN_ORDER = 6
+    """An entry for a timer executes the earliest one."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -12,6 +12,7 @@ from collections.abc import Container, Mapping
 from itertools import islice, takewhile
 from typing import Any, ClassVar, Final
 
+from ..core.rules import Rule
 from ..errors import EntryTooLarge
 from .containers.deadlines import Deadlines
 from .own import group_of, name_of_call
@@ -28,8 +29,11 @@ CALL_BYTES_MAX: Final = 16 << 10
 CALLS_BYTES_MAX: Final = 256 << 20
 """The limit for the calls of all pending timers together."""
 
-SLOWEST_PERCENT: Final = 99
-"""While the time is ahead of the clocks, it passes at this rate until they have caught up."""
+SLOWEST_PERCENT: Final = 90
+"""While the time is ahead of the clocks, it passes at this share of the leader's monotonic time until they have caught up.
+That is slower than UTC even if the monotonic clock is 10 % fast."""
+
+FORMER_SLOWEST_PERCENT: Final = 99
 
 
 class Timers(Replicated):
@@ -57,15 +61,17 @@ class Timers(Replicated):
         self._deadlines = Deadlines(self.dues)
         self._size_bytes = sum(map(len, self.calls.values()))
 
-    def time_at(self, utc_ns: int, age_ns: int) -> int:
-        """The time for a batch with this clock reading and this age."""
+    def time_at(self, utc_ns: int, age_ns: int, rules: int) -> int:
+        """The time for a batch with this clock reading, this age and these rules."""
         if not self.now_ns:
             return utc_ns
-        return max(utc_ns, self.now_ns + (age_ns - self.age_ns) * SLOWEST_PERCENT // 100)
+        percent = SLOWEST_PERCENT if rules >= Rule.BOUNDED_TIME else FORMER_SLOWEST_PERCENT
+        return max(utc_ns, self.now_ns + (age_ns - self.age_ns) * percent // 100)
 
     def read_time(self, moment: Moment) -> int:
         """The time of the current command. No later command gets an earlier one."""
-        self.now_ns, self.age_ns = self.time_at(moment.batch.utc_ns, moment.age_ns), moment.age_ns
+        self.now_ns = self.time_at(moment.batch.utc_ns, moment.age_ns, moment.batch.rules)
+        self.age_ns = moment.age_ns
         return self.now_ns
 
     def add(self, moment: Moment, due_ns: int, call: bytes) -> int:
@@ -108,16 +114,21 @@ class Timers(Replicated):
         found = takewhile(lambda timer: timer[0] <= now_ns, self._deadlines.in_order())
         return [(id, name_of_call(self.calls[id])) for _, id in islice(found, count_max)]
 
+    def fired_by(self, id: int, moment: Moment) -> int:
+        """The timer that the entry for this pending one executes: commands may have set an earlier one since it was appended."""
+        return next(self._deadlines.in_order())[1] if moment.batch.rules >= Rule.TIMERS_IN_ORDER else id
+
     @command
     @in_steps
     def fire(self, id: int, name: str) -> Steps[None]:
-        """Remove a timer that is due, and execute its command. Otherwise do nothing, so the entry may be repeated.
+        """If this timer is due, remove the earliest one and execute its command. Otherwise do nothing: the entry may repeat.
 
-        name: that of the command, for log messages and for readers of the log.
+        name: that of the command of this timer, for log messages and for readers of the log.
         """
-        due_ns = self.dues.get(id)
-        if due_ns is None or due_ns > self.read_time(require_moment("a timer")):
+        due_ns, moment = self.dues.get(id), require_moment("a timer")
+        if due_ns is None or due_ns > self.read_time(moment):
             return
+        id = self.fired_by(id, moment)
         call = self.calls[id]
         self.cancel(id)
         try:
@@ -131,5 +142,9 @@ class Timers(Replicated):
 def skip_timer(objects: Mapping[str, Replicated], command: Any) -> None:
     """The operator skips this entry. If it fires a timer, remove that, because the leader would fire it again."""
     timers = objects[TIMERS]
-    if isinstance(timers, Timers) and type(command).__name__ == f"{TIMERS}.fire":
-        timers.cancel(command.id)
+    if (
+        isinstance(timers, Timers)
+        and type(command).__name__ == f"{TIMERS}.fire"
+        and command.id in timers.dues
+    ):
+        timers.cancel(timers.fired_by(command.id, require_moment("a timer")))

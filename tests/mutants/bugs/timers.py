@@ -25,7 +25,7 @@ BUGS: Final = (
     _bug(
         "leader_trusts_the_latest_clock",
         "The time is one that the clocks of a majority have reached.",
-        (Clocks.utc_ns, "times[: len(voters) // 2 + 1][-1]", "times[0]"),
+        (Clocks._agreed_ns, "len(voters) // 2 + 1", "1"),
         ["the time is not ahead of UTC"],
         "test_wrong_clock_of_the_leader_is_ignored",
     ),

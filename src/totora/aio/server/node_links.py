@@ -87,7 +87,6 @@ class NodeLinks:
     def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None:
         self.peers.refusals.pop(peer, None)
         self._log("info", "link_up", peer=peer)
-        self._engine.clocks.reported(peer, handshake.wall_ns)
         self._node.guard(
             self._engine.link_up,
             peer,
@@ -95,6 +94,7 @@ class NodeLinks:
             handshake.priority,
             handshake.machine_version,
             handshake.rules,
+            handshake.wall_ns,
         )
 
     def link_lost(self, peer: NodeId) -> None:

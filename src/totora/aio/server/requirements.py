@@ -28,7 +28,7 @@ class Requirements:
         self._machine = machine if isinstance(machine, _Requiring) else None
 
     def applied(self, _: LogIndex) -> None:
-        """All committed entries are executed."""
+        """More entries are executed."""
         if self._machine is None or not (needed := self._machine.needed_version()):
             return
         summary = self._engine.raft.log.summary

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import msgspec
 
@@ -22,11 +21,24 @@ from .requests.requests import Requests
 ENTRIES_MAX: Final = 512
 """So many entries are appended at once. The next ones follow when these are executed, so other commands go in between."""
 
+LOADED_ENTRIES_MAX: Final = 16_384
+"""The same limit while timers must keep up with a load."""
+
 WAIT_MIN_NS: Final = 1_000_000
 WAIT_MAX_NS: Final = 1_000_000_000
 """The time is read again at least this often, because the clocks may be corrected."""
 
 RETRY_NS: Final = 100_000_000
+
+
+class _Round(NamedTuple):
+    """Entries that were appended together, while further timers were due.
+
+    last_index: the end of the log after them. pending: the number of timers without them.
+    """
+
+    last_index: LogIndex
+    pending: int
 
 
 class TimerRunner:
@@ -41,9 +53,10 @@ class TimerRunner:
         """The time of the timer for which `_wake_up` was set."""
         self._is_sending = False
         self._sent_index: LogIndex = 0
+        self._full_round: _Round | None = None
 
     def applied(self, _: LogIndex) -> None:
-        """All committed entries are executed. A new leader gets here as soon as its first entry is committed."""
+        """More entries are executed. A new leader gets here as soon as its first entry is."""
         if self.timers.dues and self.timers.earliest() != self._awaited_ns:
             self.context.guard(self.check)
 
@@ -63,7 +76,7 @@ class TimerRunner:
         age_ns = self.context.engine.log_age_ns(now)
         if age_ns is None or not isinstance(raft.role, Leader):
             return None
-        return self.timers.time_at(raft.role.utc_ns(now), age_ns)
+        return self.timers.time_at(raft.role.utc_ns(now), age_ns, raft.log.summary.rules)
 
     def check(self) -> None:
         """Append the entries that are due, or wait for the next timer."""
@@ -82,8 +95,9 @@ class TimerRunner:
         if due_ns is None or now_ns is None:
             return
         if due_ns <= now_ns:
-            self._send(self.timers.due(now_ns, self.context.settings.threshold(ENTRIES_MAX)))
+            self._send_due(now_ns)
         else:
+            self._full_round = None
             self._wait(max(WAIT_MIN_NS, min(due_ns - now_ns, WAIT_MAX_NS)))
             self._awaited_ns = due_ns
 
@@ -91,13 +105,29 @@ class TimerRunner:
         clock = self.context.clock
         self._wake_up = clock.call_at(clock.now_ns() + duration_ns, partial(self.context.guard, self.check))
 
-    def _send(self, due: Sequence[tuple[int, str]]) -> None:
+    def _count_max(self) -> int:
+        """The size of the next round. Rounds wait behind all other commands, so they must grow with the number of those."""
+        count, last = self.context.settings.threshold(ENTRIES_MAX), self._full_round
+        if last is None:
+            return count
+        others, added = (
+            self.context.raft.log.last_index - last.last_index,
+            len(self.timers.dues) - last.pending,
+        )
+        return max(count, min(others + max(0, added), LOADED_ENTRIES_MAX))
+
+    def _send_due(self, now_ns: int) -> None:
+        count = self._count_max()
+        due = self.timers.due(now_ns, count + 1)
         payloads = [msgspec.msgpack.encode((f"{TIMERS}.fire", id, name)) for id, name in due]
         # Half of a batch leaves room for its header.
-        count = self.context.settings.batch_limit_bytes // 2 // (max(map(len, payloads)) + LENGTH_BYTES)
+        room = self.context.settings.batch_limit_bytes // 2 // (max(map(len, payloads)) + LENGTH_BYTES)
+        count = max(1, min(count, room))
+        full_round = _Round(self.context.raft.log.last_index + count, len(self.timers.dues) - count)
+        self._full_round = full_round if len(due) > count else None
         self._is_sending = True
         try:
-            self._requests.submit(payloads[: max(1, count)], None, None, self._sent)
+            self._requests.submit(payloads[:count], None, None, self._sent)
         except RaftError as error:
             self._sent(error)
 

@@ -19,7 +19,6 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from ...aio.server.health.clock_watch import REFRESH_NS
 from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown
 from ...machines.context import Context
 from ...machines.objects import Objects
@@ -187,7 +186,7 @@ class _Listener:
 class TimersWorkload:
     """Clients that together send about `rate_per_s` calls per second, and listeners."""
 
-    patience_s: float = REFRESH_NS / S + 2
+    patience_s: float = 32
     """After this time, the leader knows the clocks of all members, even if earlier reports were delayed or lost."""
 
     history: Sequence[Operation] = ()

@@ -118,7 +118,8 @@ class Surroundings:
     """What an applier needs from the node or the tool that runs it.
 
     guard: runs a slice of work, unless the node has stopped. settle: called with each batch before it is executed.
-    on_idle: called with the last index whenever everything is executed.
+    on_applied: called with the last executed index after each slice that ends between two commands. Under steady load,
+        more entries are always waiting.
     on_slow: gets the name and the duration of a slow command or query.
     must_decode: true if nothing has verified our entry type. An entry that does not decode may be our fault then, so
         it stops the node instead of being skipped.
@@ -128,7 +129,7 @@ class Surroundings:
     clock: Clock
     guard: Callable[[Callable[[], None]], None]
     settle: Callable[[Batch], None] = _ignore
-    on_idle: Callable[[LogIndex], None] = _ignore
+    on_applied: Callable[[LogIndex], None] = _ignore
     on_slow: Callable[[str, int], None] = _ignore
     log: Callable[..., None] = _ignore
     must_decode: Callable[[], bool] = lambda: False
@@ -296,8 +297,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.queries.end_slice()
         if not is_idle or self._has_queries:
             self.wake()
-        if is_idle and not self._pauses:
-            self._around.on_idle(self.applied_index)
+        if self._unfinished is None and not self._pauses and not self._suspended:
+            self._around.on_applied(self.applied_index)
 
     @property
     def _has_queries(self) -> bool:

@@ -201,7 +201,7 @@ class Timekeeper:
         self._applied_index: LogIndex = 0
 
     def applied(self, applied_index: LogIndex) -> None:
-        """All committed entries are executed, so the next deadline may have changed.
+        """More entries are executed, so the next deadline may have changed.
 
         A new leader does this as soon as its first entry is committed.
         """

@@ -90,12 +90,12 @@ async def _execute(
         except Exception as error:
             fail(error)
 
-    def on_idle(index: LogIndex) -> None:
-        if index >= plan.last_index:
+    def on_applied(index: LogIndex) -> None:
+        if index >= plan.last_index and applier.is_between_batches:
             done.set_result(None)
 
     reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, _ignore)
-    applier = Applier(local, Surroundings(reader, ports.clock, guard, on_idle=on_idle), settings)
+    applier = Applier(local, Surroundings(reader, ports.clock, guard, on_applied=on_applied), settings)
     applier.start(plan.base_index)
     applier.committed(plan.last_index)
     try:

@@ -111,7 +111,7 @@ class Replica:
             self.expedite()
 
     def applied(self, _: LogIndex) -> None:
-        """All committed entries are executed."""
+        """More entries are executed."""
         if self._is_expedited:
             self.auditor.review_check()
         self._write_note()
