@@ -94,7 +94,16 @@ class _Peer:
 
 
 class Links:
-    """The links of one node over TCP."""
+    """The links of one node over TCP.
+
+    The node is told `link_up` and `link_lost` for a peer in turns. Messages may be lost only together with a stream,
+    and nothing is queued for a peer that is not connected. The engine relies on that: it sends pending requests again
+    at `link_up`, so a stream that was replaced silently would leave them waiting until their deadlines.
+
+    No message is passed on before the handshake has checked the cluster, the member and its data directory, and a
+    second process under the same ID is refused while the first one runs. Raft counts votes and acknowledgements by ID,
+    so two processes with one ID could vote twice in a term.
+    """
 
     def __init__(self, ports: Ports, settings: Settings, observer: LinkObserver) -> None:
         self._network: Network = ports.network

@@ -82,6 +82,15 @@ class _Request:
 class Auditor:
     """The judgement of one node about its state.
 
+    A state that is known to be wrong reaches nobody: calls are refused or wait, and the node writes no notes and
+    supplies no snapshots (`is_wrong`). Otherwise one wrong replica would spread to callers, backups and new members.
+    The state of a changed program is not saved while it is in doubt (`may_save`), so that the previous program can
+    still start.
+
+    Only a majority can quarantine a node, and a view that results from a replay has no vote. All members apply the same
+    function to the same reports (`verdict`). If each node trusted the leader's note instead, one wrong leader would put
+    all correct nodes out of service.
+
     origin: where its state came from at the start.
     """
 

@@ -71,6 +71,14 @@ class NodeLifecycle(Protocol):
 class Requests:
     """The `Backend` of a `Node`, and the requests of clients (`serving`).
 
+    Callers in this process and clients use the same methods, so both get the same guarantees. A linearizable read first
+    gets a read index from the leader, and is answered only when this node has reached that index. An answer from the
+    local state alone could miss a write that was acknowledged by a newer leader.
+
+    A request is either refused at once, by an exception, or it gets exactly one outcome later. So each method checks
+    that the node is open before it queues anything: the engine does nothing after its stop, and a request that came
+    later would wait for ever.
+
     Timeouts are in seconds; None: the setting `request_timeout_s`. Raises NodeStopped and Overloaded if they are known at once.
     """
 
