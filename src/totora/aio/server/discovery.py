@@ -22,13 +22,12 @@ from ...session.bootstrap import Begin, Bootstrap, Join, Promise, Wait
 from ...storage.identity import DataDirectory, open_directory
 from ...types import Address, NodeId, format_address
 from ...wire import codec
-from ...wire.client import BackupStarted, BeginBackup
 from ...wire.handshake import VERSION_MAX, Hello, Refusal, certificate_refusal, encode_handshake
 from ...wire.presence import Present, check_discovery_hello, decode_presence, discovery_hello, encode_presence
 from ..api.discovery_names import Discovery
 from ..links.streams import Accepted, StreamEnd
-from ..remote.client_stream import ClientIdentity, probe
 from ..system.worker import on_worker
+from .earlier_releases import ask_fingerprint
 from .replica.opening import cannot_listen
 
 UNIDENTIFIED_MAX: Final = 128
@@ -255,10 +254,8 @@ class BootstrapRunner:
         """A node of the first release rejects others with another fingerprint, so ask for its own (`NodeTypes`)."""
         directory = self._directory
         assert directory is not None, "a node has a directory before it asks"
-        question = BeginBackup(1, ROUND_NS * 7 // 8)
-        answer = await probe(self._ports, ROUND_NS, address, ClientIdentity(b""), question)
-        if isinstance(answer, BackupStarted) and self._types.may_have(answer.fingerprint):
-            taken = partial(directory.take_fingerprint, answer.fingerprint)
+        if (fingerprint := await ask_fingerprint(self._ports, address, self._types, ROUND_NS)) is not None:
+            taken = partial(directory.take_fingerprint, fingerprint)
             await on_worker(self._ports.writer, taken)
             self._node_types = directory.node_types
             self._hello = discovery_hello(self._me, self._node_types)

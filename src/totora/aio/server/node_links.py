@@ -10,7 +10,6 @@ from ...config import Settings
 from ...core.messages import Message
 from ...errors import ConfigurationError
 from ...ports import Ports
-from ...schema.entry_types import NodeTypes
 from ...session.engine import Engine
 from ...types import NodeId
 from ...wire.codec import WireMessage
@@ -18,6 +17,7 @@ from ...wire.handshake import Hello, Local, Refusal, Welcome
 from ..links.interface import Client, PeerLinks
 from ..links.tcp import Links
 from ..links.udp import UdpLinks
+from .earlier_releases import types_taken_from
 from .peers import Peers
 from .replica.opening import Opened
 from .requests.client_access import ClientAccess
@@ -70,15 +70,12 @@ class NodeLinks:
         return self.peers.local(self._ports.clock.wall_ns())
 
     def admitted(self, hello: Hello) -> None:
-        """A peer of the first release has sent the fingerprint of the cluster's entry type. A new node takes it over."""
-        opened, fingerprint = self._opened, hello.fingerprint
-        if hello.commands is not None or not opened.types.takes_fingerprint or not self._node.is_open:
-            return
-        if fingerprint == opened.types.fingerprint:
-            return
-        opened.types = NodeTypes(fingerprint, opened.types.program)
-        opened.must_decode = True
-        self._ports.writer.submit(partial(opened.take_fingerprint, fingerprint), self._identity_written)
+        opened = self._opened
+        if self._node.is_open and (types := types_taken_from(hello, opened.types)) is not None:
+            opened.types, opened.must_decode = types, True
+            self._ports.writer.submit(
+                partial(opened.take_fingerprint, types.fingerprint), self._identity_written
+            )
 
     def _identity_written(self, _: None, error: BaseException | None) -> None:
         if error is not None:

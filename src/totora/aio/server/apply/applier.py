@@ -138,6 +138,15 @@ class Surroundings:
 class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     """The state machine of one node. It starts empty or with a snapshot, and executes the log from there on.
 
+    The state always is the result of a prefix of the committed log: no entry is left out, repeated, or executed before
+    it is committed. This is all that makes replicas equal. So an error that other nodes may not get, such as a lack of
+    memory, stops the node instead of becoming the result of a command.
+
+    Work is cut into slices, so that heartbeats leave in time, but nobody may see the state in the middle of an
+    operation. Queries wait while a command is unfinished, snapshots begin only between batches (`at`), and nothing runs
+    while another thread restores the state (`suspend`). Otherwise a caller could get, or a file could keep, a state
+    that no prefix of the log has.
+
     command_index: the last command that it has executed. changed_index: the last entry that may have changed the state.
     replayed_index: the last command or migration that it has executed although it is older than this start.
     restored_index: the entry after which it has begun.

@@ -11,10 +11,9 @@ import socket
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Any
 
 from ....config import SNAPSHOT_BYTES, UDP_BATCH_BYTES_MAX, Settings
-from ....core.batch import Kind
 from ....core.configuration import Configuration, Member
 from ....core.log import Recovered
 from ....core.summary import Snapshot
@@ -31,10 +30,8 @@ from ....storage.wal import WriteAheadLog
 from ....types import Address, NodeId, format_address
 from ....wire.entries import EntryCodec
 from ...system.worker import on_worker
+from ..earlier_releases import require_decodable
 from .restoring import Origin, Restore, Restorer
-
-READ_BYTES: Final = 1 << 20
-"""How much of the log is read at once when its entries are checked."""
 
 
 @dataclass(slots=True)
@@ -150,7 +147,7 @@ def open_store(
         _require_compatible(recovered, settings, entries.types.version)
         must_decode = directory.must_decode
         if must_decode:
-            _decode_all(ports.disk.path, store, recovered, entries)
+            require_decodable(ports.disk.path, store, recovered, entries)
         directory.check_commands(recovered.summary.machine_version)
         usable = list(checkpoints.usable(recovered, lambda damage: warnings.append(str(damage))))
         origin = Origin()
@@ -204,24 +201,6 @@ def _open_volatile(ports: Ports, configuration: Configuration, entries: EntryCod
         lambda fingerprint: None,
         lambda: None,
     )
-
-
-def _decode_all(path: str, store: WriteAheadLog, recovered: Recovered, entries: EntryCodec[Any]) -> None:
-    """Raises ConfigurationError if an entry has another type."""
-    start = recovered.base_index + 1
-    while start <= recovered.last_index:
-        for batch in store.read(start, recovered.last_index, READ_BYTES):
-            start = batch.last_index + 1
-            if batch.kind != Kind.ENTRIES:
-                continue
-            for index, payload in enumerate(batch.each_payload(), batch.first_index):
-                try:
-                    entries.decode(payload)
-                except ValueError as error:
-                    raise ConfigurationError(
-                        f"{path} holds entries of another type: entry {index}: "
-                        f"{entries.explain_payload(payload, error)}: {entries.types.remedy}"
-                    ) from error
 
 
 def cannot_listen(bind: Address, error: OSError) -> ConfigurationError:
