@@ -38,7 +38,8 @@ FILE_MAX_S: Final = 2.0
 CI_S: Final = 1_100.0
 """The budget of the tests that CI runs after `make test`. Two cores need about ten minutes for it."""
 
-ALWAYS_IN_CI: Final = "released/"
+ALWAYS_IN_CI: Final = ("tests/released/", "tests/test_pages.py::test_python_snippets_run")
+"""The compatibility tests. Those in tests/released leave out the snippets of a release that today's pages still have."""
 
 PROCESS_MAX_S: Final = 30.0
 """CI contains a case with real processes of each file, unless all cost more than this. Each folder has one in any case."""
@@ -138,7 +139,7 @@ def for_ci(
     chosen = {
         case
         for case, function in functions.items()
-        if function not in costs or function.file.startswith(ALWAYS_IN_CI)
+        if function not in costs or case.id.startswith(ALWAYS_IN_CI)
     }
     with_processes = [
         case for case in order if case not in chosen and costs[functions[case]].starts_processes
