@@ -17,6 +17,7 @@ from ..core.messages import AppendEntries, Message
 from ..errors import ProtocolError
 from .client import ClientMessage, RangesRead
 from .frames import frame
+from .texts import escaped
 
 WireMessage: TypeAlias = Message | ClientMessage
 
@@ -34,7 +35,10 @@ _ENCODER: Final = msgspec.msgpack.Encoder(enc_hook=_batch_size)
 
 def encode(message: WireMessage) -> list[bytes]:
     """Encode a message as one frame, in parts to be sent one after the other. Batches are not copied."""
-    header = _ENCODER.encode(message)
+    try:
+        header = _ENCODER.encode(message)
+    except UnicodeEncodeError:  # The reason for a failure may quote a text of the user.
+        header = _ENCODER.encode(escaped(message))
     if type(message) is AppendEntries or type(message) is RangesRead:
         return frame(header, [batch.data for batch in message.batches])
     return frame(header)

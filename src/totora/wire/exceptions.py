@@ -18,6 +18,7 @@ from ..errors import RemoteError, describe_error
 from ..schema.decoding import decoder_of
 from ..schema.models import encode
 from ..schema.type_info import classes_in
+from .texts import escaped
 
 ANY_EXCEPTION: Final = "*"
 """In a set of packages: exceptions of all other imported modules keep their class too."""
@@ -63,6 +64,8 @@ class RemoteTraceback(Exception):
 def encode_exception(position: int, error: Exception, *, is_nested: bool = False) -> Raised:
     """Arguments and attributes may be any objects. What cannot be encoded is left out.
 
+    The texts of the result can be encoded only after `escaped`.
+
     is_nested: it is inside another exception. Those inside it are not encoded, because they may form a cycle.
     """
     arguments = fields = typed = None
@@ -72,7 +75,7 @@ def encode_exception(position: int, error: Exception, *, is_nested: bool = False
         encoded = _ENCODE(vars(error))
         fields = encoded if msgspec.msgpack.decode(encoded) == vars(error) else None
     with suppress(Exception):
-        typed = _typed(error, has_fields=fields is not None, is_nested=is_nested)
+        typed = _typed(error, is_encoded=None not in (arguments, fields), is_nested=is_nested)
     kind = _name_of(type(error))
     return Raised(position, kind, describe_error(error), arguments, fields, typed, _frames_of(error))
 
@@ -81,18 +84,19 @@ def _name_of(kind: type) -> str:
     return f"{kind.__module__}:{kind.__qualname__}"
 
 
-def _typed(error: Any, *, has_fields: bool, is_nested: bool) -> bytes | None:
+def _typed(error: Any, *, is_encoded: bool, is_nested: bool) -> bytes | None:
     if _name_of(error.__class__) == _PYDANTIC_ERROR:
-        return _ENCODE((error.title, [(each["type"], each["loc"], each["msg"]) for each in error.errors()]))
+        problems = [(each["type"], each["loc"], each["msg"]) for each in error.errors()]
+        return _ENCODE(escaped((error.title, problems)))
     slots = _slots_of(error)
     attributes = vars(error) | slots
-    if has_fields and not slots and all(type(each) in _PLAIN for each in (*error.args, *attributes.values())):
+    if is_encoded and not slots and all(type(each) in _PLAIN for each in (*error.args, *attributes.values())):
         return None
     encoded = {}
     for name, value in attributes.items():
         with suppress(Exception):
-            encoded[name] = msgspec.Raw(_ENCODE(_tagged(value, error, is_nested)))
-    return _ENCODE(([_tagged(each, error, is_nested) for each in error.args], encoded))
+            encoded[name] = msgspec.Raw(_ENCODE(escaped(_tagged(value, error, is_nested))))
+    return _ENCODE(escaped(([_tagged(each, error, is_nested) for each in error.args], encoded)))
 
 
 def _slots_of(value: object) -> dict[str, Any]:
