@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, Generic, ParamSpec, Protocol, Self, TypedDict, TypeVar
 
 from ..errors import ConfigurationError, InvalidRequest
+from ..schema.copies import with_copies
 from ..session.requests import Leased, Stale, level_of, timeout_ns_of
 from .own import Caller
 from .parameters import function_signature
@@ -89,6 +90,10 @@ class Wrapper(Generic[P, A_co]):
         """The node or client. Raises ConfigurationError if there is none, and within a command or query."""
         raise NotImplementedError
 
+    def _prepared(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Callable[[], A_co]:
+        """This call, for another thread. Later changes of the arguments do not affect it."""
+        return with_copies(self, args, kwargs)
+
     def using(
         self, *, timeout_s: float | None = None, read: Stale | Leased | None = None, key: str | None = None
     ) -> Self:
@@ -113,7 +118,8 @@ class Wrapper(Generic[P, A_co]):
 
     def wait(self: Wrapper[P, Awaitable[R]], *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the method from a thread and return the result. Not for the thread of the event loop."""
-        return self._caller().wait(lambda: self(*args, **kwargs))
+        call = self._prepared(args, kwargs)
+        return self._caller().wait(call)
 
     async def run(self: Wrapper[P, Awaitable[R]], *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the method as a coroutine, which sends nothing until it runs. `asyncio.TaskGroup` accepts
