@@ -160,7 +160,7 @@ def test_recursive_type_has_few_checksums():
     folder = None
     for _ in range(50):
         folder = Folder(folder, [])
-    assert len(checksums(root=(Folder | None, folder))) <= 5
+    assert len(checksums(root=(Folder | None, folder))) <= 10
 
 
 def digest(result):

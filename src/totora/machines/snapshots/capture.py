@@ -19,7 +19,7 @@ from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
-from .checksums import STRICT, add_checksums
+from .checksums import STRICT, Checksums, add_checksums
 from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
@@ -42,6 +42,8 @@ class Capture:
         self._scan = Scan()
         self.sums: Final[dict[Path, dict[str, int]]] = {}
         """The checksums of each attribute, after all parts were verified."""
+        self._former_sums: dict[Path, dict[str, int]] = {}
+        """See `add_checksums`."""
         self._strict_sums = {"corrections": 0}
         """The checksums of what `sums` lacks: corrections, the order of dictionaries, and the calls of timers."""
         self._trees: dict[Path, str] = {}
@@ -52,8 +54,10 @@ class Capture:
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
         """A sentence for each kind of value that a restart would change. Complete after the last part."""
+        self.changes: Final = self._scan.changes
+        """The same for small changes, which do not prevent checkpoints."""
         self.lost: Final = self._scan.lost
-        """The attributes that have such values."""
+        """The attributes that have losses."""
 
     def prepend(self, part: bytes) -> None:
         """Put a part that is no state before all others. `verify` skips it."""
@@ -84,11 +88,12 @@ class Capture:
         sums, orders = self.sums.setdefault((name, stored), {}), {} if is_ready_made(kind) else strict
         label += self._trees.get((name, stored), "")
         by_bytes = is_ready_made(kind) and attribute.has_one_encoding
+        former = self._former_sums.setdefault((name, stored), {})
         for start, piece in attribute.pieces(name, value, is_tree=is_tree):
             if not by_bytes:
                 for suffix, each in attribute.compared(piece):
                     position = start if self._is_ordered else None
-                    add_checksums(sums, label + suffix, attribute.layout, each, position, orders)
+                    add_checksums(sums, label + suffix, attribute.layout, each, position, orders, former)
         if by_bytes:
             sums[label] = crc32(memoryview(value), sums.get(label, 0))
 
@@ -108,7 +113,7 @@ class Capture:
         return bool(self._trees) or self._scan.has_rejected
 
     @property
-    def checksums(self) -> dict[str, int]:
+    def checksums(self) -> Checksums:
         """The checksums by the stored names of attributes and fields, after all parts were verified."""
         return self._checksums_without(self._scan.incomparable | self._scan.with_defaults | self._uncompared)
 
@@ -118,19 +123,30 @@ class Capture:
         return self._checksums_without(self._scan.incomparable)
 
     @property
-    def all_checksums(self) -> dict[str, int]:
+    def all_checksums(self) -> Checksums:
         """The same, including those that may differ between equal replicas (`Scan.incomparable`)."""
         return self._checksums_without(set())
 
     @property
     def noted_checksums(self) -> dict[str, int]:
         """`checksums`, and the strict ones. A difference in the latter is only a reason for doubt."""
-        strict = self.all_checksums | self._strict_sums
-        return self.checksums | {STRICT + name: checksum for name, checksum in strict.items()}
+        ordinary, everything = self.checksums, self.all_checksums
+        strict = {STRICT + name: checksum for name, checksum in (everything | self._strict_sums).items()}
+        former = {
+            STRICT + ".".join(path): {STRICT + name.removeprefix(STRICT): each for name, each in sums.items()}
+            for path, sums in self._former_sums.items()
+            if sums
+        }
+        return Checksums(ordinary | strict, {**ordinary.former, **former})
 
-    def _checksums_without(self, paths: set[Path]) -> dict[str, int]:
+    def _checksums_without(self, paths: set[Path]) -> Checksums:
         kept = (sums for path, sums in self.sums.items() if path not in paths)
-        return {name: checksum for sums in kept for name, checksum in sums.items()}
+        former = {
+            ".".join(path): {name: each for name, each in sums.items() if not name.startswith(STRICT)}
+            for path, sums in self._former_sums.items()
+            if sums and path not in paths
+        }
+        return Checksums({name: checksum for sums in kept for name, checksum in sums.items()}, former)
 
     def _each_part(self) -> Iterator[bytes]:
         while self._parts:

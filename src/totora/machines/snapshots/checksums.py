@@ -5,11 +5,14 @@ with the keys and positions that lead to it. So the order of sets, dictionaries 
 value can be added in pieces, and two programs compare the fields that both of them have.
 
 Strict checksums also cover what may differ between equal replicas, such as the order of dictionaries.
+
+A name covers the same values in every program that has it: those at one path of fields. A type that contains itself
+has any number of paths, so its deep values share one checksum, whose name only programs with the same type have.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice, repeat
 from typing import Any, Final, NamedTuple
 from zlib import crc32
@@ -20,10 +23,18 @@ from msgspec import inspect as mi
 from ...schema.field_types import as_text
 from ...schema.type_info import RecordInfo, children, types_in
 from ...wire.results import canonical_number
-from ..encoding.layout import Access, Layout, Variant, positions_by_class
+from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from .keys import as_decoded, encoded_keys, key_fields
 
 CHUNK_VALUES_MAX: Final = 4_096
+
+REPEATS_MAX: Final = 2
+"""A path has its own checksum as long as it repeats fields at most this often."""
+
+_BY_PATH: Final = "@path"
+"""The names of the fields in a recursive type end with this, because they have another meaning in release 0.3.0."""
+
+_MASK: Final = 0xFFFF_FFFF
 
 STRICT: Final = "~"
 """The names of strict checksums begin with this. So they come last, and are cut off first."""
@@ -31,9 +42,33 @@ STRICT: Final = "~"
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
 
-def differing(one: Mapping[str, int], other: Mapping[str, int]) -> list[str]:
-    """The names that both have, with different checksums."""
-    return sorted(name for name in one.keys() & other.keys() if one[name] != other[name])
+class Checksums(dict[str, int]):
+    """Checksums by their names.
+
+    former: for each attribute with a recursive type, the checksums of release 0.3.0. That adds the values of a
+        repeated field to those of its first occurrence, so only their total is independent of the classes.
+    """
+
+    def __init__(self, sums: Mapping[str, int], former: Mapping[str, Mapping[str, int]]) -> None:
+        super().__init__(sums)
+        self.former = former
+
+
+def differing(
+    theirs: Mapping[Any, int], mine: Mapping[str, int], key: Callable[[str], object] = str
+) -> list[str]:
+    """The names that both have, with different checksums. key: gives the key of a name in `theirs`."""
+    names = {name for name, checksum in mine.items() if theirs.get(key(name), checksum) != checksum}
+    former = mine.former if isinstance(mine, Checksums) else {}
+    # A total covers the same values only if neither side has a field that the other lacks.
+    if former and theirs.keys() <= set(map(key, chain(mine, *former.values()))):
+        names.update(
+            label
+            for label, sums in former.items()
+            if all(key(name) in theirs for name in sums)
+            and sum(theirs[key(name)] - checksum for name, checksum in sums.items()) & _MASK
+        )
+    return sorted(names)
 
 
 def fingerprint(result: Any, others: Iterable[Any] = ()) -> int:
@@ -57,64 +92,138 @@ def _described(info: mi.Type) -> str:
     return repr((type(info).__name__, len(list(children(info))), encoding, fields))
 
 
+class _Place(NamedTuple):
+    """The checksum that a value belongs to.
+
+    path: the fields that lead to the value. former: its name in release 0.3.0.
+    above: the former names of the fields on that way. repeats: how often it has passed one of them again.
+    deep: the name for the values beyond `REPEATS_MAX`; None: the type is not recursive.
+    """
+
+    name: str
+    path: str
+    former: str
+    above: Mapping[object, str]
+    repeats: int
+    deep: str | None
+
+    def of_field(self, variant: Variant, branch: Branch) -> _Place:
+        step = f".{branch.stored}" if variant.tag is None else f".{variant.tag}.{branch.stored}"
+        path, field = self.path + step, (variant.record or branch, branch.stored)
+        if self.deep is None:
+            return _Place(path, path, path, self.above, 0, None)
+        former, repeats = self.above.get(field, self.former + step), self.repeats + (field in self.above)
+        name = path + _BY_PATH if repeats <= REPEATS_MAX else self.deep
+        return _Place(name, path, former, {**self.above, field: former}, repeats, self.deep)
+
+
 class _Column(NamedTuple):
     """Values that belong to one checksum.
 
     seeds: for each value, the hash of the way to it.
-    above: the names of the fields on that way. A type that contains itself uses them again.
     is_ordered: positions in lists are part of that way. has_key_fields: so are the fields of records that are keys.
     """
 
-    name: str
+    place: _Place
     layout: Layout
     values: Iterator[Any]
     seeds: Iterator[int]
-    above: Mapping[object, str]
     is_ordered: bool
     has_key_fields: bool
 
 
+class _Sums(NamedTuple):
+    """See `add_checksums`."""
+
+    values: dict[str, int]
+    orders: dict[str, int]
+    former: dict[str, int]
+
+    def add_values(self, place: _Place, total: int) -> None:
+        _add(self.values, place.name, total)
+        if place.name != place.former:
+            _add(self.former, place.former, total)
+
+    def add_order(self, place: _Place, total: int) -> None:
+        _add(self.orders, f"{place.name} order", total)
+        if place.name != place.former:
+            _add(self.former, f"{STRICT}{place.former} order", total)
+
+
+def _add(sums: dict[str, int], name: str, total: int) -> None:
+    sums[name] = (sums.get(name, 0) + total) & _MASK
+
+
 def add_checksums(
-    sums: dict[str, int], name: str, layout: Layout, value: Any, start: int | None, orders: dict[str, int]
+    sums: dict[str, int],
+    name: str,
+    layout: Layout,
+    value: Any,
+    start: int | None,
+    orders: dict[str, int],
+    former: dict[str, int] | None = None,
 ) -> None:
-    """Add a decoded value, or a piece of a collection, to the checksums.
+    """Add a decoded value, or a piece of a collection, to the checksums. They are sums modulo 2**32.
 
     start: the number of items before this piece. None: the order of lists does not count, at any depth.
     orders: gets the checksums of the order of dictionaries.
+    former: gets the checksums that release 0.3.0 has instead for a recursive type, with `STRICT` before an order.
     """
+    shape, all_sums = _recursive_shape(layout), _Sums(sums, orders, {} if former is None else former)
     for fields in sorted({"", ", ".join(key_fields(layout))}):
         # The checksums with the fields of keys have them in their names, because an edit may add one.
         label = f"{name}[{fields}]" if fields else name
-        root = _Column(label, layout, iter([value]), iter([0]), {}, start is not None, bool(fields))
-        _add_root(sums, orders, root, value, start or 0)
+        place = _Place(label, label, label, {}, 0, None if shape is None else f"{label}...@{shape:08x}")
+        root = _Column(place, layout, iter([value]), iter([0]), start is not None, bool(fields))
+        _add_root(all_sums, root, value, start or 0)
 
 
-def _add_root(sums: dict[str, int], orders: dict[str, int], root: _Column, value: Any, start: int) -> None:
-    sums.setdefault(root.name, 0)
+def _recursive_shape(layout: Layout) -> int | None:
+    """A number that is equal for types with the same classes and fields. None: no field contains itself."""
+    if not layout.is_recursive:
+        return None
+    numbers = {variant: number for number, variant in enumerate(dict.fromkeys(layout.within()))}
+    fields = ((each, branch) for each in numbers for branch in each.branches if branch.stored is not None)
+    if not any(each in branch.layout.within() for each, branch in fields):
+        return None
+    shape = [
+        (
+            getattr(each.record, "__name__", None),
+            each.tag,
+            [
+                (branch.stored, [numbers[inner] for inner in branch.layout.values()])
+                for branch in each.branches
+            ],
+        )
+        for each in numbers
+    ]
+    return crc32(_ENCODE(shape))
+
+
+def _add_root(sums: _Sums, root: _Column, value: Any, start: int) -> None:
+    sums.add_values(root.place, 0)
     variant = root.layout.get(type(value))
     stack = (
-        list(_inside(orders, root, variant, [value], [0], start))
+        list(_inside(sums, root, variant, [value], [0], start))
         if variant and variant.is_collection
         else [root]
     )
     while stack:
         column = stack[-1]
         if values := list(islice(column.values, CHUNK_VALUES_MAX)):
-            stack += _add_chunk(sums, orders, column, values, list(islice(column.seeds, len(values))))
+            stack += _add_chunk(sums, column, values, list(islice(column.seeds, len(values))))
         else:
             stack.pop()
 
 
-def _add_chunk(
-    sums: dict[str, int], orders: dict[str, int], column: _Column, values: list[Any], seeds: list[int]
-) -> Iterator[_Column]:
+def _add_chunk(sums: _Sums, column: _Column, values: list[Any], seeds: list[int]) -> Iterator[_Column]:
     """Add the values themselves, and yield the columns inside them."""
     for kind, positions in positions_by_class(values).items():
         group, variant = list(map(values.__getitem__, positions)), column.layout.get(kind)
         hashes = list(map(crc32, _encoded(group, variant), map(seeds.__getitem__, positions)))
-        sums[column.name] = (sums.get(column.name, 0) + sum(hashes)) & 0xFFFF_FFFF
+        sums.add_values(column.place, sum(hashes))
         if variant is not None:
-            yield from _inside(orders, column, variant, group, hashes)
+            yield from _inside(sums, column, variant, group, hashes)
 
 
 def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterator[bytes]:
@@ -127,7 +236,7 @@ def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterator[bytes]:
 
 
 def _inside(
-    orders: dict[str, int],
+    sums: _Sums,
     column: _Column,
     variant: Variant,
     values: Sequence[Any],
@@ -135,22 +244,19 @@ def _inside(
     start: int = 0,
 ) -> Iterator[_Column]:
     for branch in variant.branches:
-        name, above = column.name, column.above
+        place = column.place
         if branch.stored is None:
             owners = chain.from_iterable(map(repeat, hashes, map(len, values)))
             positions = chain.from_iterable(range(start, start + len(each)) for each in values)
             seeds: Iterator[int] = owners
             if branch.access is Access.VALUES:
                 keys = encoded_keys(variant.branches[0], values, has_fields=column.has_key_fields)
-                order = orders.get(f"{name} order", 0) + sum(map(crc32, keys, positions))
-                orders[f"{name} order"], seeds = order & 0xFFFF_FFFF, map(crc32, keys, owners)
+                sums.add_order(place, sum(map(crc32, keys, positions)))
+                seeds = map(crc32, keys, owners)
             elif branch.access is Access.ITEMS and column.is_ordered:
                 seeds = map(crc32, map(_ENCODE, positions), owners)
         else:
-            tag = "" if variant.tag is None else f".{variant.tag}"
-            field = variant.record or branch, branch.stored
-            name = above.get(field, f"{name}{tag}.{branch.stored}")
-            above = {**above, field: name}
+            place = place.of_field(variant, branch)
             seeds = map(crc32, repeat(_ENCODE(branch.stored)), hashes)
         inner = as_decoded(variant, branch, values)
-        yield _Column(name, branch.layout, inner, seeds, above, column.is_ordered, column.has_key_fields)
+        yield _Column(place, branch.layout, inner, seeds, column.is_ordered, column.has_key_fields)

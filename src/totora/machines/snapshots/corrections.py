@@ -89,6 +89,12 @@ def variant_for(layout: Layout, kind: type) -> Variant | None:
     return next((layout[each] for each in (kind, *_DECODED_AS.get(kind, ())) if each in layout), None)
 
 
+def has_fixed_offset(value: datetime | time) -> bool:
+    """Whether a time has no zone, or one that is only an offset."""
+    is_of_pydantic = type(value.tzinfo).__module__.startswith("pydantic_core.")
+    return isinstance(value.tzinfo, timezone | None) or is_of_pydantic
+
+
 def conversion(path: Path, value: Any, layout: Layout) -> Converted | None:
     """The correction for a value that decoding would change; None: there is none."""
     kind = type(value)
@@ -96,9 +102,7 @@ def conversion(path: Path, value: Any, layout: Layout) -> Converted | None:
     if _SCALARS.get(name) is kind:
         return Converted(path, name, msgspec.to_builtins(value))
     if kind is datetime:
-        is_of_pydantic = type(value.tzinfo).__module__.startswith("pydantic_core.")
-        has_fixed_offset = isinstance(value.tzinfo, timezone | None) or is_of_pydantic
-        return Converted(path, name, value.isoformat()) if has_fixed_offset else None
+        return Converted(path, name, value.isoformat()) if has_fixed_offset(value) else None
     if variant_for(layout, kind) is None:
         return Converted(path, "Enum") if any(each.values_of is kind for each in layout.values()) else None
     if kind is defaultdict:

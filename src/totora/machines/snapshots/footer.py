@@ -54,6 +54,7 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
     """
     writer, saved = read_footer(last_part)
     objects = {name: each for name, each in objects.items() if not is_ready_made(type(each))}
+    saved = {name: checksum for name, checksum in saved.items() if any(map(name.startswith, objects))}
     # The code of one object may change the others too.
     runs_code = any(_runs_code(type(each)) for each in objects.values())
     if writer == program:

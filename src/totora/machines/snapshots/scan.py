@@ -1,6 +1,7 @@
 """`Scan`: finds the values of a state that would be different after they were encoded and decoded.
 
-Most of them get a correction (`corrections`). The others are losses, which a node reports.
+Most of them get a correction (`corrections`). A node reports the others: losses, which prevent
+checkpoints, and small changes, which do not.
 """
 
 from __future__ import annotations
@@ -11,9 +12,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
-from functools import cached_property
+from datetime import UTC, datetime, time, timezone
+from functools import cached_property, lru_cache
 from itertools import accumulate, chain, islice
+from types import MemberDescriptorType
 from typing import Any, Final
 
 import msgspec
@@ -24,7 +26,7 @@ from ...schema.models import encode, is_model
 from ..encoding.builder import Builder, Members
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.values import in_order
-from .corrections import FACTORIES, Correction, Path, Shared, conversion, variant_for
+from .corrections import FACTORIES, Correction, Path, Shared, conversion, has_fixed_offset, variant_for
 
 CHUNK_VALUES_MAX: Final = 1_024
 LOSSES_MAX: Final = 16
@@ -103,6 +105,7 @@ class Scan:
 
     losses: a sentence for each kind of value that no correction restores.
     lost: the objects and attributes that have such values.
+    changes: a sentence for each kind of value of which a restore drops a detail, such as the `fold` of a time.
     incomparable: the objects and attributes whose decoded values may differ between equal replicas.
     with_defaults: those with a `defaultdict` to which a query may have added a key on one replica.
     has_models: whether a value is a pydantic model. has_rejected: whether the code of a record rejects it.
@@ -112,6 +115,7 @@ class Scan:
     def __init__(self) -> None:
         self.corrections: Final[list[Correction]] = []
         self.losses: Final[list[str]] = []
+        self.changes: Final[list[str]] = []
         self.lost: Final[set[Path]] = set()
         self.incomparable: Final[set[Path]] = set()
         self.with_defaults: Final[set[Path]] = set()
@@ -172,6 +176,9 @@ class Scan:
         self.has_models |= is_model(kind)
         if kind is defaultdict:
             self.check_defaults(chunk.values, chunk.root)
+        elif kind in (time, datetime):
+            for detail in dict.fromkeys(filter(None, map(_dropped_detail, chunk.values))):
+                self._report_change(chunk, detail)
         variant = variant_for(chunk.layout, kind)
         if kind is Members:  # Their order decides the shape of the tree.
             self.incomparable.add(chunk.root[:2])
@@ -191,7 +198,22 @@ class Scan:
                 f"has {field!r}, which a restart would not restore: make it a field that __post_init__ "
                 "does not change",
             )
+        if variant.record is not None:
+            self._check_hidden_attributes(chunk, variant)
         return variant.branches
+
+    def _check_hidden_attributes(self, chunk: _Chunk, variant: Variant) -> None:
+        """Report the slots and cached properties that are no fields, and have other values after decoding."""
+        for name, member in _hidden_members(variant).items():
+            records = [each for each in chunk.values if _is_set(each, name, member)]
+            if not records:
+                continue
+            # A record of a tree has placeholders, so its code must not run.
+            copies = None if self.originals and variant.is_recursive else self._decoded(records, variant)
+            if copies is None or _computes_other(name, records, copies):
+                self._report_change(
+                    chunk, f"{name!r}, which a restore does not keep: make it a field or a plain property"
+                )
 
     def _lost_field(self, chunk: _Chunk, variant: Variant) -> str | None:
         """The name of a key or an attribute of these records that decoding drops or changes."""
@@ -244,6 +266,11 @@ class Scan:
         self.incomparable.add(chunk.root[:2])
         self._report(f"{chunk.label} {what}")
 
+    def _report_change(self, chunk: _Chunk, what: str) -> None:
+        change = f"{chunk.label} has {what}"
+        if change not in self.changes and len(self.changes) < LOSSES_MAX:
+            self.changes.append(change)
+
     def _report(self, loss: str) -> None:
         if loss not in self.losses and len(self.losses) < LOSSES_MAX:
             self.losses.append(loss)
@@ -260,6 +287,52 @@ def _described(lost: object) -> str:
 
 def _has_zone(value: datetime) -> bool:
     return value.tzinfo is not None and value.tzinfo is not UTC
+
+
+def _dropped_detail(value: time | datetime) -> str | None:
+    """What decoding drops of a time, apart from the zone of a `datetime`, which is a loss."""
+    zone = value.tzinfo
+    if value.fold:
+        return "a time with fold=1, which a restore does not keep: store times in UTC"
+    if zone is None or zone is UTC:
+        return None
+    if isinstance(zone, timezone) and zone.tzname(None) != timezone(zone.utcoffset(None)).tzname(None):
+        return "an offset with a name, which a restore does not keep: store the name in a field"
+    if type(value) is time and not has_fixed_offset(value):
+        return "a time with a zone, which a restore does not keep: store the key of the zone in a field"
+    return None
+
+
+@lru_cache(maxsize=1_024)
+def _hidden_members(variant: Variant) -> dict[str, object]:
+    """The slots and cached properties of a record that are neither fields nor the business of a library."""
+    fields = {branch.name for branch in variant.branches}
+    members = {name: each for base in reversed(variant.kind.__mro__) for name, each in vars(base).items()}
+    return {
+        name: each
+        for name, each in members.items()
+        if isinstance(each, MemberDescriptorType | cached_property)
+        and name not in fields
+        and not name.startswith(("__", "_attrs_"))
+    }
+
+
+def _is_set(record: object, name: str, member: object) -> bool:
+    """Whether a slot or a cached property has a value. This computes none."""
+    if not isinstance(member, MemberDescriptorType):
+        return name in getattr(record, "__dict__", ())
+    try:
+        member.__get__(record)
+    except AttributeError:
+        return False
+    return True
+
+
+def _computes_other(name: str, records: Sequence[Any], copies: Sequence[Any]) -> bool:
+    try:
+        return _differs(name, records, copies)
+    except Exception:  # A cached property may raise anything.
+        return True
 
 
 def _indexed(values: list[Any]) -> set[int]:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ....core.batch import Batch, Kind
+from ....machines.snapshots.checksums import differing
 from ....types import LogIndex
 
 NOTED_MAX: Final = 16_384
@@ -35,6 +36,7 @@ class Note(msgspec.Struct, frozen=True, array_like=True):
     is_replayed: the leader has executed old commands again, and nothing has confirmed its state since.
     result_types: see `Signature` and `pack`.
     checksums: of the state at `mark_index`, see `pack`.
+    has_loss: that state allows no checkpoints. None: the note does not say, as those of release 0.3.0.
     """
 
     first_index: LogIndex = 0
@@ -46,6 +48,7 @@ class Note(msgspec.Struct, frozen=True, array_like=True):
     is_mark: bool = False
     mark_index: LogIndex = 0
     checksums: bytes = b""
+    has_loss: bool | None = None
 
     def encode(self, max_bytes: int) -> bytes:
         """The note with as many of its digests or checksums as fit into `max_bytes`. Empty: none fits."""
@@ -75,13 +78,25 @@ def note_in(batch: Batch) -> Note | None:
 
 def pack(checksums: Mapping[str, int]) -> bytes:
     """Encode named checksums in eight bytes each."""
-    return b"".join(_PAIR.pack(zlib.crc32(name.encode()), checksums[name]) for name in sorted(checksums))
+    return b"".join(_PAIR.pack(_key(name), checksums[name]) for name in sorted(checksums))
 
 
 def differing_names(mine: Mapping[str, int], packed: bytes) -> list[str]:
     """The names that have another checksum in `packed`. Names that only one program knows do not count."""
-    theirs: dict[int, int] = dict(_PAIR.iter_unpack(packed[: len(packed) - len(packed) % _PAIR.size]))
-    return [name for name in sorted(mine) if theirs.get(zlib.crc32(name.encode()), mine[name]) != mine[name]]
+    return differing(_unpack(packed), mine, _key)
+
+
+def has_name(packed: bytes, name: str) -> bool:
+    """Whether there is a checksum with this name."""
+    return _key(name) in _unpack(packed)
+
+
+def _unpack(packed: bytes) -> dict[int, int]:
+    return dict(_PAIR.iter_unpack(packed[: len(packed) - len(packed) % _PAIR.size]))
+
+
+def _key(name: str) -> int:
+    return zlib.crc32(name.encode())
 
 
 class Comparison(NamedTuple):
