@@ -1,7 +1,7 @@
 """The checksums of a recursive type do not depend on how it is divided into classes."""
 
 import sys
-from itertools import product
+from itertools import pairwise, product
 from types import ModuleType
 
 import pytest
@@ -47,7 +47,7 @@ RELEASED = {
 def thread(monkeypatch):
     def make(division, edited_level=None, added=""):
         monkeypatch.setitem(sys.modules, "forum", module := ModuleType("forum"))
-        following = dict(zip(division, division[1:], strict=False))
+        following = dict(pairwise(division))
         source = "from dataclasses import dataclass\n" + "".join(
             f"@dataclass\nclass {name}:\n text: str\n replies: 'list[{inner}]'\n {added * (name == 'A')}\n"
             for name, inner in following.items()

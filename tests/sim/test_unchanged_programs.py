@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.sim.bookings import Service, release
-from totora import RepairFailed, Replicated, command, query
+from totora import Events, RepairFailed, Replicated, command, query
 from totora.core import versions
 from totora.machines.objects import Objects
 from totora.machines.snapshots.unsaved import CALLS
@@ -182,7 +182,7 @@ from pytest import UsageError
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple, NewType
-from totora import Replicated, command
+from totora import Events, Replicated, command
 log, LIMITS, total, items, ids = logging.getLogger(), (1, 2), 0, [], itertools.count(1)
 class Counter: n = calls = 0
 class Area(Enum): STALLS = 1
@@ -212,6 +212,7 @@ calls = 0
 class Desk(Replicated):
     seats: list[Seat]
     calls: int = 0
+    sales = Events(Seat)
     def __init__(self): super().__init__(); self.step = 1
     @command
     def use(self) -> int: {}
@@ -242,6 +243,7 @@ SAVED = [
     "self.calls += Hall([0]) is Hall.MAIN; return self.calls + desk.calls + len(Cart().skus)",
     "self.calls += PLANS['free'][0] + len(FIRST.rows); return self.calls",
     "self.calls += ROOT.int; return Id(self.calls) or UsageError()",
+    "self.sales.emit(Seat(Area.STALLS)); self.calls += 1; return self.calls",
     "self.calls += self.step; log.debug(LIMITS); return self.calls",
     "self.seats.append(Seat(Area.STALLS, [Row()])); return len(self.seats)",
 ]
@@ -256,6 +258,22 @@ def test_restart_replays_only_for_data_outside_the_state(body, monkeypatch):
             assert service.deploy(module.Desk).ask(1, "use") == expected
             assert service.stop(1).files(1, ".checkpoint")
         assert bool(service.events("replaying")) == (body in UNSAVED)
+
+
+def test_restart_replays_for_events_with_a_post_init():
+    @dataclass
+    class Sale:
+        def __post_init__(self): ...
+
+    class Desk(Replicated):
+        sales = Events(Sale)
+
+        @command
+        def use(self) -> None: ...
+
+    with Service(1) as service:
+        service.deploy(Desk).ask(1, "use")
+        assert service.stop(1).deploy(Desk).events("replaying")
 
 
 def test_global_survives_a_restart_within_the_process(monkeypatch):

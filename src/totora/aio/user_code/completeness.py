@@ -28,7 +28,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from ...machines.encoding.state import state_of
+from ...machines.encoding.state import Declaration, state_of
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Method, Replicated
 from ...machines.state_guard import is_check
@@ -184,6 +184,10 @@ def _has_no_data(value: Any) -> bool:
     kind: type = type(value)
     if kind in (tuple, frozenset):
         return all(map(_has_no_data, value))
+    if issubclass(
+        kind, Declaration
+    ):  # It keeps its data in a saved attribute, unless the user has extended it.
+        return is_library(kind.__module__)
     if kind is GenericAlias:
         return _has_no_data(value.__origin__)
     if issubclass(kind, type) and issubclass(value, BaseException):
