@@ -11,7 +11,7 @@ import pytest
 from tests.cli.in_process import invoke
 from tests.etcd.certificates import Authority
 from totora.cli.etcd.configuration import translate
-from totora.cli.etcd.members import find_members
+from totora.cli.etcd.members import find_members, founders
 from totora.cli.etcd.sources import collect, parse_words
 from totora.cli.etcd.table import DISCOVERY, IGNORED, REFUSED, SUPPORTED
 from totora.cli.support.exits import Unusable
@@ -157,6 +157,8 @@ def test_invalid_file_is_refused_by_name(data, expected):
         ),
         ("--listen-peer-urls https://a:1,http://a:2", "only http URLs, or only https URLs"),
         ("--initial-cluster default=https://a:1", "differ in http and https"),
+        ("--initial-cluster default=http://a:1,b=http://b:0", "cannot connect to port 0"),
+        ("--log-level loud", "give debug, info"),
         ("--initial-cluster default", "give members such as"),
         (f"--initial-cluster {THREE}", "has no member 'default'"),
         (
@@ -238,7 +240,7 @@ def test_defaults_are_those_of_etcd_and_stay_on_loopback():
 
 def test_new_members_are_numbered_by_name():
     words = f"--initial-cluster {THREE} --name b --initial-advertise-peer-urls http://localhost:12"
-    found = find_members(flags_of(words), None)
+    found = founders(flags_of(words))
     assert (found.id, found.nodes) == (2, {id: ("127.0.0.1", 10 + id) for id in (1, 2, 3)})
 
 

@@ -17,7 +17,7 @@ import pytest
 from support.waiting import run
 from tests.aio.certificates import Authority
 from tests.etcd.logins import asked, enable, login
-from tests.etcd.serving import Member, ask, serving
+from tests.etcd.serving import Member, ask, call, serving
 from tests.http.clients import Client1, connected
 from totora import Client, ConfigurationError, EntryTooLarge
 from totora.etcd import Etcd, EtcdError, PutRequest
@@ -25,6 +25,7 @@ from totora.etcd.server.auth import passwords
 from totora.etcd.server.listener import Port, serve
 from totora.etcd.store import requests
 from totora.etcd.store.users import TOKENS_MAX
+from totora.etcd.wire import auth
 
 DENIED = 403, 7, "etcdserver: permission denied"
 NO_USER = 400, 3, "etcdserver: user name is empty"
@@ -414,3 +415,25 @@ def test_bcrypt_needs_a_valid_cost_and_its_package(monkeypatch):
         passwords.Passwords(4)
     with pytest.raises(EtcdError, match="pip install"):
         run(passwords.Passwords().check("x", stored))
+
+
+@pytest.mark.parametrize("password", ["süß".encode("latin-1"), b"\xed\xa0\x80", "süß".encode()])
+def test_password_is_any_bytes(password: bytes) -> None:
+    async def scenario() -> None:
+        async with serving() as [member]:
+
+            async def succeeds(method: str, name: bytes, secret: bytes) -> bool:
+                request = b"\x0a%c%s\x12%c%s" % (len(name), name, len(secret), secret)
+                answer = await call(member.address, f"Auth/{method}", request, auth.AuthenticateResponse)
+                assert not isinstance(answer, tuple) or "invalid user ID or password" in answer[1]
+                return not isinstance(answer, tuple)
+
+            assert await succeeds("UserAdd", b"bea", password)
+            assert await succeeds("UserAdd", b"cem", b"first")
+            assert await succeeds("UserChangePassword", b"cem", password)
+            await enable(member)
+            for name in b"bea", b"cem":
+                assert await succeeds("Authenticate", name, password)
+                assert not await succeeds("Authenticate", name, password[:-1] + b"\xfe")
+
+    run(scenario())

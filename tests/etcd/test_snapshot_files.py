@@ -192,3 +192,15 @@ def test_fuzzed_file_is_refused_or_gives_a_working_store(seed, monkeypatch):
         assert (list(copy.live), list(copy.past)) == (["last"], [])
     assert len(reasons) >= 4
     assert accepted
+
+
+@pytest.mark.parametrize(("bucket", "kind"), [(records.USERS, "user"), (records.ROLES, "role")])
+@pytest.mark.parametrize("name", ["müller".encode("latin-1"), b"\xed\xa0\x80ller", b"\x1b\xffller"])
+def test_name_that_is_not_utf8_is_named(bucket, kind, name):
+    """etcd stores the bytes that were typed. Such a file is not damaged, unless only the key has them."""
+    buckets = {records.KEYS: tuple, records.META: tuple}
+    with pytest.raises(ConfigurationError, match=f"not UTF-8: {kind} '.*ller'.*etcdctl") as refused:
+        imported(file_of(buckets | {bucket: lambda: [(name, encode(records.Named(name)))]}))
+    assert str(refused.value).isascii()
+    with pytest.raises(StorageError, match="another name"):
+        imported(file_of(buckets | {bucket: lambda: [(name, encode(records.Named(b"ann")))]}))

@@ -20,7 +20,7 @@ from ..storage.restoring import start_from_snapshot
 from ..types import Address, LogIndex, NodeId
 from .api.machine_api import codec_of
 from .server.apply.local_machine import AnyLocalMachine, LocalMachine
-from .system.disk import RealDisk
+from .system.shared_directory import shared_disk
 
 
 def write_first_state(
@@ -32,13 +32,13 @@ def write_first_state(
     origin: bytes,
     report: Callable[[int], None],
 ) -> None:
-    """Write the state of the objects as the snapshot with which a member starts. The directory must be empty or missing.
+    """Write the state of the objects as the snapshot with which a member starts. The directory must have no files of a node.
 
     index: the log continues after this entry.
     origin: identifies the state. Members form one cluster only if they have the same origin, nodes and rules.
     report: gets the size of the state that is written so far.
 
-    Raises ConfigurationError, StorageError, OSError. After an error the directory is empty.
+    Raises ConfigurationError, StorageError, OSError. After an error no file of a node remains.
     """
     rng, members = random.SystemRandom(), sorted(nodes.items())
     # Other members must find the same ID. A single one gets a new ID each time, as after any restore.
@@ -62,5 +62,5 @@ def write_first_state(
             report(state.size_bytes)
             yield piece.data
 
-    disk, base = RealDisk(str(data_dir)), Base(index, 1, summary)
+    disk, base = shared_disk(data_dir), Base(index, 1, summary)
     start_from_snapshot(disk, rng, Settings().segment_bytes, id, base, pieces(), codec.types)

@@ -65,6 +65,8 @@ class Rule(IntEnum):
     """A leader whose monotonic clock is fast does not move the time of commands ahead."""
     TIMERS_IN_ORDER = 6
     """An entry for a timer executes the earliest one."""
+    ETCD_PEER_URLS = 6
+    """The store for etcd's API has records with all peer URLs of a member."""
 
 
 RULES: Final[int] = max(Rule).value

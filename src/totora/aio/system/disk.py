@@ -153,9 +153,14 @@ class FlockLock:
 
 
 class RealDisk:
-    """`ports.Disk` on a directory. read_only: open files for reading only."""
+    """`ports.Disk` on a directory.
 
-    def __init__(self, path: str, *, read_only: bool = False) -> None:
+    read_only: open files for reading only.
+    hidden: files of other programs. They are not listed, so a directory with only these counts as empty.
+    """
+
+    def __init__(self, path: str, *, read_only: bool = False, hidden: frozenset[str] = frozenset()) -> None:
+        self._hidden = hidden | {_OF_THE_FILE_SYSTEM}
         self._path = os.path.abspath(path)
         self._mode = os.O_RDONLY if read_only else os.O_RDWR
         self._lock: FlockLock | None = None
@@ -192,7 +197,7 @@ class RealDisk:
 
     def list(self) -> list[str]:
         names = opened(lambda: os.listdir(self._path))
-        return sorted(name for name in names if name != _OF_THE_FILE_SYSTEM)
+        return sorted(name for name in names if name not in self._hidden)
 
     def open(self, name: str, *, create: bool = False) -> RealFile:
         flags = self._mode | getattr(os, "O_CLOEXEC", 0) | getattr(os, "O_BINARY", 0)

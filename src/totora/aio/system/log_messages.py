@@ -71,6 +71,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "objects_not_exported": "sends a snapshot for etcd without the objects {objects}: only `totora backup` contains them",
     "passwords_not_exported": "sends a snapshot in which etcd cannot check the passwords of {count:,} of the users ({users}): "
     "set them again on a member that stores them with bcrypt",
+    "not_joined": "has never received an entry from its cluster. If the other members run, its first start had wrong flags: "
+    "stop it, empty {path}, and start it with --initial-cluster-state existing",
     "flags_ignored": "ignores {names}: {why}",
     "not_notified": "could not tell systemd that it is ready: {cause}",
     "compacted": "compacted the history of etcd's keys before revision {revision:,}",

@@ -33,8 +33,8 @@ def _state_index(name: str) -> int | None:
 class NodeDisk(RealDisk):
     """Keeps segments, snapshots and checkpoints open while the directory is locked, to read them after their deletion."""
 
-    def __init__(self, path: str) -> None:
-        super().__init__(path)
+    def __init__(self, path: str, hidden: frozenset[str] = frozenset()) -> None:
+        super().__init__(path, hidden=hidden)
         self._mutex = threading.Lock()
         self._inodes: dict[str, int] = {}
         self._descriptors: dict[str, int] = {}

@@ -76,10 +76,11 @@ def node_ports(
     data_dir: str | PathLike[str] | None,
     tls: tuple[ssl.SSLContext, ssl.SSLContext] | None,
     other_addresses: Sequence[Address] = (),
+    hidden: frozenset[str] = frozenset(),
 ) -> Ports:
     """The ports of a node, see `real_ports`. They are released if the event loop is closed."""
     release_abandoned()
-    ports = real_ports(data_dir, tls, other_addresses=other_addresses)
+    ports = real_ports(data_dir, tls, other_addresses=other_addresses, hidden=hidden)
     _held.append(_Held(asyncio.get_running_loop(), ports))
     return ports
 
@@ -89,14 +90,18 @@ def real_ports(
     tls: tuple[ssl.SSLContext, ssl.SSLContext] | None,
     nodes: Mapping[NodeId, Address] | None = None,
     other_addresses: Sequence[Address] = (),
+    hidden: frozenset[str] = frozenset(),
 ) -> Ports:
-    """The ports on the running event loop. Logs go to the logger `totora`. nodes, other_addresses: see `AsyncioNetwork`."""
+    """The ports on the running event loop. Logs go to the logger `totora`.
+
+    nodes, other_addresses: see `AsyncioNetwork`. hidden: see `RealDisk`.
+    """
     loop = asyncio.get_running_loop()
     disk = None
     if data_dir is not None:
         from .node_disk import NodeDisk  # Clients do not load the storage.
 
-        disk = NodeDisk(fspath(data_dir))
+        disk = NodeDisk(fspath(data_dir), hidden)
     return Ports(
         network=AsyncioNetwork(tls, nodes, other_addresses),
         clock=LoopClock(loop),

@@ -16,6 +16,7 @@ import click
 from ...aio.remote.backup import back_up
 from ...aio.system.disk import RealDisk
 from ...aio.system.real import real_ports
+from ...aio.system.shared_directory import shared_disk
 from ...config import Settings, checked_member
 from ...errors import Unavailable
 from ...storage.backup import Backup, BackupWriter, open_backup
@@ -253,7 +254,7 @@ def _restore_backup(
         _require_new(data)
         planned = plan(found, id, address)
         if write:
-            disk = RealDisk(str(data))
+            disk = shared_disk(data)
             restore_data(
                 found, planned, disk, random.SystemRandom(), Settings().segment_bytes, time.time_ns()
             )
@@ -301,8 +302,7 @@ def _members(
 
 
 def _require_new(data: Path) -> None:
-    names = RealDisk(str(data)).list() if data.is_dir() else []
-    refuse_etcd_directory(str(data), names)
+    names = shared_disk(data).list() if data.is_dir() else []
     if set(names) - {LOCK} or (data.exists() and not data.is_dir()):
         raise Failed(f"{data} is not empty: give another directory")
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, Final
@@ -15,6 +18,8 @@ from ...aio.node import Node
 from ...aio.system.descriptors import raise_limit
 from ...aio.system.log_messages import log_event
 from ...aio.system.real import node_ports
+from ...aio.system.shared_directory import files_to_hide
+from ...errors import NodeStopped
 from ..support.exits import Failed
 from ..support.log_printer import LogPrinter
 from ..support.node_running import exiting_on_signal, reporting, until_stopped
@@ -22,13 +27,16 @@ from ..support.running import run
 from ..support.served_objects import served_objects
 from ..support.systemd import notify_ready
 from .flags import Flags
-from .members import InitialMembers, data_directory, find_members
+from .listening import with_chosen_ports
+from .members import InitialMembers, data_directory, find_members, has_state_new, listed_addresses
 from .sources import collect, parse_words
 from .table import SUPPORTED
 
 if TYPE_CHECKING:
     from .configuration import Configuration
 
+JOIN_S: Final = 10.0
+"""After this time without a log entry, a member says how to correct its first start."""
 
 _HELP: Final = """Run one node in place of etcd, until SIGTERM or Ctrl-C, and log its events on stderr.
 
@@ -72,11 +80,19 @@ def etcd(given: dict[str, str]) -> None:
     if Flags(given).is_true("version"):
         print(f"etcd Version: {VERSION}\ntotora Version: {__version__}")
         return
-    flags = collect(given, os.environ)
-    configuration = translate(flags)
+    with with_chosen_ports(collect(given, os.environ)) as flags:
+        _run(flags, translate(flags))
+
+
+def _run(flags: Flags, configuration: Configuration) -> None:
     raise_limit()
     with exiting_on_signal():
         members = find_members(flags, None if configuration.tls is None else configuration.tls[1])
+
+        async def serve() -> int:
+            async with running_member(flags, configuration, members) as node:
+                return await until_stopped(node)
+
         with reporting(LogPrinter(members.id, as_json=False), configuration.log_level):
             for why, names in flags.ignored.items():
                 log_event(
@@ -84,16 +100,18 @@ def etcd(given: dict[str, str]) -> None:
                     "flags_ignored",
                     {"node": members.id, "names": ", ".join(names), "why": why},
                 )
-            raise SystemExit(
-                run(partial(_serve, configuration, members, str(data_directory(flags))), "in order")
-            )
+            raise SystemExit(run(serve, "in order"))
 
 
-async def _serve(configuration: Configuration, members: InitialMembers, data: str) -> int:
+@asynccontextmanager
+async def running_member(
+    flags: Flags, configuration: Configuration, members: InitialMembers
+) -> AsyncGenerator[Node[Any]]:
+    """Run the node and the server of etcd's API until the end of the block."""
     from ...etcd.api import Etcd
     from ...etcd.server.listener import serve
 
-    store = Etcd(quota_bytes=configuration.quota_bytes)
+    store, data = Etcd(quota_bytes=configuration.quota_bytes), data_directory(flags)
     bind, *other_binds = configuration.binds
     node: Node[Any] = Node(
         members.id,
@@ -104,7 +122,7 @@ async def _serve(configuration: Configuration, members: InitialMembers, data: st
         tls=configuration.tls,
         settings=configuration.settings,
         # With these ports the node permits plain text. The default URLs are on loopback, so the operator has written http.
-        ports=partial(node_ports, data, configuration.tls, other_binds),
+        ports=partial(node_ports, data, configuration.tls, other_binds, files_to_hide(data)),
     )
     server = serve(
         store.machine,
@@ -114,9 +132,28 @@ async def _serve(configuration: Configuration, members: InitialMembers, data: st
         quota_bytes=configuration.quota_bytes,
         token_ttl_s=configuration.token_ttl_s,
         extends_tokens=True,
+        listed_peers=listed_addresses(flags),
         bcrypt_cost=configuration.bcrypt_cost,
         retention=configuration.retention,
         on_ready=notify_ready,
     )
     async with node, server:
-        return await until_stopped(node)
+        advising = asyncio.create_task(_advise_if_not_joined(node, flags))
+        try:
+            yield node
+        finally:
+            advising.cancel()
+
+
+async def _advise_if_not_joined(node: Node[Any], flags: Flags) -> None:
+    """A first start with wrong flags, while the others did not answer, has stored an ID that no flag can correct."""
+    with suppress(NodeStopped):
+        while True:
+            await asyncio.sleep(JOIN_S)
+            if (status := node.status()).last_index:
+                return
+            if not has_state_new(flags) or any(peer.refused for peer in status.peers):
+                log_event(
+                    logging.WARNING, "not_joined", {"node": status.id, "path": str(data_directory(flags))}
+                )
+                return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -14,6 +15,9 @@ from .flags import Flags
 from .table import KNOWN, SWITCHES
 
 FILE_BYTES_MAX: Final = 256 << 10
+
+EXPANDED_MAX: Final = 4 * FILE_BYTES_MAX
+"""The number of values and their characters, if each alias is replaced by what it stands for."""
 
 _CLIENT_KEYS: Final = (
     "auto-tls cert-file client-cert-auth client-cert-file client-key-file key-file trusted-ca-file"
@@ -102,9 +106,34 @@ def _load(file: Path) -> object:
     encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
     try:
         # Comments may have another encoding. Go accepts tabs around values, and PyYAML does not.
-        return next(yaml.load_all(data.decode(encoding, "replace").expandtabs(), _Loader), None)
+        return _first_document(file, data.decode(encoding, "replace").expandtabs())
     except yaml.MarkedYAMLError as error:
         line = "" if error.problem_mark is None else f", line {error.problem_mark.line + 1}"
         raise Unusable(f"{file}{line} is not valid YAML: {error.problem}") from error
     except (yaml.YAMLError, RecursionError) as error:
         raise Unusable(f"{file} is not valid YAML: {str(error).splitlines()[0]}") from error
+
+
+def _first_document(file: Path, text: str) -> object:
+    """Aliases are only references until the values are built, so their cost is known before it arises."""
+    loader: Any = _Loader(text)
+    if not loader.check_node():
+        return None
+    node = loader.get_node()
+    if _expanded_size(node, {}) > EXPANDED_MAX:
+        raise Unusable(
+            f"the aliases in {file} expand it to more than {EXPANDED_MAX:,} characters: write the values instead"
+        )
+    return loader.construct_document(node)
+
+
+def _expanded_size(node: yaml.Node, sizes: dict[yaml.Node, int]) -> int:
+    if node not in sizes:
+        sizes[node] = EXPANDED_MAX + 1  # This counts if the node contains itself.
+        if isinstance(node, yaml.ScalarNode):
+            size = len(node.value)
+        else:
+            parts = chain.from_iterable(node.value) if isinstance(node, yaml.MappingNode) else node.value
+            size = sum(_expanded_size(part, sizes) for part in parts)
+        sizes[node] = min(size, EXPANDED_MAX) + 1
+    return sizes[node]

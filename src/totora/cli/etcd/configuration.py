@@ -16,18 +16,22 @@ from ...etcd.store.transactions import OPERATIONS_MAX
 from ...types import Address
 from ..support.exits import Unusable
 from .flags import Flags, Url
+from .listening import CLIENTS, listening_urls, require_no_conflict
 from .members import peer_urls
 from .security import CLIENT_FLAGS, PEER_FLAGS, client_context, peer_contexts, require_supported
 from .table import IGNORED, SWITCHES
 
 ELECTION_MS_MAX: Final = 50_000
+BCRYPT_COST: Final = 10
 NUMBER_MAX: Final = 1 << 62
 
 _LEVELS: Final = {
     "info": logging.INFO,
     "debug": logging.DEBUG,
     "warn": logging.WARNING,
+    "warning": logging.WARNING,
     "error": logging.ERROR,
+    "dpanic": logging.CRITICAL,
     "panic": logging.CRITICAL,
     "fatal": logging.CRITICAL,
 }
@@ -54,6 +58,7 @@ def translate(flags: Flags) -> Configuration:
     """Check the flags, and note those without an effect in `flags.ignored`. Raises Unusable, ConfigurationError."""
     require_supported(flags)
     _ignore_others(flags)
+    require_no_conflict(flags)
     peers = peer_urls(flags)
     if not peers[0].is_encrypted:
         _ignore_tls(flags, PEER_FLAGS, "the URLs for peers begin with http, so they are not encrypted")
@@ -66,11 +71,25 @@ def translate(flags: Flags) -> Configuration:
         ports=_ports(flags),
         advertise=",".join(map(str, flags.urls("advertise-client-urls"))) or None,
         quota_bytes=NUMBER_MAX if quota_bytes < 0 else quota_bytes or QUOTA_BYTES,
-        token_ttl_s=flags.number("auth-token-ttl", 0, 0, int(SECONDS_MAX)) or 300,
-        bcrypt_cost=flags.number("bcrypt-cost", 10, 4, 31),
+        token_ttl_s=min(flags.number("auth-token-ttl", 0, 0, 1 << 64), int(SECONDS_MAX)) or 300,
+        bcrypt_cost=_bcrypt_cost(flags),
         retention=_retention(flags),
-        log_level=_LEVELS[flags.choice("log-level", *_LEVELS)],
+        log_level=_log_level(flags),
     )
+
+
+def _log_level(flags: Flags) -> int:
+    if (level := _LEVELS.get(flags.text("log-level", "info").lower())) is None:
+        raise flags.invalid("log-level", "debug, info, warn, error, panic or fatal")
+    return level
+
+
+def _bcrypt_cost(flags: Flags) -> int:
+    """As in etcd, a cost that bcrypt does not have stands for the default."""
+    if 4 <= (cost := flags.number("bcrypt-cost", BCRYPT_COST, 0, 1 << 64)) <= 31:
+        return cost
+    flags.ignore(["bcrypt-cost"], "the cost must be from 4 to 31")
+    return BCRYPT_COST
 
 
 def _ignore_others(flags: Flags) -> None:
@@ -113,7 +132,7 @@ def _settings(flags: Flags) -> Settings:
 
 
 def _ports(flags: Flags) -> list[Port]:
-    clients = flags.urls("listen-client-urls", "http://localhost:2379")
+    clients = listening_urls(flags, CLIENTS)
     http, metrics = flags.urls("listen-client-http-urls"), flags.urls("listen-metrics-urls")
     tls = None
     if any(url.is_encrypted for url in clients + http + metrics):
@@ -143,6 +162,6 @@ def _retention(flags: Flags) -> Retention | None:
     if flags.choice("auto-compaction-mode", "periodic", "revision") == "revision":
         revisions = flags.number(name, 0, 0, NUMBER_MAX)
         return Retention(revisions=revisions) if revisions else None
-    text = flags.text(name, "0")
+    text = flags.text(name, "0").removeprefix("+")
     time_s = 3_600 * float(text) if text.isascii() and text.isdecimal() else flags.duration_s(name)
     return Retention(time_s=time_s) if time_s else None

@@ -20,6 +20,7 @@ _FALSE: Final = ("0", "f", "false")
 _UNITS_S: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3_600}
 _FLOAT: Final = re.compile(r"[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
 _PART: Final = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(_UNITS_S)})")
+_URL: Final = re.compile(r"(https?)://(?:[^/?#]*@)?([^/?#@]+):0*([1-9][0-9]*)?(?:[?#].*)?", re.IGNORECASE)
 
 
 class Url(NamedTuple):
@@ -30,6 +31,14 @@ class Url(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.scheme}://{format_address(self.address)}"
+
+    @property
+    def port(self) -> int:
+        """0: any free port."""
+        return self.address[1]
+
+    def at(self, port: int) -> Url:
+        return Url(self.scheme, (self.address[0], port))
 
     @property
     def is_encrypted(self) -> bool:
@@ -47,16 +56,16 @@ class Url(NamedTuple):
 
 
 def parse_url(text: str) -> Url | None:
-    """None: it is not `http://host:port` or `https://host:port`."""
-    scheme, _, rest = text.strip().partition("://")
-    if scheme.lower() not in ("http", "https") or any(char in rest for char in "/@?#"):
+    """None: it is not `http://host:port` or `https://host:port`. As in etcd, a user, a query and a fragment are ignored."""
+    if (found := _URL.fullmatch(text.strip())) is None:
         return None
+    scheme, host, port = found.groups()
     try:
-        address = parse_host_port(rest.replace("%25", "%"))
+        address = parse_host_port(f"{host.replace('%25', '%')}:{port or 1}")
         check_member(1, *address)
     except ConfigurationError:
         return None
-    return Url(scheme.lower(), address)
+    return Url(scheme.lower(), (address[0], int(port or 0)))
 
 
 @dataclass(frozen=True, slots=True)

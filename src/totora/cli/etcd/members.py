@@ -1,28 +1,32 @@
 """Maps the names of etcd's members to the IDs of nodes.
 
-The members of a new cluster are numbered in the order of their names. One that is added later asks the others for the ID that
-belongs to its peer URL. After the first start, the data directory contains the ID.
+The members of a new cluster are numbered in the order of their names. If the cluster runs already, a member asks the others for
+the ID that belongs to its peer URL. After the first start, the data directory contains the ID.
 """
 
 from __future__ import annotations
 
-import socket
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from ...aio.client import Client
-from ...aio.system.disk import RealDisk
+from ...aio.system.shared_directory import shared_disk
 from ...config import checked_nodes
 from ...errors import RaftError
 from ...storage.identity import IDENTITY, foreign_files, read_identity
-from ...types import Address, Membership, NodeId
+from ...types import Address, Membership, MemberStatus, NodeId, NodeStatus
 from ..support.exits import Failed, Unusable
 from ..support.running import run
 from .flags import Flags, Url, parse_url
+from .listening import PEERS, is_same_host, listening_urls
 from .table import DISCOVERY
+
+LOOK_S: Final = 2.0
+"""How long a member with the state `new` waits for the others to say whether their cluster runs already."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,10 +44,23 @@ def data_directory(flags: Flags) -> Path:
 
 def peer_urls(flags: Flags) -> list[Url]:
     """Where the node listens. Raises Unusable."""
-    urls = flags.urls("listen-peer-urls", "http://localhost:2380")
+    urls = listening_urls(flags, PEERS)
     if len({url.scheme for url in urls}) > 1:
-        raise flags.invalid("listen-peer-urls", "only http URLs, or only https URLs")
+        raise flags.invalid(PEERS, "only http URLs, or only https URLs")
     return urls
+
+
+def has_state_new(flags: Flags) -> bool:
+    return flags.choice("initial-cluster-state", "new", "existing") == "new"
+
+
+def listed_addresses(flags: Flags) -> list[list[Address]]:
+    """The addresses of each member with a name in the initial cluster. After the first start, that flag may be invalid."""
+    by_name: dict[str, list[Address]] = {}
+    with suppress(Unusable):
+        for name, url in _listed(flags):
+            by_name.setdefault(name, []).append(url.address)
+    return [addresses for name, addresses in by_name.items() if name]
 
 
 def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
@@ -51,8 +68,8 @@ def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
 
     tls: the context for connections to other members.
     """
-    is_new = flags.choice("initial-cluster-state", "new", "existing") == "new"
-    disk = RealDisk(str(data_directory(flags)), read_only=True)
+    is_new = has_state_new(flags)
+    disk = shared_disk(data_directory(flags))
     names = disk.list() if data_directory(flags).is_dir() else []
     if IDENTITY in names:
         identity = read_identity(disk)
@@ -73,12 +90,12 @@ def find_members(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
             raise Unusable(
                 f"the member at {url} and --listen-peer-urls differ in http and https: give all the same"
             )
-    return founders(flags) if is_new else _added(flags, tls)
+    return _first_start(flags, tls, is_new=is_new)
 
 
 def founders(flags: Flags) -> InitialMembers:
     """The members of a new cluster. Each uses the first of its URLs. Raises Unusable, ConfigurationError."""
-    _require_listed(flags)
+    _require_listed(flags, all)
     addresses = {name: url.address for name, url in reversed(_listed(flags))}
     if "" in addresses:
         raise flags.invalid("initial-cluster", "a name for each member")
@@ -87,26 +104,64 @@ def founders(flags: Flags) -> InitialMembers:
     return InitialMembers(ids[flags.text("name", "default")], nodes, join=False)
 
 
-def _added(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
-    own = _require_listed(flags)
+def _first_start(flags: Flags, tls: ssl.SSLContext | None, *, is_new: bool) -> InitialMembers:
+    """The ID is stored for good, so a running cluster decides it, whatever the state in the flags is."""
+    # While members run an earlier release, `member add` answers with only one of the URLs that it was given.
+    own = _require_listed(flags, all if is_new else any)
     others = list(dict.fromkeys(url.address for _, url in _listed(flags) if url not in own))
+    if is_new:
+        # The list that `member add` prints can have members without names, so its errors only count without a cluster.
+        with suppress(RaftError):
+            if others and (running := _ask(others, tls, if_running=True)) is not None:
+                return _place_in(running, own, _founders_if_valid(flags))
+        return founders(flags)
     if not others:
         raise Unusable(
             "the state `existing` needs the other members in --initial-cluster, as etcdctl member add prints it"
         )
-
-    async def ask() -> Membership:
-        async with Client[object](enumerate(others, 1), tls=tls, insecure_plaintext=True) as client:
-            return await client.members.list()
-
     try:
-        members = run(ask, "in order", use_uvloop=False).members
+        running = _ask(others, tls, if_running=False)
     except RaftError as error:
         raise Failed(
-            f"the other members in --initial-cluster did not send the list of members: {error}"
+            f"the other members in --initial-cluster did not send the list of members: {error}. "
+            "The state `existing` needs a running majority of them"
         ) from error
-    nodes = {member.id: (member.host, member.port) for member in members}
-    found = next((each for each in members if _is_among(nodes[each.id], own)), None)
+    assert running is not None, "the members were asked in any case"
+    return _place_in(running, own, None)
+
+
+def _founders_if_valid(flags: Flags) -> InitialMembers | None:
+    return founders(flags) if all(name for name, _ in _listed(flags)) else None
+
+
+def _ask(others: Sequence[Address], tls: ssl.SSLContext | None, *, if_running: bool) -> Membership | None:
+    """The members, as a majority confirms them. An outdated list could hide that this member has started before.
+
+    if_running: return None unless one of the others belongs to a cluster. Raises RaftError.
+    """
+
+    async def ask() -> Membership | None:
+        async with Client[object](enumerate(others, 1), tls=tls, insecure_plaintext=True) as client:
+            if if_running:
+                statuses = await client.statuses(timeout_s=LOOK_S)
+                if not any(isinstance(each, NodeStatus) and each.cluster_id for each in statuses.values()):
+                    return None
+            return await client.members.list()
+
+    return run(ask, "in order", use_uvloop=False)
+
+
+def _place_in(running: Membership, own: Sequence[Url], named: InitialMembers | None) -> InitialMembers:
+    """This member in a running cluster. Raises Failed if it is none, or has lost its data.
+
+    named: what it would be as a founder with its flags. They may have other addresses than the cluster, as with proxies.
+    """
+    nodes = {member.id: (member.host, member.port) for member in running.members}
+    found = next((each for each in running.members if _is_among(nodes[each.id], own)), None)
+    if named is not None and _is_awaited(named.id, running.members):
+        is_as_listed = not running.version and nodes.keys() == named.nodes.keys()
+        if found is None or (found.id == named.id and is_as_listed):
+            return named
     if found is None:
         raise Failed(f"the cluster has no member at {own[0]}: first run etcdctl member add with this URL")
     if found.store_id is not None:
@@ -114,7 +169,13 @@ def _added(flags: Flags, tls: ssl.SSLContext | None) -> InitialMembers:
             f"member {found.id:x} at {own[0]} was started before with another data directory: use that, "
             "or run etcdctl member remove and etcdctl member add"
         )
-    return InitialMembers(found.id, nodes, join=True)
+    # A node that joins waits for a change of the members. If there was none, these are the founders, and this is one of them.
+    return InitialMembers(found.id, nodes, join=running.version > 0)
+
+
+def _is_awaited(id: NodeId, members: Iterable[MemberStatus]) -> bool:
+    """Whether this is a founder that has never started. Added members vote only after their first start."""
+    return any(each.id == id and each.role == "voter" and each.store_id is None for each in members)
 
 
 def _listed(flags: Flags) -> list[tuple[str, Url]]:
@@ -140,30 +201,33 @@ def _advertised(flags: Flags) -> list[Url]:
     ]
 
 
-def _require_listed(flags: Flags) -> list[Url]:
-    """The URLs of this member in the initial cluster. Raises Unusable if it is missing, or advertises others."""
-    name = flags.text("name", "default")
-    own = [url for each, url in _listed(flags) if each == name]
+def _require_listed(flags: Flags, enough: Callable[[Iterable[bool]], bool]) -> list[Url]:
+    """The URLs of this member in the initial cluster. Raises Unusable if it is missing, or advertises others.
+
+    enough: whether `all` advertised URLs must be listed, or `any`.
+    """
+    name, listed = flags.text("name", "default"), _listed(flags)
+    if unknown := [url for _, url in listed if not url.port]:
+        raise Unusable(f"the members cannot connect to port 0 in {unknown[0]}: give the port of that member")
+    own = [url for each, url in listed if each == name]
     if not own:
         raise Unusable(
             f"{flags.spelling('initial-cluster')} has no member {name!r}: add it, or correct --name"
         )
-    for url in flags.urls("initial-advertise-peer-urls"):
-        if not _is_among(url.address, [each for each in own if each.scheme == url.scheme]):
-            raise Unusable(
-                f"{flags.spelling('initial-advertise-peer-urls')} has {url}, but "
-                f"{flags.spelling('initial-cluster')} has {name}={own[0]}: give both the same"
-            )
+    is_listed = {
+        url: _is_among(url.address, [each for each in own if each.scheme == url.scheme])
+        for url in flags.urls("initial-advertise-peer-urls")
+    }
+    if is_listed and not enough(is_listed.values()):
+        missing = next(url for url in is_listed if not is_listed[url])
+        raise Unusable(
+            f"{flags.spelling('initial-advertise-peer-urls')} has {missing}, but "
+            f"{flags.spelling('initial-cluster')} has {name}={own[0]}: give both the same"
+        )
     return own
 
 
 def _is_among(address: Address, urls: Sequence[Url]) -> bool:
-    """Whether one of the URLs has this address. As in etcd, a name equals its IP addresses."""
-    hosts = [url.address[0] for url in urls if url.address[1] == address[1]]
-    return address[0] in hosts or any(_resolved(host) & _resolved(address[0]) for host in hosts)
-
-
-def _resolved(host: str) -> set[object]:
-    with suppress(OSError):
-        return {info[4][0] for info in socket.getaddrinfo(host, None)}
-    return set()
+    """Whether one of the URLs has this address."""
+    hosts = [url.address[0] for url in urls if url.port == address[1]]
+    return address[0] in hosts or any(is_same_host(host, address[0]) for host in hosts)

@@ -34,6 +34,11 @@ VERSION: Final = "3.6.14"
 STORAGE_VERSION: Final = "3.6.0"
 
 
+def reported_size(size_bytes: int) -> int:
+    """The size of the store for clients. etcd's database is never empty, so etcdctl and alerts divide by its size."""
+    return max(size_bytes, 1)
+
+
 class Maintenance:
     """Answers requests about the state of this member, alarms and leadership."""
 
@@ -61,7 +66,7 @@ class Maintenance:
         return Answer(0, b"")
 
     def _status(self) -> StatusResponse:
-        status, size_bytes = self._node.status(), self._store.feed.size_bytes
+        status, size_bytes = self._node.status(), reported_size(self._store.feed.size_bytes)
         errors = [] if leader_of(status) else ["etcdserver: no leader"]
         if self._keys.is_full:
             errors.append(f"memberID:{status.id} alarm:NOSPACE ")
@@ -100,6 +105,7 @@ class Maintenance:
         response = HashKVResponse(compact_revision=feed.compacted, hash_revision=revision)
         for response.hash in feed.checksums(revision):
             await asyncio.sleep(0)
+        response.hash = response.hash or 1  # JSON would omit the 0 of an empty store.
         return self._answer(response)
 
     async def _hash_all(self, _: bytes, user: User) -> Answer:

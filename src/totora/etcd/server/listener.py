@@ -68,6 +68,7 @@ async def serve(
     token_ttl_s: float | None,
     bcrypt_cost: int | None,
     extends_tokens: bool = False,
+    listed_peers: Sequence[Sequence[Address]] = (),
     retention: Retention | None = None,
     on_ready: Callable[[], None] = lambda: None,
 ) -> AsyncGenerator[Address]:
@@ -75,6 +76,7 @@ async def serve(
 
     ports: the first one is advertised by default, and its address is returned.
     extends_tokens: each use of a token begins its lifetime again on this member.
+    listed_peers: the addresses of members that have several, for the list of members.
     retention: compact the history regularly.
     on_ready: called once, when this member has caught up and has announced its address.
 
@@ -85,7 +87,14 @@ async def serve(
         raise ConfigurationError("a client cannot serve etcd's API: call listen() in a process with a node")
     urls = [_checked_url(url.strip()) for url in advertise.split(",")] if advertise else []
     services = Services(
-        node, store, node.clock, quota_bytes, token_ttl_s, bcrypt_cost, extends_tokens=extends_tokens
+        node,
+        store,
+        node.clock,
+        quota_bytes,
+        token_ttl_s,
+        bcrypt_cost,
+        extends_tokens=extends_tokens,
+        listed_peers=listed_peers,
     )
     servers: list[HttpServer] = []
     tasks: list[asyncio.Task[None]] = []

@@ -7,12 +7,13 @@ The store records that it should vote, and it is promoted when it is there.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from ...aio.node import Node
+from ...config import HOST_CHARS_MAX
 from ...core.configuration import Wanted
 from ...errors import ChangeFailed, InvalidRequest, RaftError
 from ...types import Address, Membership, MemberStatus, NodeId, format_address
@@ -24,11 +25,15 @@ from ..wire.message import M, Message
 from ..wire.protobuf import decode, encode
 from ..wire.status import Code, EtcdError
 from .keys import Method
+from .peer_urls import FIRST_KEY, PeerUrls
 from .readiness import Readiness
 from .sender import User
 
 PROMOTE_EVERY_S: Final = 0.5
 """The pause between two searches for learners that should vote."""
+
+PEER_URLS_MAX: Final = 64
+"""The number of peer URLs of one member."""
 
 _SHOULD_VOTE: Final = "voter"
 """The name in the record of an added member until it votes. The record is `Store.members[-id]`, and also reserves the ID.
@@ -49,10 +54,17 @@ _not_in_sync = error(
 
 
 class Members:
-    """Answers requests about the members."""
+    """Answers requests about the members. listed: see `PeerUrls`."""
 
-    def __init__(self, node: Node[Any, Any, Any, Any], store: Store, readiness: Readiness) -> None:
+    def __init__(
+        self,
+        node: Node[Any, Any, Any, Any],
+        store: Store,
+        readiness: Readiness,
+        listed: Sequence[Sequence[Address]],
+    ) -> None:
         self._node, self._store, self._readiness = node, store, readiness
+        self._peer_urls = PeerUrls(node, store, listed)
         self._promoting = asyncio.create_task(self._promote_forever())
         self.methods: Final[dict[str, Method]] = {
             "MemberList": _method(cluster.MemberListRequest, self._list),
@@ -73,12 +85,15 @@ class Members:
     async def _add(self, request: cluster.MemberAddRequest) -> Message:
         """Add a member with an unused ID. Its node is started with this ID and `join=True`, before or after this call."""
         known = await self._current()
-        id = 1 + max([*(member.id for member in known.members), *map(abs, self._store.announced)])
-        address = _free_address(request.peer_urls, known, id, self._node.is_encrypted)
+        used = (abs(key) for key in self._store.announced if key < FIRST_KEY)
+        id = 1 + max([*(member.id for member in known.members), *used])
+        address, *others = self._free_addresses(request.peer_urls, known, id)
         record = Announced("" if request.is_learner else _SHOULD_VOTE, (format_address(address),))
         await self._store.announce(-id, record.name, list(record.client_urls))
         if self._store.announced[-id] != record:
             raise _id_exists()
+        if others:
+            await self._peer_urls.save(id, [address, *others])
         wanted = Wanted(id, *address, voter=False)
         membership = await _changed(self._node.members.change([wanted], version=known.version))
         with suppress(RaftError):  # From now on, the record also applies if the member gets another address.
@@ -99,10 +114,11 @@ class Members:
     async def _update(self, request: cluster.MemberUpdateRequest) -> Message:
         known = await self._current()
         member = _find(known, request.id)
-        address = _free_address(request.peer_urls, known, member.id, self._node.is_encrypted)
+        address, *others = self._free_addresses(request.peer_urls, known, member.id)
         if address != (member.host, member.port):
             wanted = Wanted(member.id, *address, voter=member.role != "learner")
             known = await _changed(self._node.members.change([wanted], version=known.version))
+        await self._peer_urls.save(member.id, [address, *others])
         return cluster.MemberUpdateResponse(members=self._listed(known))
 
     async def _promote(self, request: cluster.MemberPromoteRequest) -> Message:
@@ -118,16 +134,25 @@ class Members:
         await self._readiness.catch_up()
         return await self._node.members.list()
 
+    def _free_addresses(self, urls: list[str], known: Membership, id: NodeId) -> list[Address]:
+        """The addresses in the URLs. Raises EtcdError if one is invalid, or belongs to another member than `id`."""
+        if not 0 < len(urls) <= PEER_URLS_MAX:
+            raise _urls_invalid()
+        addresses = [_address_in(url, self._node.is_encrypted) for url in urls]
+        taken = {text for each in known.members if each.id != id for text in self._peer_urls.addresses(each)}
+        if not taken.isdisjoint(map(format_address, addresses)):
+            raise _urls_exist()
+        return addresses
+
     def _listed(self, membership: Membership) -> list[cluster.Member]:
         return list(map(self._described, membership.members))
 
     def _described(self, member: MemberStatus) -> cluster.Member:
         announced = self._store.announced.get(member.id)
-        scheme = "https" if self._node.is_encrypted else "http"
         return cluster.Member(
             id=member.id,
             name="" if announced is None else announced.name,
-            peer_urls=[f"{scheme}://{format_address((member.host, member.port))}"],
+            peer_urls=self._peer_urls.urls(member),
             client_urls=[] if announced is None else list(announced.client_urls),
             is_learner=member.role == "learner" and not self._should_vote(member.id, [member]),
         )
@@ -153,6 +178,15 @@ class Members:
                 with suppress(RaftError, EtcdError):  # The record remains, so the next round tries again.
                     if self._should_vote(id, self._node.membership().members):
                         await self._try_to_promote(id)
+            with suppress(RaftError, EtcdError):
+                await self._save_listed_urls()
+
+    async def _save_listed_urls(self) -> None:
+        """Save the peer URLs of founders, which no request has named."""
+        if self._peer_urls.unsaved():
+            await self._readiness.catch_up()
+            for id, addresses in self._peer_urls.unsaved().items():
+                await self._peer_urls.save(id, addresses)
 
     async def _try_to_promote(self, id: NodeId) -> None:
         known = await self._current()
@@ -188,17 +222,15 @@ async def _changed(change: Awaitable[Membership]) -> Membership:
         raise EtcdError(Code.FAILED_PRECONDITION, f"etcdserver: {refusal}") from refusal
 
 
-def _free_address(urls: list[str], known: Membership, id: NodeId, is_encrypted: bool) -> Address:
-    """The host and port in the first URL. Raises EtcdError if it is invalid, or belongs to another member than `id`."""
+def _address_in(url: str, is_encrypted: bool) -> Address:
+    """The host and port in a peer URL. Raises EtcdError if it is invalid."""
     try:
-        parts = urlsplit(urls[0])
+        parts = urlsplit(url.strip())
         host, port = parts.hostname, parts.port
-    except (IndexError, ValueError):
+    except ValueError:
         raise _urls_invalid() from None
-    if not host or not port:
+    if not host or not port or len(host) > HOST_CHARS_MAX:
         raise _urls_invalid()
     if parts.scheme == "https" and not is_encrypted:
         raise _not_encrypted()
-    if any((each.host, each.port) == (host, port) and each.id != id for each in known.members):
-        raise _urls_exist()
     return host, port

@@ -15,7 +15,7 @@ from ...aio.node import Node
 from ...aio.server.health.metrics import Metric, Sample, counter, gauge
 from ...types import NodeStatus
 from ..store import Store
-from .cluster import VERSION
+from .cluster import VERSION, reported_size
 from .readiness import leader_of
 from .watching.watches import Watches
 
@@ -79,10 +79,11 @@ def _peers(status: NodeStatus, of_node: Mapping[str, Metric]) -> Iterator[Metric
 
 
 def _store(store: Store, watches: Watches, quota_bytes: int) -> Iterator[Metric]:
+    size_bytes = reported_size(store.size_bytes)
     for name, meaning, value in (
         ("etcd_server_quota_backend_bytes", "The maximum size of the store.", quota_bytes),
-        ("etcd_mvcc_db_total_size_in_bytes", "The size of the store, with its history.", store.size_bytes),
-        ("etcd_mvcc_db_total_size_in_use_in_bytes", "The size in use, which is all of it.", store.size_bytes),
+        ("etcd_mvcc_db_total_size_in_bytes", "The size of the store, with its history.", size_bytes),
+        ("etcd_mvcc_db_total_size_in_use_in_bytes", "The size in use, which is all of it.", size_bytes),
         ("etcd_debugging_mvcc_keys_total", "Existing keys.", len(store.live)),
         ("etcd_debugging_mvcc_current_revision", "The current revision.", store.revision),
         ("etcd_debugging_mvcc_compact_revision", "The last compaction.", max(store.compacted, 0)),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Final
 
 from ...errors import ConfigurationError, StorageError
@@ -19,7 +20,7 @@ from ..wire.message import InvalidMessage, M
 from ..wire.protobuf import decode
 from . import records
 from .reader import Database, Item
-from .records import REVISION, StoredLease, StoredRole, StoredUser
+from .records import REVISION, Named, StoredLease, StoredRole, StoredUser
 
 REVISION_MAX: Final = 1 << 61
 """Leaves room for all later revisions and log indexes, which have 63 bits."""
@@ -27,6 +28,9 @@ REVISION_MAX: Final = 1 << 61
 _KNOWN_STORAGE: Final = (b"3.4.", b"3.5.", b"3.6.")
 
 _REPORT_CHANGES: Final = 1_024
+
+_SHOWN_NAMES_MAX: Final = 20
+_SHOWN_BYTES_MAX: Final = 100
 
 
 def load(
@@ -55,7 +59,7 @@ def load(
         changes = _changes(database, lambda: report("reading", database.read_bytes / database.size_bytes))
         _load_keys(store, changes, REVISION_MAX + 1 if bump else compacted)
         _load_leases(store, database)
-        store.rights = _rights(database)
+        store.rights = _rights(path, database)
     except Damage as error:
         raise StorageError(path, error.offset, f"{error}: use another snapshot") from error
     except NewerFormat as error:
@@ -139,17 +143,19 @@ def _load_leases(store: Store, database: Database) -> None:
         store.granted[str(lease.id)] = Lease(ttl_s, store.log_age_ns + ttl_s * S)
 
 
-def _rights(database: Database) -> Rights:
+def _rights(path: str, database: Database) -> Rights:
     settings = {item.key: item.value for item in database.items(records.AUTH)}
     revision = min(max(1, int.from_bytes(settings.get(records.AUTH_REVISION, b""), "big")), REVISION_MAX)
+    user_items, role_items = list(database.items(records.USERS)), list(database.items(records.ROLES))
+    _require_text_names(path, {"user": user_items, "role": role_items})
     users: dict[str, User] = {}
-    for item in database.items(records.USERS):
+    for item in user_items:
         user = _decoded(StoredUser, item)
         _require_name(user.name, item)
         has_password = user.options is None or not user.options.no_password
         users[user.name] = User(user.password if has_password else None, tuple(user.roles), revision)
     roles: dict[str, tuple[Permitted, ...]] = {}
-    for item in database.items(records.ROLES):
+    for item in role_items:
         role = _decoded(StoredRole, item)
         _require_name(role.name, item)
         if not frozenset(PermissionType).issuperset(each.type for each in role.permissions):
@@ -159,6 +165,21 @@ def _rights(database: Database) -> Rights:
             Permitted(each.key, each.range_end, int(each.type)) for each in role.permissions if each.key
         )
     return Rights(settings.get(records.AUTH_ENABLED) == b"\1", revision, users, roles)
+
+
+def _require_text_names(path: str, by_kind: dict[str, list[Item]]) -> None:
+    """Raises ConfigurationError. With another name, a user could not log in, or could get the rights of another one."""
+    found = (
+        f"{kind} {repr(item.key[:_SHOWN_BYTES_MAX])[1:]}"
+        for kind, items in by_kind.items()
+        for item in items
+        if item.key.decode(errors="replace").encode() != item.key and _decoded(Named, item).name == item.key
+    )
+    if names := list(islice(found, _SHOWN_NAMES_MAX)):
+        raise ConfigurationError(
+            f"{path} has names that are not UTF-8: {', '.join(names)}. In etcd, add each again with a name in UTF-8, "
+            "delete the old one with `etcdctl user delete` or `etcdctl role delete`, and save a new snapshot"
+        )
 
 
 def _require_name(name: str, item: Item) -> None:

@@ -30,6 +30,12 @@ class StoredLease(Message):
     ttl: Annotated[int, 2] = 0
 
 
+class Named(Message):
+    """The beginning of a user or a role. etcd does not check that its strings are UTF-8."""
+
+    name: Annotated[bytes, 1] = b""
+
+
 class StoredUser(Message):
     name: Annotated[str, 1] = ""
     password: Annotated[str, 2] = ""

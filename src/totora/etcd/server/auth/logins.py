@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from typing import Final
+from typing import Annotated, Final
 
 from ...store import Answer, Store
-from ...wire.auth import (
-    AuthenticateRequest,
-    AuthenticateResponse,
-    UserAddRequest,
-    UserChangePasswordRequest,
-)
+from ...wire.auth import AuthenticateResponse, UserAddOptions
+from ...wire.message import Message
 from ...wire.protobuf import decode, encode
 from ...wire.status import Code, EtcdError
 from ..keys import Method
@@ -22,6 +18,29 @@ from .passwords import Passwords
 from .tokens import Tokens
 
 _QUERIES: Final = frozenset(("AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList"))
+
+
+class _WithPassword(Message):
+    """The request to log in, and the beginning of those that set a password.
+
+    etcd accepts any bytes in a string, so a password that was typed in another encoding than UTF-8 is valid.
+    """
+
+    name: Annotated[str, 1] = ""
+    password: Annotated[bytes, 2] = b""
+
+    @property
+    def text(self) -> str:
+        return self.password.decode(errors="surrogateescape")
+
+
+class _UserAdd(_WithPassword):
+    options: Annotated[UserAddOptions | None, 3] = None
+    hashed_password: Annotated[str, 4] = ""
+
+
+class _ChangePassword(_WithPassword):
+    hashed_password: Annotated[str, 3] = ""
 
 
 class Logins:
@@ -38,18 +57,18 @@ class Logins:
             if method.service == "Auth"
         }
         self.methods["Authenticate"] = self._authenticate
-        self.methods["UserAdd"] = partial(self._set_password, "user_add", UserAddRequest)
+        self.methods["UserAdd"] = partial(self._set_password, "user_add", _UserAdd)
         self.methods["UserChangePassword"] = partial(
-            self._set_password, "user_change_password", UserChangePasswordRequest
+            self._set_password, "user_change_password", _ChangePassword
         )
 
     async def _authenticate(self, request: bytes, _: User) -> Answer:
         with self._passwords.queued(request):
-            asked = decode(AuthenticateRequest, request)
+            asked = decode(_WithPassword, request)
             found = await self._store.login(asked.name)
             if not found.is_enabled:
                 raise EtcdError(Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled")
-            key = await self._passwords.check(asked.password, found.password)
+            key = await self._passwords.check(asked.text, found.password)
         if found.password is None or key is None:
             raise EtcdError(
                 Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password"
@@ -58,7 +77,7 @@ class Logins:
         return Answer(self._store.revision, encode(AuthenticateResponse(token=token)))
 
     async def _set_password(
-        self, method: str, kind: type[UserAddRequest | UserChangePasswordRequest], request: bytes, user: User
+        self, method: str, kind: type[_UserAdd | _ChangePassword], request: bytes, user: User
     ) -> Answer:
         with self._passwords.queued(request):
             change = decode(kind, request)
@@ -67,7 +86,7 @@ class Logins:
                     Code.INVALID_ARGUMENT,
                     "totora hashes passwords itself: send password instead of hashedPassword",
                 )
-            change.hashed_password, change.password = await self._passwords.hash(change.password), ""
+            change.hashed_password, change.password = await self._passwords.hash(change.text), b""
         outcome = self._sender.command(method, encode(change), user)
         return outcome if isinstance(outcome, Answer) else await outcome
 

@@ -76,7 +76,7 @@ class Passwords:
 
     async def hash(self, password: str) -> str:
         """The salt and the hash of a password, as text. No password matches that of the empty one. Raises EtcdError."""
-        secret = (password or secrets.token_hex()).encode()
+        secret = (password or secrets.token_hex()).encode(errors="surrogateescape")
         if self._bcrypt_cost is not None and len(secret) > BCRYPT_BYTES_MAX:
             raise EtcdError(Code.INVALID_ARGUMENT, f"a password has at most {BCRYPT_BYTES_MAX} bytes")
         return await self._in_thread(partial(self._new_hash, secret))
@@ -86,7 +86,7 @@ class Passwords:
 
         Both cases take the same time, so that nobody can find out the names of users.
         """
-        key = await self._in_thread(partial(self._key, password.encode(), stored))
+        key = await self._in_thread(partial(self._key, password.encode(errors="surrogateescape"), stored))
         return key if password else None
 
     def _new_hash(self, password: bytes) -> str:

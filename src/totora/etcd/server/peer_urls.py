@@ -1,0 +1,53 @@
+"""`PeerUrls`: the peer URLs of members. The configuration has one address for each, so the store keeps the whole lists."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
+
+from ...aio.node import Node
+from ...core.rules import Rule
+from ...types import Address, MemberStatus, NodeId, format_address
+from ..store import Store
+
+FIRST_KEY: Final = 1 << 62
+"""The addresses of a member are the record `Store.members[FIRST_KEY + id]`. Earlier releases would take that key for an ID."""
+
+
+class PeerUrls:
+    """Reads and writes the lists.
+
+    listed: the addresses of each member in the flags of this one.
+    """
+
+    def __init__(
+        self, node: Node[Any, Any, Any, Any], store: Store, listed: Sequence[Sequence[Address]]
+    ) -> None:
+        self._node, self._store = node, store
+        self._listed = [addresses for addresses in listed if len(addresses) > 1]
+
+    def addresses(self, member: MemberStatus) -> Sequence[str]:
+        """A list counts only while it has the address of the member, which totora's own commands can change."""
+        own = format_address((member.host, member.port))
+        record = self._store.announced.get(FIRST_KEY + member.id)
+        return record.client_urls if record is not None and own in record.client_urls else (own,)
+
+    def urls(self, member: MemberStatus) -> list[str]:
+        scheme = "https" if self._node.is_encrypted else "http"
+        return [f"{scheme}://{address}" for address in self.addresses(member)]
+
+    async def save(self, id: NodeId, addresses: Iterable[Address]) -> None:
+        """Raises RaftError. While a member runs an earlier release, nothing is saved."""
+        if self._node.rules >= Rule.ETCD_PEER_URLS and id < FIRST_KEY:
+            await self._store.announce(FIRST_KEY + id, "", sorted(set(map(format_address, addresses))))
+
+    def unsaved(self) -> dict[NodeId, Sequence[Address]]:
+        """The lists in the flags that can be saved now, for members that have none yet."""
+        if not self._listed or self._node.rules < Rule.ETCD_PEER_URLS:
+            return {}
+        return {
+            member.id: addresses
+            for member in self._node.membership().members
+            for addresses in self._listed
+            if (member.host, member.port) in addresses and FIRST_KEY + member.id not in self._store.announced
+        }
