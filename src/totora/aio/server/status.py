@@ -73,12 +73,12 @@ def _with_delays(status: NodeStatus, delays: Delays) -> NodeStatus:
 
 
 def _with_state(status: NodeStatus, replica: Replica) -> NodeStatus:
-    auditor = replica.auditor
+    auditor, saver = replica.auditor, replica.context.saver
     return msgspec.structs.replace(
         status,
         applied_index=replica.context.applier.applied_index,
         snapshot_index=replica.checkpoints.index,
-        why=auditor.diverged or status.why or replica.context.saver.loss,
+        why=auditor.diverged or status.why or saver.loss or next(iter(saver.changes), None),
         diverged=auditor.diverged,
         quarantined=auditor.quarantine is not None,
         verifying=auditor.is_verifying,

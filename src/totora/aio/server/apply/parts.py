@@ -32,6 +32,7 @@ class CustomCapture:
     """The snapshot of a custom state machine, with the interface of `Capture`."""
 
     losses: Sequence[str] = ()
+    changes: Sequence[str] = ()
     needs_new_release = False
 
     def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:

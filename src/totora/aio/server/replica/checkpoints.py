@@ -1,7 +1,8 @@
 """`Checkpoints`: saves the state often, so that a later program does not execute the commands of this one.
 
 A checkpoint is taken at the leader's marks (`notes`), when none has come in time, after many batches, when the version
-rises, at a clean stop, and for a backup or a repair. It removes nothing from the log.
+rises, at a clean stop, and for a backup or a repair. It removes nothing from the log. Renewals of leases cause
+neither a mark nor a checkpoint in time: they run no code of the program, so a later one can execute them again.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
@@ -48,6 +49,14 @@ PIN_NS: Final = 60_000_000_000
 WARN_EVERY_NS: Final = 600_000_000_000
 
 
+class _Request(NamedTuple):
+    """A wish for the state after this entry. may_reuse: an earlier checkpoint with that state will do."""
+
+    last_index: LogIndex
+    resolve: Callable[[Snapshot | None], None]
+    may_reuse: bool
+
+
 class Checkpoints:
     """The checkpoints of one node.
 
@@ -71,9 +80,11 @@ class Checkpoints:
         self._saved_label: Label | None = self._label
         self.newest = opened.checkpoint
         self.former = opened.origin.former_checkpoints
+        self._own_label = None if is_inherited or opened.origin.skipped else self._label
+        """The label of `newest`. None: this program has not written it, or a later one has run since."""
         self._recent_indexes = deque([0], maxlen=RESULTS_CHECKPOINTS)
         self._pinned: dict[Snapshot, int] = {}
-        self._requests = deque[tuple[LogIndex, Callable[[Snapshot | None], None]]]()
+        self._requests = deque[_Request]()
         self._changed_ns = FAR_NS
         self._batches = 0
         self._version = program_of(context.applier.time.version)
@@ -113,6 +124,8 @@ class Checkpoints:
 
     def _is_complete(self) -> bool:
         """Whether a checkpoint is known to restore all data. That of a custom state machine is not."""
+        if self._context.saver.changes:
+            return False
         return self._context.program == LIBRARY_ONLY or bool(
             self._completeness and self._completeness.holds()
         )
@@ -127,8 +140,13 @@ class Checkpoints:
     @property
     def has_changes(self) -> bool:
         """Whether there is something to save."""
-        is_newer = self._applier.changed_index > max(self.index, self._lossy_index)
+        is_newer = self._executed_index > max(self.index, self._lossy_index)
         return self.is_enabled and (is_newer or self._label != self._saved_label)
+
+    @property
+    def _executed_index(self) -> LogIndex:
+        """The last entry that may have changed the state, if only by renewing a lease."""
+        return max(self._applier.changed_index, self._applier.command_index)
 
     # -- taking one
 
@@ -136,17 +154,15 @@ class Checkpoints:
         """Take a checkpoint if one is due."""
         if (self._requests or self._is_due()) and not self._is_waiting:
             self._is_waiting = True
-            self._applier.at(self._requests[0][0] if self._requests else 0, self._take_due)
+            self._applier.at(self._requests[0].last_index if self._requests else 0, self._take_due)
 
     def _is_due(self) -> bool:
         applier, now = self._applier, self._context.clock.now_ns()
         if self._label != self._saved_label:
             return self.is_enabled
-        if not self.is_enabled or applier.changed_index <= max(self.index, self._lossy_index):
-            self._changed_ns = FAR_NS
-            return False
-        self._changed_ns = min(self._changed_ns, now)
-        return (
+        is_changed = self.is_enabled and applier.changed_index > max(self.index, self._lossy_index)
+        self._changed_ns = min(self._changed_ns, now) if is_changed else FAR_NS
+        return self.has_changes and (
             now - self._changed_ns >= self.interval_ns + MARK_WAIT_NS
             or applier.batch_count - self._batches >= self._scaled(BATCHES_MAX)
             or program_of(applier.time.version) > self._version
@@ -154,8 +170,34 @@ class Checkpoints:
 
     def _take_due(self) -> None:
         self._is_waiting = False
-        if self.may_save() and not self._context.saver.is_busy:
+        if not self.may_save() or self._context.saver.is_busy:
+            return
+        is_reusable = self._is_current
+        while is_reusable and self._requests and self._requests[0].may_reuse:
+            if self._requests[0].last_index > self._applier.applied_index:
+                return
+            self._reuse(self._requests.popleft())
+        if self._requests or self._is_due():
             self.take(lambda job: None)
+
+    @property
+    def _is_current(self) -> bool:
+        """Whether `newest` has what a new checkpoint would have."""
+        needed_index = max(self._executed_index, self._applier.restored_index, self._context.snapshot_index)
+        return (
+            self.newest is not None
+            and index_of(self.newest) >= needed_index
+            and self._own_label == self._label
+        )
+
+    def _reuse(self, request: _Request) -> None:
+        def verified(checkpoint: Snapshot | None) -> None:
+            if checkpoint is None:
+                self.request(request.last_index, request.resolve)
+            else:
+                request.resolve(checkpoint)
+
+        self.request_stored(verified)
 
     def take(self, done: Callable[[SaveJob], None]) -> None:
         """Compute the checksums of the state, and save it if that is allowed. Call this between two batches."""
@@ -166,8 +208,11 @@ class Checkpoints:
             return
 
         def taken(job: SaveJob) -> None:
-            if not job.is_cancelled:
+            if job.is_incomplete and not job.is_inexact and job.failure is None:
+                self.save_again()  # The label is written first, and has promised too much.
+            elif not job.is_cancelled:
                 self._saved_label = label
+                self._own_label = self._own_label if job.snapshot is None else label
                 self._taken(index, job)
             done(job)
 
@@ -176,7 +221,15 @@ class Checkpoints:
         label = self._label
         stored = replace(label, is_complete=self._is_complete())
         create = partial(self.files.create, index, applier.time.term, stored)
-        context.saver.start(SaveJob(create, taken, must_be_exact=True, results_after=self._recent_indexes[0]))
+        context.saver.start(
+            SaveJob(
+                create,
+                taken,
+                must_be_exact=True,
+                must_be_complete=stored.is_complete,
+                results_after=self._recent_indexes[0],
+            )
+        )
 
     def _taken(self, index: LogIndex, job: SaveJob) -> None:
         if job.snapshot is not None:
@@ -187,8 +240,8 @@ class Checkpoints:
             self._lossy_index = index
         elif self._warning_limit.allows("failed", self._context.clock.now_ns()):
             self._context.log("warning", "checkpoint_failed", index=index, cause=job.failure)
-        while self._requests and self._requests[0][0] <= index:
-            self._requests.popleft()[1](job.snapshot and self.pin(job.snapshot))
+        while self._requests and self._requests[0].last_index <= index:
+            self._requests.popleft().resolve(job.snapshot and self.pin(job.snapshot))
 
     def _remove_older(self, newest: Snapshot) -> None:
         context, now = self._context, self._context.clock.now_ns()
@@ -206,22 +259,31 @@ class Checkpoints:
     async def take_last(self) -> None:
         """Save the state of a node that has stopped between two batches."""
         if self.has_changes and self.may_save():
+            clock, saver = self._context.clock, self._context.saver
+            until_ns = clock.now_ns() + STOP_NS
             await self._context.wait(self.take, STOP_NS)
-            if self._context.saver.is_busy:
+            if self._saved_label is None and not saver.is_busy:  # It must be saved again.
+                await self._context.wait(self.take, until_ns - clock.now_ns())
+            if saver.is_busy:
                 cause = f"it took more than {STOP_NS / 1e9:.0f} s while the node was stopping"
                 self._context.log(
                     "warning", "checkpoint_failed", index=self._applier.applied_index, cause=cause
                 )
-                self._context.saver.cancel()
+                saver.cancel()
 
     # -- for backups and repairs
 
-    def request(self, index: LogIndex, resolve: Callable[[Snapshot | None], None]) -> None:
-        """Take a checkpoint that includes the committed entry `index`. None: this node cannot take one."""
+    def request(
+        self, index: LogIndex, resolve: Callable[[Snapshot | None], None], *, may_reuse: bool = False
+    ) -> None:
+        """Take a checkpoint that includes the committed entry `index`. None: this node cannot take one.
+
+        may_reuse: provide the last one instead if no entry up to `index` has changed the state since.
+        """
         if not self._applier.takes_snapshots or len(self._requests) >= REQUESTS_MAX:
             resolve(None)
         else:
-            self._requests.append((index, resolve))
+            self._requests.append(_Request(index, resolve, may_reuse))
             self.tick()
 
     def request_stored(self, resolve: Callable[[Snapshot | None], None]) -> None:
@@ -252,5 +314,5 @@ class Checkpoints:
         self.newest, self.former, self._lossy_index = checkpoint, former, 0
         self.quarantine = self.mismatch = None
         self.is_disputed = False
-        self._base_index = checkpoint.last_included_index
+        self._base_index, self._own_label = checkpoint.last_included_index, None
         self._saved_label = self._label

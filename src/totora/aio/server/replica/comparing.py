@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from ....core.batch import Kind
 from ....core.messages import StateView
 from ....machines.snapshots.checksums import STRICT
 from ....types import LogIndex
-from ..apply.notes import Note, differing_names, note_in, pack
+from ..apply.notes import Note, differing_names, has_name, note_in, pack
 from .checkpoints import Checkpoints
 from .context import Context
 from .saver import SaveJob
@@ -25,12 +25,14 @@ class Finding(NamedTuple):
 
     difference: a description; None: there is no difference.
     may_differ: after the replay of a changed program, only strict checksums differ.
+    lost_difference: a description of that, if the state allows no checkpoints, here or where the note was written.
     """
 
     note: Note
     view: StateView
     difference: str | None
     may_differ: bool = False
+    lost_difference: str | None = None
 
 
 class Comparer:
@@ -39,6 +41,7 @@ class Comparer:
     found: called with the outcome of each one. is_repairing: whether the state is about to be replaced.
     is_changed: the node has started with a state of another program, or has replayed its commands.
     mark_index: the last mark. checksums: of the state there, until the leader's have arrived.
+    has_loss: that state allows no checkpoints.
     confirmed_index: the last entry at which the state was equal to the leader's.
     """
 
@@ -58,6 +61,7 @@ class Comparer:
         self.mark_index: LogIndex = 0
         self.confirmed_index: LogIndex = 0
         self.checksums: dict[str, int] = {}
+        self.has_loss = False
         self._recorded: tuple[LogIndex, Note] | None = None
 
     @property
@@ -112,7 +116,7 @@ class Comparer:
             if must_wait:
                 applier.resume()
             if self.mark_index == index:
-                self.checksums = job.checksums
+                self.checksums, self.has_loss = job.checksums, self._context.saver.loss is not None
                 self._context.guard(self._compare_states)
                 applier.wake()  # A leader writes its notes when the applier rests.
 
@@ -131,19 +135,28 @@ class Comparer:
         is_comparable = self._applier.signature.has_objects or (self.is_replayed and self.is_changed)
         differing = differing_names(mine, note.checksums) if is_comparable else []
         names = [name for name in differing if not name.startswith(STRICT)]
-        if not names:
-            may_differ = bool(differing) and self.is_replayed and self.is_changed
-            self.confirmed_index = note.mark_index
-            self._agrees(index, note, may_differ=may_differ)
+        if names:
+            self._differs(
+                index, note, pack({name: mine.get(name, 0) for name in names}), self._described(note, names)
+            )
             return
+        may_differ = bool(differing) and self.is_replayed and self.is_changed
+        names = [name.removeprefix(STRICT) for name in differing]
+        is_lost = may_differ and (self.has_loss or _had_loss(note, mine.keys() & names))
+        lost_difference = self._described(note, names) if is_lost else None
+        self.confirmed_index = note.mark_index
+        self._agrees(index, note, may_differ=may_differ, lost_difference=lost_difference)
+
+    def _described(self, note: Note, names: Sequence[str]) -> str:
         first, last = max(self.confirmed_index, self._applier.restored_index) + 1, note.mark_index
         entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
-        difference = f"{entries} leave other values in {_listed(names)}"
-        self._differs(index, note, pack({name: mine[name] for name in names}), difference)
+        return f"{entries} leave other values in {_listed(names)}"
 
-    def _agrees(self, index: LogIndex, note: Note, *, may_differ: bool = False) -> None:
+    def _agrees(
+        self, index: LogIndex, note: Note, *, may_differ: bool = False, lost_difference: str | None = None
+    ) -> None:
         is_replayed = note.is_replayed and self._applier.replayed_index > 0
-        self._found(Finding(note, StateView(index, 0, is_replayed), None, may_differ))
+        self._found(Finding(note, StateView(index, 0, is_replayed), None, may_differ, lost_difference))
 
     def _differs(self, index: LogIndex, note: Note, mine: bytes, difference: str) -> None:
         self._found(Finding(note, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))
@@ -172,6 +185,16 @@ class Comparer:
             names.insert(0, "a migration")
         is_complete = start == first and bool(batches) and batches[0].first_index <= first
         return f" ({'' if is_complete else 'among them '}{_listed(names)})" if names else ""
+
+
+def _had_loss(note: Note, ordinary: Iterable[str]) -> bool:
+    """Whether the state of the writer allowed no checkpoints. An edit may have removed the cause.
+
+    ordinary: names of ordinary checksums of this node. Release 0.3.0 shows a loss only by leaving them out.
+    """
+    if note.has_loss is not None:
+        return note.has_loss
+    return not all(has_name(note.checksums, name) for name in ordinary)
 
 
 def _listed(names: Sequence[str]) -> str:

@@ -2,7 +2,8 @@
 
 another program may have replayed commands -> calls wait until the state is compared
 a replay contradicts a note -> take the state of a member -> there is none: a changed program stops, others report it
-only strict checksums differ after a replay -> take the state of a member -> there is none: continue
+only strict checksums differ after a replay -> take the state of a member -> there is none: continue,
+    but a changed program stops if the state allows no checkpoints, because then nothing else protects it
 other differences -> the members exchange reports (`verdict`) -> a minority is quarantined until it is repaired
 no majority agrees -> each member keeps its state, also across restarts, until an operator chooses one
 """
@@ -329,7 +330,7 @@ class Auditor:
     # -- comparisons
 
     def _found(self, finding: Finding) -> None:
-        note, view, difference, _ = finding
+        note, view, difference = finding.note, finding.view, finding.difference
         if not note.program:
             if difference is not None and not self._unranked:
                 self._unranked = difference
@@ -342,10 +343,12 @@ class Auditor:
                 view if self._mismatch is None else StateView(view.index, view.checksum, True)
             )
         self._has_own_notes |= not (self.comparer.is_foreign(note) or self._has_gone_back)
-        if difference is None:
+        is_fatal = self.comparer.is_foreign(note) and not (self._is_unchanged or self._has_own_notes)
+        if finding.lost_difference is not None and is_fatal and not self._has_replayed_before:
+            self.contradicted(view.index, finding.lost_difference, is_fatal=True)
+        elif difference is None:
             self._confirmed(finding)
         elif view.is_replayed:
-            is_fatal = self.comparer.is_foreign(note) and not (self._is_unchanged or self._has_own_notes)
             self.contradicted(view.index, difference, is_fatal=is_fatal)
         elif not self._difference and self.diverged is None:
             self._difference, self._reports.disputed_index = difference, view.index

@@ -48,7 +48,8 @@ class NoteWriter:
     def _command_index(self) -> LogIndex:
         """The last command or migration that needs a mark. The members may have stopped before they compared a restored state."""
         applier, raft = self._applier, self._context.raft
-        index = max(applier.command_index, applier.migrated_index)
+        # Renewals of leases need no mark, and they do not count as changes.
+        index = max(min(applier.command_index, applier.changed_index), applier.migrated_index)
         if index or not raft.link_peers or self._context.program == LIBRARY_ONLY:
             return index
         return min(applier.restored_index, raft.log.summary.last_user_index)
@@ -84,7 +85,9 @@ class NoteWriter:
         program = context.program if context.raft.log.summary.rules >= Rule.MARKS else 0
         note = partial(Note, program=program, is_replayed=comparer.is_replayed)
         if comparer.checksums:
-            return note(mark_index=comparer.mark_index, checksums=pack(comparer.checksums))
+            return note(
+                mark_index=comparer.mark_index, checksums=pack(comparer.checksums), has_loss=comparer.has_loss
+            )
         if has_results:
             result_types = pack(self._applier.signature.result_types)
             return note(digests.first_index, bytes(digests), result_types=result_types)

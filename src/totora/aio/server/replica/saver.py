@@ -38,6 +38,7 @@ class SaveJob:
     create: opens the file; None: only the checksums are wanted.
     done: called once, at the end.
     must_be_exact: write no file if it would not restore every value.
+    must_be_complete: nor if a restore would drop a detail of one (`Capture.changes`).
     must_be_compatible: fail if an earlier release could not read the file.
     results_after: see `KeptResults.parts`.
 
@@ -51,6 +52,7 @@ class SaveJob:
         done: Callable[[SaveJob], None],
         *,
         must_be_exact: bool = False,
+        must_be_complete: bool = False,
         must_be_compatible: bool = False,
         results_after: LogIndex = 0,
     ) -> None:
@@ -58,6 +60,7 @@ class SaveJob:
         self._writer: SnapshotWriter | None = None
         self.done = done
         self.must_be_exact = must_be_exact
+        self.must_be_complete = must_be_complete
         self.must_be_compatible = must_be_compatible
         self.results_after = results_after
         self.snapshot: Snapshot | None = None
@@ -66,7 +69,7 @@ class SaveJob:
         self.state: StateParts | None = None
         self.pieces: Iterator[Piece] = iter(())
         self.in_flight = 0
-        self.is_capturing = self.is_scheduled = self.is_read = self.is_cancelled = False
+        self.is_capturing = self.is_scheduled = self.is_read = self.is_cancelled = self.is_decoding = False
 
     def open(self) -> None:
         if self._create is not None:
@@ -76,15 +79,27 @@ class SaveJob:
         try:
             for piece in () if self.is_cancelled else group:
                 if piece.verify is not None:
+                    self.is_decoding = True
                     _without_collections(piece.verify)
+                    self.is_decoding = False
                 if self._writer is not None:
                     self._writer.write(piece.data)
         except BaseException:
             self.abandon()  # Do this at once, because `finish` may already be submitted.
             raise
 
+    @property
+    def is_inexact(self) -> bool:
+        """Whether a loss prevents the file."""
+        return self.must_be_exact and self.state is not None and bool(self.state.capture.losses)
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether a detail that a restore would drop prevents the file."""
+        return self.must_be_complete and self.state is not None and bool(self.state.capture.changes)
+
     def finish(self) -> Snapshot | None:
-        if self.is_cancelled or (self.must_be_exact and self.state is not None and self.state.capture.losses):
+        if self.is_cancelled or self.is_inexact or self.is_incomplete:
             self.abandon()
         elif self.state is not None:
             self.write(list(self.state.footer()))
@@ -102,6 +117,8 @@ class StateSaver:
     """Runs the jobs of one node. applier: None: the log is the state, and snapshots have no parts.
 
     loss: a value of the last state that a snapshot does not restore; None: there was none.
+    changes: the details of the last state that a restore drops, although it allows checkpoints.
+    step_count: rises with each piece of work that is done.
     """
 
     def __init__(
@@ -119,10 +136,17 @@ class StateSaver:
         self._group_bytes = threshold(GROUP_BYTES)
         self._job: SaveJob | None = None
         self.loss: str | None = None
+        self.changes: Sequence[str] = ()
+        self.step_count = 0
 
     @property
     def is_busy(self) -> bool:
         return self._job is not None
+
+    @property
+    def is_decoding(self) -> bool:
+        """Whether the worker decodes a part. That takes long for a large attribute, but waits for nothing."""
+        return self._job is not None and self._job.is_decoding
 
     def start(self, job: SaveJob) -> None:
         """Write the current state, and cancel any other job. Call this between two batches."""
@@ -144,6 +168,7 @@ class StateSaver:
         job.is_scheduled = False
         until_ns = self._clock.now_ns() + TURN_NS
         while self._job is job and job.in_flight < GROUPS_IN_FLIGHT_MAX and not job.is_read:
+            self.step_count += 1
             try:
                 if job.is_capturing:
                     self._capture(job)
@@ -196,6 +221,7 @@ class StateSaver:
     def _submit(self, job: SaveJob, work: Callable[[], None]) -> None:
         def done(_: None, error: BaseException | None) -> None:
             job.in_flight -= 1
+            self.step_count += 1
             if error is None:
                 self._schedule(job)
             else:
@@ -212,6 +238,10 @@ class StateSaver:
             former, self.loss = self.loss, next(iter(job.state.capture.losses), None)
             if former is None and self.loss is not None:
                 self._log("warning", "not_restorable", cause=self.loss)
+            reported, self.changes = self.changes, job.state.capture.changes
+            for change in self.changes:
+                if change not in reported:
+                    self._log("warning", "not_restorable", cause=change)
         self._end(job, error)
 
     def _end(self, job: SaveJob, error: BaseException | None) -> None:
