@@ -88,7 +88,7 @@ def test_dead_workers_use_no_deliveries(cluster, deliveries_max):
     cluster.call(lambda _: alive.put("job"))
     task = cluster.call(lambda _: alive.take(timeout_s=5))
     assert task.deliveries == 1
-    cluster.call(lambda _: task.give_back())
+    cluster.call(lambda _: task.held.release())
     assert cluster.call(lambda _: alive.dead_letters.count()) == (deliveries_max or 0), "a claimed job counts"
 
 

@@ -89,7 +89,7 @@ def test_undecodable_job_is_dead_lettered(cluster: Cluster) -> None:
 
 
 def test_job_over_delivery_limit_is_dead_lettered(cluster: Cluster) -> None:
-    """The worker may raise an error, crash or return the job. Jobs that can be decoded count the same as others."""
+    """The worker may raise an error, crash or release its lease. Jobs that can be decoded count the same as others."""
     jobs = cluster.attach(Queue(str, ttl_s=2, deliveries_max=3))
     dies = min(cluster.others(cluster.leader()))
     call(cluster, lambda: jobs.put("bad"))
@@ -100,7 +100,7 @@ def test_job_over_delivery_limit_is_dead_lettered(cluster: Cluster) -> None:
 
     async def work() -> None:
         await jobs.put("good")
-        await (await jobs.take()).give_back()
+        await (await jobs.take()).held.release()
         async with await jobs.take() as task:
             assert task.value == "good"
         assert await listed(jobs) == [(1, 3, "delivered 3 times and never done")]

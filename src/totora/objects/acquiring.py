@@ -5,16 +5,23 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Generic, ParamSpec, TypeVar, cast
 
 from ..aio.api.cleanups import start_cleanup
 from ..aio.api.futures import new_future, settle
+from ..aio.api.owners import Owner, current_owner
 from ..errors import LeaseLost, NotAppended, NotYet, OutcomeUnknown, Unavailable
 from ..machines.replicated import Call
+from ..machines.wrapper import Options
 from ..ports import Clock
 from ..session.requests import timeout_ns_of
 from ..types import FAR_NS
 from .holding import OUTAGE_S, PAUSE_NS, End, Held, LeaseKeeper, alarm, pause
+from .requests import Request, _Method
+
+H = TypeVar("H")
+P = ParamSpec("P")
+A_co = TypeVar("A_co", bound=Awaitable[Any], covariant=True)
 
 UNDO_NS: Final = 250_000_000
 """A caller that gives up waits this long for the end of its lease, because its process may exit next."""
@@ -23,13 +30,41 @@ CLAIM_NS: Final = 1_000_000_000
 """The minimum time for a claim. It may exceed the caller's timeout."""
 
 
+class _OwnedOptions(Options, total=False):
+    """The options of a call, with the thread or task that made it."""
+
+    caller: Owner
+
+
+class _Taking(Request[P, A_co]):
+    """A request that takes a lease. Its coroutine may run in another task than the call, as with `asyncio.gather`."""
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> A_co:
+        return called_by(current_owner(), self)(*args, **kwargs)
+
+
+def called_by(caller: Owner, request: Request[P, A_co]) -> Request[P, A_co]:
+    """The same request, whose lease belongs to this thread or task."""
+    options = _OwnedOptions(**request._options, caller=caller)
+    return Request(cast("_Method[P, A_co]", request._method), request._owner, options)
+
+
+def takes_lease(method: _Method[P, A_co]) -> _Method[P, A_co]:
+    """Mark a method that passes its options to an `Acquisition`, and returns the handle."""
+    method.request_type = _Taking
+    return method
+
+
 @dataclass(slots=True, kw_only=True)
-class Acquisition:
+class Acquisition(Generic[H]):
     """The requests of one call of `acquire`, `take` or the like. The last argument of each function is its timeout.
 
+    options: those of the call.
     what: the name of the lock or the like, for messages.
     request: sends the command that returns a lease, and a result that is false if the caller must wait.
     result_of: the query that waits for the result of a lease. A false one means that the lease has ended.
+    handle: makes the result of the call from the lease and that result. The call must return it without another step, because
+        the lease would stay renewed after an exception in that step.
     claim: confirms such a result, and returns whether the lease is still valid; None: not needed.
     decline: ends a lease whose caller is gone. Default: `Leases.end`.
     retries: whether to try again if the cluster does not answer, or the lease is lost while it waits.
@@ -37,17 +72,19 @@ class Acquisition:
     """
 
     keeper: LeaseKeeper
+    options: Options
     what: str
     ttl_ns: int
     request: Callable[[float], Awaitable[tuple[int, Any]]]
     result_of: Call[[int], Any]
+    handle: Callable[[Held, Any], H]
     claim: Callable[[int, float], Awaitable[bool]] | None = None
     decline: End | None = None
     retries: bool
     is_reversible: bool = True
 
-    async def run(self, timeout_s: float | None) -> tuple[Held, Any] | None:
-        """Returns the lease and the result; None: it is not available, and `request` does not wait for it.
+    async def run(self, timeout_s: float | None) -> H | None:
+        """Returns the handle; None: it is not available, and `request` does not wait for it.
 
         timeout_s: the maximum time to wait; None: no limit.
 
@@ -63,10 +100,11 @@ class Acquisition:
                     raise
             await pause(clock)
 
-    async def _attempt(self, clock: Clock, deadline_ns: int) -> tuple[Held, Any] | None:
+    async def _attempt(self, clock: Clock, deadline_ns: int) -> H | None:
         since_ns = clock.now_ns()
         until_ns = deadline_ns if self.retries else min(deadline_ns, since_ns + self.ttl_ns)
         timeout_s = self.ttl_ns / 1e9 + OUTAGE_S if self.is_reversible else (until_ns - since_ns) / 1e9
+        held = None
         sent = asyncio.ensure_future(self.request(timeout_s))
         try:
             await _wait(clock, sent, until_ns if self.is_reversible else FAR_NS)
@@ -76,10 +114,16 @@ class Acquisition:
             lease, result = sent.result()
             if not lease:
                 return None
-            held = self.keeper.hold(clock, lease, self.ttl_ns, since_ns, self.what)
-            return held, await self._result(clock, held, result, deadline_ns)
+            held = Held(self.keeper, clock, lease, self.ttl_ns, since_ns, self.what)
+            held._lease.decline = self.decline
+            self.keeper.keep(held._lease)
+            result = await self._result(clock, held, result, deadline_ns)
+            held._lease.owners = current_owner(), cast(_OwnedOptions, self.options).get("caller")
+            return self.handle(held, result)
         except BaseException as error:  # Also GeneratorExit, if nobody awaits this call.
             if not sent.get_loop().is_closed():
+                if held is not None:
+                    self.keeper.forget(held._lease)
                 undone = start_cleanup(sent.get_loop(), self._undo(clock, sent))
                 if isinstance(error, NotYet | asyncio.CancelledError):
                     await _wait(clock, undone, clock.now_ns() + UNDO_NS)
@@ -87,14 +131,10 @@ class Acquisition:
 
     async def _result(self, clock: Clock, held: Held, result: Any, deadline_ns: int) -> Any:
         """Wait for the result, unless the request has returned it. Raises LeaseLost."""
-        try:
-            result = result or await self._wait_in_queue(clock, held, deadline_ns)
-            if not result:
-                held.lose()
-            held.check()
-        except BaseException:
-            self.keeper.forget(held)
-            raise
+        result = result or await self._wait_in_queue(clock, held, deadline_ns)
+        if not result:
+            held.lose()
+        held.check()
         return result
 
     async def _wait_in_queue(self, clock: Clock, held: Held, deadline_ns: int) -> Any:

@@ -35,14 +35,17 @@ class Barriers(ReadyMade[Machine]):
             await barriers.wait("loaded", 1)    # 1 process: it continues at once
         """
         ttl_ns = ttl_ns_of(ttl_s)
-        acquired = await Acquisition(
+        acquisition = Acquisition(
             keeper=self._keeper,
+            options=options,
             what=f"the place at barrier {name!r}",
             ttl_ns=ttl_ns,
             request=lambda timeout_s: self.machine.arrive.using(timeout_s=timeout_s)(name, size, ttl_ns),
             result_of=self.machine.is_through,
+            handle=lambda held, _: held.release(),  # It starts at the call.
             retries=False,
             is_reversible=False,  # A late arrival could open the barrier.
-        ).run(options.get("timeout_s") if timeout_s is None else timeout_s)
-        assert acquired is not None, "it was waited for"
-        await acquired[0].release()
+        )
+        released = await acquisition.run(options.get("timeout_s") if timeout_s is None else timeout_s)
+        assert released is not None, "it was waited for"
+        await released

@@ -109,11 +109,12 @@ class Once:
         another host does not end in time, and the errors of `Node.apply` if the cluster does not answer. Raises
         ConfigurationError, and records no success, if the job returns nothing to await, or leaves something to await.
         """
-        run = await on_loop(self._replica, partial(self._begin, timeout_s))
-        if run is None:
-            return False
+        run = None
         recording: asyncio.Future[None] | None = None
         try:
+            run = await on_loop(self._replica, partial(self._begin, timeout_s))
+            if run is None:
+                return False
             async with run.held:
                 await _await_job(job(run))
                 recording = asyncio.ensure_future(self._record(run))
@@ -122,6 +123,10 @@ class Once:
             if recording is None:
                 raise
             await recording  # It may still be in time to prevent a second run.
+        except BaseException as error:
+            if run is not None:
+                run.held._interrupted(error)
+            raise
         return True
 
     def wait(self, job: Callable[[Run], object], *, timeout_s: float | None = None) -> bool:
@@ -132,11 +137,11 @@ class Once:
             nightly = Once("report", per_s=86_400, locks=locks, records=notes)
             await asyncio.to_thread(nightly.wait, lambda run: print(run.period))
         """
-        run = wait_for(self._replica, "once", partial(self._begin, timeout_s))
-        if run is None:
-            return False
-        is_recorded = False
+        run, is_recorded = None, False
         try:
+            run = wait_for(self._replica, "once", partial(self._begin, timeout_s))
+            if run is None:
+                return False
             with run.held:
                 _require_finished(
                     job(run), "the job is asynchronous: use `await once.run(job)` instead of `wait`"
@@ -146,6 +151,10 @@ class Once:
         except LeaseLost:
             if not is_recorded:
                 raise
+        except BaseException as error:
+            if run is not None:
+                run.held._interrupted(error)
+            raise
         return True
 
     def _period(self, now_s: float) -> datetime:
@@ -162,33 +171,39 @@ class Once:
         timeout_ns = self._per_s * 10**9 if timeout_s is None else timeout_ns_of(timeout_s)
         deadline_ns = clock.now_ns() + timeout_ns
         while True:
-            held = await self._acquire(max(0, deadline_ns - clock.now_ns()))
-            if held is None:
-                raise NotYet(f"{self.name!r} is still running on another host")
+            held = None
             try:
+                held = await self._acquire(max(0, deadline_ns - clock.now_ns()))
+                if held is None:
+                    raise NotYet(f"{self.name!r} is still running on another host")
                 return await self._if_due(Run(period, held))
-            except (NotAppended, LeaseLost):
-                if deadline_ns - clock.now_ns() <= 2 * PAUSE_NS:
+            except RaftError as error:
+                if held is None:
                     raise
+                held._abandon()
+                is_in_time = deadline_ns - clock.now_ns() > 2 * PAUSE_NS
+                if not is_in_time or not isinstance(error, NotAppended | LeaseLost):
+                    raise
+            except BaseException as error:
+                if held is not None:
+                    held._interrupted(error)
+                raise
             await pause(clock)
 
     async def _acquire(self, timeout_ns: int) -> Held | None:
         """None: another host still has the lock after this time."""
         if not timeout_ns:  # No answer of the cluster would be in time.
             return await self._lock.try_acquire()
-        with suppress(NotYet):
+        try:  # Unlike `suppress`, it runs no code after the lock is acquired.
             return await self._lock.acquire(timeout_s=timeout_ns / 1e9)
-        return None
+        except NotYet:
+            return None
 
     async def _if_due(self, run: Run) -> Run | None:
-        """Return the run if its period has no record. Otherwise, and after an error, release its lock."""
-        try:
-            if await self._records.get(self._key(run.period)) is None:
-                run.held.check()
-                return run
-        except (Exception, asyncio.CancelledError):
-            run._abandon()
-            raise
+        """Return the run if its period has no record. Otherwise release its lock."""
+        if await self._records.get(self._key(run.period)) is None:
+            run.held.check()
+            return run
         await run.held.release()
         return None
 

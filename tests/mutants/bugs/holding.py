@@ -11,7 +11,7 @@ from totora.machines.builtin.leases import Leases
 from totora.machines.builtin.locks import Locks
 from totora.machines.builtin.queues import Queue
 from totora.objects.acquiring import Acquisition
-from totora.objects.holding import Held, LeaseKeeper
+from totora.objects.holding import Lease, LeaseKeeper
 
 __all__ = ["BUGS"]
 
@@ -47,7 +47,7 @@ BUGS: Final = (
         "Gray and Cheriton 1989",
         [
             (Acquisition._attempt, "since_ns, self.what)", "clock.now_ns(), self.what)"),
-            (LeaseKeeper._renew, "held.renewed(now_ns)", "held.renewed(held._clock.now_ns())"),
+            (LeaseKeeper._renew, "lease.renewed(now_ns)", "lease.renewed(clock.now_ns())"),
         ],
         tests=["test_lease_counts_from_the_request"],
         workload="holding",
@@ -56,7 +56,7 @@ BUGS: Final = (
         "lease_counted_twice_as_long",
         "Who holds a lease knows that it is over before anybody else has what it held.",
         "Gray and Cheriton 1989",
-        [(Held.renewed, "self.ttl_ns * 4 // 5", "self.ttl_ns * 2")],
+        [(Lease.renewed, "self.ttl_ns * 4 // 5", "self.ttl_ns * 2")],
         tests=["test_lease_counts_from_the_request"],
         workload="holding",
     ),

@@ -21,6 +21,10 @@ class Body:
         self.is_cancelled = False
         self._has_ended = False
 
+    @property
+    def task_has_ended(self) -> bool:
+        return self._task.done()
+
     def cancel(self) -> None:
         """Cancel the body, from any thread. The block must raise another error instead of `asyncio.CancelledError`."""
         loop = self._task.get_loop()

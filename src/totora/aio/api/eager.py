@@ -17,6 +17,12 @@ def eager(coroutine: Coroutine[Any, Any, R]) -> Coroutine[Any, Any, R]:
     return cast("Coroutine[Any, Any, R]", _Started(coroutine))
 
 
+def error_of_start(coroutine: object) -> Exception | None:
+    """The error that a result of `eager` raises when it is awaited, if its start has failed."""
+    first = coroutine._first if isinstance(coroutine, _Started) else None
+    return first if isinstance(first, Exception) and not isinstance(first, StopIteration) else None
+
+
 class _Started:
     """A proxy for a coroutine, whose first step repeats the outcome of the start.
 

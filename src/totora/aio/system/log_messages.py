@@ -55,6 +55,9 @@ EVENTS: Final[Mapping[str, str]] = {
     "not_restorable": "may lose state at a restart: {cause}",
     "machine_version": "uses version {version} of the state machine from entry {index:,} on",
     "timer_failed": "got {cause} from the timer for {command} at entry {index:,}, which is not repeated: {place}",
+    "lease_orphaned": "{what} with token {token} is no longer renewed, and will expire: its thread or task has ended without "
+    "releasing it, and nothing refers to it. Take it in a `with` block",
+    "mirror_value_left_out": "a copy of a mirror leaves out the key {key}: {cause}",
     "machine_failed": "got an error from {method} of the state machine: {cause}",
     "diverged": "found a difference at entry {index:,}: {why}",
     "replay_accepted": "accepted a difference at entry {index:,} because of accept_replay: {why}",

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import heapq
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
@@ -247,6 +248,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
     def close(self) -> None:
         self._heap.clear()
         super().close()
+
+    def collect_garbage(self) -> None:
+        """Called before a decision that depends on whether an object was collected, so that a seed replays it."""
+        gc.collect()
 
     # -- not available in virtual time
 

@@ -1,0 +1,91 @@
+"""`Owner`: the thread or task that takes a lease.
+
+An owner does not refer to its thread or task. A task that has failed refers to its local variables, and would keep the handle
+of the lease from being collected.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+import weakref
+from asyncio import _get_running_loop
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Final
+
+from ..system.native_threads import uses_gevent
+
+
+class Owner:
+    """A thread or greenlet, or a task in one. Any thread may ask whether it has ended.
+
+    thread_has_ended: tells that of the thread or greenlet.
+    origin: the owner for which a task runs on the event loop of a node or client.
+    """
+
+    __slots__ = ("_has_failed", "_has_returned", "_origin", "_thread_has_ended")
+
+    def __init__(self, thread_has_ended: Callable[[], bool], origin: Owner | None = None) -> None:
+        self._thread_has_ended, self._origin = thread_has_ended, origin
+        self._has_failed = self._has_returned = False
+
+    def has_ended(self, caller: Owner | None = None) -> bool:
+        """Whether its thread has ended, or its task has failed or was cancelled.
+
+        A task that has returned has passed its result on, so it lasts as long as those for which it ran.
+
+        caller: the owner that made the call which this task ran, as with `asyncio.wait_for` in Python 3.11.
+        """
+        if self._has_failed or self._thread_has_ended():
+            return True
+        receiver = self._origin if caller is None or caller is self else caller
+        return self._has_returned and receiver is not None and receiver.has_ended()
+
+    def _task_ended(self, task: asyncio.Task[Any]) -> None:
+        # Only a task that has failed still has a stack. After `exception()`, asyncio would not log an error that nobody reads.
+        self._has_failed = task.cancelled() or bool(task.get_stack(limit=1))
+        self._has_returned = not self._has_failed
+
+
+class _Thread:
+    """Only the local data of one thread refers to this.
+
+    `Thread.is_alive` is always true for a thread of a C library, and false for the main thread while the process waits for
+    its other threads.
+    """
+
+    def __init__(self) -> None:
+        reference = weakref.ref(self)
+        self.owner: Final = Owner(lambda: reference() is None)
+
+
+ORIGIN: Final[ContextVar[Owner | None]] = ContextVar("totora_origin", default=None)
+"""On the event loop of a node or client: the owner in another thread whose call is running."""
+
+_local: Final = threading.local()
+_tasks: Final = weakref.WeakKeyDictionary[asyncio.Task[Any], Owner]()
+
+
+def current_owner() -> Owner:
+    """The task that is running, or else the thread."""
+    if (loop := _get_running_loop()) is None:
+        return _current_thread()
+    if (task := asyncio.current_task(loop)) is None:
+        return ORIGIN.get() or _current_thread()
+    if (owner := _tasks.get(task)) is None:
+        owner = Owner(_current_thread()._thread_has_ended, ORIGIN.get())
+        task.add_done_callback(owner._task_ended)
+        _tasks[task] = owner
+    return owner
+
+
+def _current_thread() -> Owner:
+    if uses_gevent():
+        greenlet = weakref.ref(sys.modules["gevent"].getcurrent())
+        return Owner(lambda: getattr(greenlet(), "dead", True))
+    thread: _Thread | None = getattr(_local, "thread", None)
+    if thread is None:
+        thread = _local.thread = _Thread()
+    return thread.owner
