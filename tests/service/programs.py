@@ -7,6 +7,8 @@ import os
 import signal
 import socket
 import sys
+from contextlib import suppress
+from functools import partial
 from importlib import import_module
 
 
@@ -37,6 +39,18 @@ def in_greenlets(shop):
     shop.check(5)
 
 
+def leases_of_greenlets(shop):
+    """A greenlet owns its leases, as a thread does."""
+    gevent, waiting = import_module("gevent"), import_module("support.waiting")
+    import_module("totora.objects.holding")._next_renewal_ns = lambda since_ns, _: since_ns + 20_000_000
+
+    def take(name):
+        return shop.locks.lock(name, ttl_s=3_600).acquire.wait().token
+
+    alive, _ = take("alive"), gevent.spawn(take, "ended").get()
+    waiting.eventually_in_thread("one is left", lambda: list(shop.locks._keeper._held) == [alive])
+
+
 def fork():
     shop = new_shop()
 
@@ -53,28 +67,60 @@ def fork():
 
 
 def mirror_in_children():
-    """A child follows the changes with its own client. During an outage, it reads the keys of its parent."""
-    shop, waiting = new_shop(), import_module("support.waiting")
+    """Every first read of a child has the current keys. Only during an outage does it have those of an ancestor."""
+    shop, waiting, totora = new_shop(), import_module("support.waiting"), import_module("totora")
+    mirror = shop.mirror
+    reads = {
+        "item": lambda: mirror["ize"] == 2,
+        "get": lambda: mirror.get("ize") == 2,
+        "in": lambda: "new" in mirror,
+        "len": lambda: len(mirror) == 2,
+        "copy": lambda: mirror.copy()["ize"] == 2,
+    }
 
-    def follow():
+    def expect(value):
+        assert mirror.copy() == value
+
+    def read_first(name):
+        assert reads[name](), name
+
+    def read_age():
+        assert mirror.age_s < math.inf
+        expect({"ize": 2, "new": 0})
+
+    def change_and_read():
+        """This process has not read the mirror, so its children inherit the keys of their grandparent."""
         shop.numbers.put.wait("size", 2)
-        waiting.eventually_in_thread("the change arrives", lambda: shop.mirror["ize"] == 2)
+        shop.numbers.put.wait("snew", 0)
+        in_children(read_age, *(partial(read_first, name) for name in reads))
+        expect({"ize": 2, "new": 0})
+        shop.numbers.delete.wait("snew")
+        waiting.eventually_in_thread("the change arrives", lambda: "new" not in mirror)
 
     def read_without_cluster():
-        shop.service._test = (
-            import_module("totora.environment").ClusterConfig(silent),
-            *shop.service._test[1:],
-        )
-        assert shop.mirror["ize"] == 2
-        assert 0 < shop.mirror.age_s < math.inf
+        config = import_module("totora.environment").ClusterConfig(silent)
+        shop.service._test = config, *shop.service._test[1:]
+        shop.service.settings = totora.Settings(request_timeout_s=0.05)
+        expect({"ize": 2})
+        assert 0 < mirror.age_s < math.inf
+        in_children(partial(expect, {"ize": 2}))
+
+    def read_without_client():
+        with suppress(totora.NodeStopped):
+            raise AssertionError(f"it has read {own['ize']}")
 
     with shop.service.testing(), socket.create_server(("127.0.0.1", 0)) as server:
         silent = {1: server.getsockname()}
         shop.numbers.put.wait("size", 1)
-        assert shop.mirror["ize"] == 1
-        in_children(follow)
-        shop.mirror.refresh.wait()
+        expect({"ize": 1})
+        in_children(change_and_read)
+        mirror.refresh.wait()
         in_children(read_without_cluster)
+        numbers = import_module("totora.objects").Dict(int)
+        own = numbers.mirror("s")
+        with totora.Client(shop.service._test[0].nodes, objects=[numbers], settings=shop.service.settings):
+            assert own["ize"] == 2
+            in_children(read_without_client)
 
 
 def check_that_closing_is_not_deferred():
@@ -94,6 +140,7 @@ def gevent():
     shop = new_shop()
     with shop.service.testing():
         in_greenlets(shop)
+        leases_of_greenlets(shop)
 
 
 def fork_then_gevent():

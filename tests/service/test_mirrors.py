@@ -7,7 +7,7 @@ from support.waiting import HANG_S, eventually_in_thread, run
 from tests.aio.backups import NOW_NS, copied, restored
 from tests.nodes import QUICK
 from tests.service.shop import Shop
-from totora import ConfigurationError, Node, Replicated, Service, Settings, command
+from totora import ConfigurationError, DecodeFailed, Node, Replicated, Service, Settings, command
 from totora.objects import Dict
 
 
@@ -28,6 +28,24 @@ def test_values_are_copies_and_outlast_the_node():
     age_s = mirror.age_s
     assert mirror["a"] == [1]
     eventually_in_thread("the age grows", lambda: mirror.age_s > age_s)
+
+
+@pytest.mark.parametrize("encoded", [b"\xa1x", b"\xc0", b"\xc1", b"", b"\x91" * 5_000], ids=len)
+def test_copy_leaves_out_a_value_that_cannot_be_decoded(caplog, encoded):
+    numbers = Dict(int)
+    mirror = numbers.mirror("n/")
+    with Node(1, free_addresses(1), objects=[numbers], settings=QUICK):
+        for key in "abc":
+            numbers.put.wait(f"n/{key}", 1)
+        numbers.machine.put.wait("n/b", encoded)
+        assert mirror.copy() == dict(mirror.items()) == mirror == {"a": 1, "c": 1}
+        assert list(mirror.values()) == [1, 1]
+        with pytest.raises(DecodeFailed):
+            mirror["b"]
+        numbers.put.wait("n/b", 2)
+        mirror.refresh.wait()
+        assert mirror.copy() == {"a": 1, "b": 2, "c": 1}
+    assert [each.fields["key"] for each in caplog.records if each.event == "mirror_value_left_out"] == ["n/b"]
 
 
 def test_service_loads_the_keys_of_a_restored_cluster(tmp_path):

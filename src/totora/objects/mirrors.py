@@ -9,6 +9,7 @@ from that moment. Silence confirms nothing, because a node that is cut off is si
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import os
 import weakref
@@ -19,12 +20,17 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from ..aio.api.futures import new_future, own_copy, settle
+from ..aio.system.log_messages import log_event
 from ..errors import (
     Compacted,
     ConfigurationError,
+    DecodeFailed,
     InvalidRequest,
     NodeStopped,
+    NotLeader,
     NotYet,
+    OutcomeUnknown,
+    Overloaded,
     RaftError,
     Unavailable,
 )
@@ -43,6 +49,9 @@ CONFIRM_NS: Final = 1_000_000_000
 
 WAIT_S: Final = 30.0
 """The timeout of the query that waits for a change."""
+
+_OUTAGE: Final = Unavailable, Overloaded, NotLeader, OutcomeUnknown
+"""The errors of a cluster that does not answer."""
 
 
 @dataclass(slots=True)
@@ -68,13 +77,13 @@ class Mirror(Mapping[str, V]):
         fruit.get("plum", 1.0)    # 1.0
 
     Its keys are those of the dictionary without the prefix. Reads send no request, work in any thread, and continue during an
-    outage. Each returns a new value, or raises DecodeFailed.
+    outage. Each returns a new value. Reading a key whose value has another type raises DecodeFailed.
 
     The first read loads the keys and waits for that. On the event loop of the node or client it cannot wait, so await `refresh`
     before. If loading fails, reads raise its error until a later attempt succeeds, unless the mirror has `initial` values.
 
     It follows the dictionary until it is no longer referenced, or its node or client stops. With another node or client it
-    starts again, but a forked child keeps the keys until it has loaded them.
+    starts again, as it does in a forked child. Only if the cluster does not answer there, the child uses the keys of its parent.
     """
 
     def __init__(
@@ -92,6 +101,8 @@ class Mirror(Mapping[str, V]):
             else {key: Item(prefix + key, values.encode(value), 0) for key, value in initial.items()}
         )
         self._follower: _Follower | None = None
+        self._left_out: set[Item] = set()
+        """The items that the last `copy` could not decode. Each is reported once."""
 
     def __repr__(self) -> str:
         return f"<Mirror of {self._prefix!r} in {self._replica.__totora__.name!r}>"
@@ -111,6 +122,8 @@ class Mirror(Mapping[str, V]):
     def copy(self) -> dict[str, V]:
         """All keys and values at one moment, ordered by key. Unlike `dict(mirror)`, it is safe while keys are deleted.
 
+        A value that cannot be decoded is left out, and a warning names its key.
+
         Example::
 
             fruit = prices.mirror("fruit/")
@@ -118,7 +131,19 @@ class Mirror(Mapping[str, V]):
             fruit.copy()    # {}
         """
         items = self._items().copy()
-        return {key: self._value(items[key]) for key in sorted(items)}
+        values: dict[str, V] = {}
+        left_out: set[Item] = set()
+        for key in sorted(items):
+            try:
+                values[key] = self._value(items[key])
+            except DecodeFailed as error:
+                left_out.add(item := items[key])
+                if item not in self._left_out:
+                    log_event(
+                        logging.WARNING, "mirror_value_left_out", {"key": item.key, "cause": str(error)}
+                    )
+        self._left_out = left_out
+        return values
 
     def items(self) -> ItemsView[str, V]:
         """The items of `copy`."""
@@ -141,7 +166,10 @@ class Mirror(Mapping[str, V]):
             if fruit.age_s > 60:
                 print("the prices may be out of date")
         """
-        copy = self._started().copy
+        follower = self._started()
+        if follower.inherited is not None:
+            follower.wait_for_first_attempt()
+        copy = follower.copy
         return math.inf if copy is None else (copy.now_ns() - copy.confirmed_ns) / 1e9
 
     @waits
@@ -166,8 +194,8 @@ class Mirror(Mapping[str, V]):
 
     def _items(self) -> dict[str, Item]:
         follower = self._started()
-        if follower.copy is None and not follower.first_attempt.done() and not _is_on_loop(follower.caller):
-            follower.caller.wait(partial(asyncio.shield, follower.first_attempt))
+        if follower.copy is None:
+            follower.wait_for_first_attempt()
         if (copy := follower.copy) is not None:
             return copy.items
         if self._initial is not None:
@@ -180,9 +208,12 @@ class Mirror(Mapping[str, V]):
         )
 
     def _started(self) -> _Follower:
-        """The follower for the current node or client. Raises ConfigurationError within a command or query."""
+        """The follower for the current node or client.
+
+        Raises ConfigurationError within a command or query, and NodeStopped if a forked child has no client of its own.
+        """
         caller, follower = caller_of(self._replica, "mirror"), self._follower
-        if follower is not None and follower.caller is caller and not follower.has_failed:
+        if follower is not None and follower.serves(caller):
             return follower
         if _is_on_loop(caller):
             return self._start(caller)
@@ -195,7 +226,7 @@ class Mirror(Mapping[str, V]):
     def _start(self, caller: Caller) -> _Follower:
         """On the event loop, so that only one of several threads starts a follower."""
         follower = self._follower
-        if follower is None or follower.caller is not caller or follower.has_failed:
+        if follower is None or not follower.serves(caller):
             follower = self._follower = _Follower(
                 self._replica, caller, self._prefix, weakref.ref(self), follower
             )
@@ -211,6 +242,7 @@ class _Follower:
     """The task that updates a mirror through one node or client. The outcome of an attempt is its error, or None.
 
     former: the mirror's last follower. Its keys are kept only after a fork, because another client may have another cluster.
+    inherited: those keys. They become `copy` if the cluster does not answer before this process has loaded its own.
     """
 
     def __init__(
@@ -225,9 +257,12 @@ class _Follower:
         self.caller: Final = caller
         self.clock: Final = caller.clock
         self._pid: Final = os.getpid()
-        self._inherited: Final = former if former is not None and former._pid != self._pid else None
+        self._parent: Final = former if former is not None and former._pid != self._pid else None
         """That of the parent process. Its task belongs to an event loop that does not run here, and must not be finalized."""
-        self.copy: _Copy | None = None if self._inherited is None else self._inherited.copy
+        self.inherited: _Copy | None = (
+            None if self._parent is None else self._parent.copy or self._parent.inherited
+        )
+        self.copy: _Copy | None = None
         self._is_loaded = False
         self.error: RaftError | None = None
         self.first_attempt: Final[asyncio.Future[RaftError | None]] = new_future()
@@ -237,10 +272,15 @@ class _Follower:
         self._change: asyncio.Future[Any] | None = None
         self._task: Final = asyncio.get_running_loop().create_task(self._follow())
 
-    @property
-    def has_failed(self) -> bool:
-        """Whether it has ended without keys. Its node may not have been started yet."""
-        return self.copy is None and self._task.done()
+    def serves(self, caller: Caller) -> bool:
+        """False also if it has ended without keys. Its node may not have been started yet."""
+        has_failed = self.copy is None and self._task.done()
+        return self.caller is caller and self._pid == os.getpid() and not has_failed
+
+    def wait_for_first_attempt(self) -> None:
+        """Does nothing on the event loop, which must not wait."""
+        if not self.first_attempt.done() and not _is_on_loop(self.caller):
+            self.caller.wait(partial(asyncio.shield, self.first_attempt))
 
     def next_attempt(self) -> asyncio.Future[RaftError | None]:
         """An attempt that has not begun yet, and begins as soon as possible."""
@@ -277,9 +317,11 @@ class _Follower:
                 except Compacted:
                     self._is_loaded = False
             if not self._is_loaded or self.copy is None:
-                self.copy, self._is_loaded = await self._load(), True
+                self.copy, self._is_loaded, self.inherited = await self._load(), True, None
             self._wait_for_change(self.copy.revision)
         except RaftError as error:
+            if self.copy is None and isinstance(error, _OUTAGE):
+                self.copy = self.inherited
             return error.with_traceback(None)
         return None
 
