@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from types import UnionType
 from typing import Final, Generic, Self, TypeVar, overload
 
 from ..errors import DecodeFailed, InvalidRequest
@@ -12,6 +11,7 @@ from ..machines.events import EventLog
 from ..machines.replicated import Replicated
 from .feed import feed_of
 from .requests import Stream
+from .values import TypeForm
 
 E = TypeVar("E")
 
@@ -39,7 +39,13 @@ class Events(EventLog, Generic[E]):
     history: at least so many of the latest events are kept, or 64 MiB of them if that is less. A release may change it.
     """
 
-    def __init__(self, event_type: type[E] | UnionType, *, history: int = HISTORY) -> None:
+    @overload  # For type checkers that do not know `TypeForm`.
+    def __init__(self, event_type: type[E], *, history: int = HISTORY) -> None: ...
+
+    @overload
+    def __init__(self, event_type: TypeForm[E], *, history: int = HISTORY) -> None: ...
+
+    def __init__(self, event_type: TypeForm[E], *, history: int = HISTORY) -> None:
         super().__init__(event_type, history)
 
     @overload
