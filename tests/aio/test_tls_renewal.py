@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from support.ports import free_addresses
-from support.waiting import eventually, run
+from support.waiting import run
 from tests.aio.certificates import Authority, refusal, with_tls
 from tests.logs import events
 from totora import Client, tls_contexts
@@ -115,7 +115,7 @@ def test_certificate_that_is_about_to_expire_is_logged(
     lifetime: tuple[dt.timedelta, dt.timedelta], warned: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     def at(delta: dt.timedelta) -> str:
-        return (now() + delta).strftime("%b %d %H:%M:%S %Y GMT")
+        return (now() + delta).strftime("%b %e %H:%M:%S %Y GMT")
 
     certificate: dict[str, Any] = {
         "subjectAltName": (("DNS", "node-2"),),
@@ -125,11 +125,8 @@ def test_certificate_that_is_about_to_expire_is_logged(
 
     async def scenario() -> None:
         watch = expiry.CertificateWatch(asyncio.get_running_loop())
-        both = [watch.connected(certificate), watch.connected(certificate)]
-        if warned:
-            await eventually("it is logged", lambda: caplog.records)
-        for watched in both:
-            watch.lost(watched)
+        watch.connected(certificate)
+        watch.connected(certificate)
 
     run(scenario())
     expected = [f"the certificate of node-2 expires on {certificate['notAfter']}: renew it"]

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import trustme
 from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 
 from support.ports import free_addresses
 from support.waiting import HANG_S
@@ -172,3 +173,46 @@ def test_renewal_follows_a_symbolic_link(name):
     certs("--renew", name)
     assert link.is_symlink()
     assert link.read_bytes() == target.read_bytes() != old
+
+
+CLIENT, SERVER = x509.OID_CLIENT_AUTH, x509.OID_SERVER_AUTH
+
+
+def foreign_certificate(name, purposes, hosts):
+    """Replace a certificate by one that another tool has made with the same CA."""
+    old = x509.load_pem_x509_certificate(files()[f"{name}.pem"])
+    builder = x509.CertificateBuilder(
+        old.issuer, old.subject, old.public_key(), 1, old.not_valid_before_utc, old.not_valid_after_utc
+    )
+    for extension in (
+        x509.KeyUsage(False, False, False, False, True, False, False, False, False),
+        x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.6.1.4.1.32473.1"), b"\5\0"),
+        *([x509.ExtendedKeyUsage(purposes)] if purposes else []),
+        *([x509.SubjectAlternativeName(map(x509.DNSName, hosts))] if hosts else []),
+    ):
+        builder = builder.add_extension(extension, critical=True)
+    made = builder.sign(serialization.load_pem_private_key(files()["ca.key"], None), hashes.SHA256())
+    Path(f"certs/{name}.pem").write_bytes(made.public_bytes(serialization.Encoding.PEM))
+
+
+def extensions(name):
+    found = x509.load_pem_x509_certificate(files()[f"{name}.pem"]).extensions
+    return {each for each in found if "KeyIdentifier" not in type(each.value).__name__}
+
+
+@pytest.mark.parametrize("name", ["db", "node-1"])
+@pytest.mark.parametrize("hosts", [[], ["db.example"]])
+@pytest.mark.parametrize("purposes", [[], [CLIENT], [SERVER], [SERVER, CLIENT], [x509.OID_CODE_SIGNING]])
+def test_renewal_never_widens_a_certificate(name, hosts, purposes):
+    certs(name, "other")
+    foreign_certificate(name, purposes, hosts)
+    before = extensions(name)
+    certs("--renew")
+    assert extensions(name) == before
+    renewed = files()
+    added = invoke("certs", "--renew", "other", f"{name}=new.example")
+    if purposes and SERVER not in purposes:
+        assert "is not for servers" in added.stderr
+        assert files() == renewed
+    else:
+        assert [type(each.value) for each in extensions(name) - before] == [x509.SubjectAlternativeName]

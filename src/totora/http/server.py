@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Final
 
 from ..aio.system.descriptors import has_spare, refill
+from ..aio.system.expiry import CertificateWatch
 from ..aio.system.forking import keep_from_children
 from ..aio.system.log_messages import log_event
 from ..aio.system.rate_limit import RateLimiter
@@ -66,6 +67,7 @@ class HttpServer:
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
         self._loop: asyncio.AbstractEventLoop
         self._tls: ssl.SSLContext | None = None
+        self._certificates: CertificateWatch | None = None
         self._sockets: list[socket.socket] = []
         self._opening: set[asyncio.Task[None]] = set()
         self._connections: dict[Connection, None] = {}
@@ -97,6 +99,8 @@ class HttpServer:
             raise OSError(error.errno, text) from None
         for sock in self._sockets:
             self._watch(sock)
+        self._certificates = CertificateWatch(self._loop, [tls])
+        self._certificates.hold()
         self._timer = self._loop.call_later(STALL_CHECK_S, self._check)
         return self.address
 
@@ -115,6 +119,8 @@ class HttpServer:
         if self.is_closing:
             return
         self.is_closing = True
+        if self._certificates is not None:
+            self._certificates.release()
         for sock in self._sockets:
             self._loop.remove_reader(sock.fileno())
             sock.close()

@@ -1,7 +1,10 @@
-"""`CertificateWatch`: a warning in the log before the certificates of connected peers expire.
+"""`CertificateWatch`: a warning in the log before a certificate expires.
 
 Open connections continue with an expired certificate, but new ones fail. Without a warning, the first sign would be a cluster
 that does not recover after a restart.
+
+Each process watches the certificates that it would use for its next connection. That of the other side is checked only at the
+handshake, because it may be renewed while the connection stays open.
 """
 
 from __future__ import annotations
@@ -10,46 +13,112 @@ import asyncio
 import logging
 import ssl
 import time
-from typing import Any, Final, TypeAlias
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+from weakref import WeakKeyDictionary
 
+from .certificate_fields import Certificate, read_certificate
 from .log_messages import log_event
+from .rate_limit import RateLimiter
+from .tls import current_context, loaded_chain
 
 WARN_AT: Final = 5 / 6
 """The part of its lifetime after which a certificate should have been renewed; usual tools do that after two thirds."""
 
 WARN_EVERY_S: Final = 24 * 3600.0
 
-Watched: TypeAlias = tuple[str, str]
-"""Names of a certificate, and when it expires, as the `ssl` module formats both."""
+CHECK_EVERY_S: Final = 60.0
+"""How often the files are examined without a new connection."""
+
+AUTHORITIES_MAX: Final = 16
+"""A context with more CAs has a public bundle, in which some always expire. Only the CA of its own certificate is watched."""
+
+
+class _Watched(NamedTuple):
+    names: str
+    begins_s: float
+    ends_s: float
+
+    @property
+    def due_s(self) -> float:
+        return self.begins_s + (self.ends_s - self.begins_s) * WARN_AT
+
+
+_own_warnings: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, RateLimiter]] = WeakKeyDictionary()
+"""The ports of a node often share certificates, and warn about them only once."""
 
 
 class CertificateWatch:
-    """The certificates of all open connections of one node or client."""
+    """Watches the certificates and CAs of some contexts, while a port or a connection uses them."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, contexts: Iterable[ssl.SSLContext | None] = ()
+    ) -> None:
         self._loop = loop
-        self._open: dict[Watched, int] = {}
-        self._timers: dict[Watched, asyncio.TimerHandle] = {}
+        self._contexts = [context for context in contexts if context is not None]
+        self._users = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._peer_warnings = RateLimiter(int(WARN_EVERY_S * 1e9))
 
-    def connected(self, certificate: dict[str, Any]) -> Watched:
-        """A peer with this certificate is connected. Pass the result to `lost`."""
+    def hold(self) -> None:
+        """A port or a connection is open. Call `release` when it is closed."""
+        self._users += 1
+        if self._users == 1 and self._contexts:
+            self._check()
+
+    def release(self) -> None:
+        self._users -= 1
+        if not self._users and self._timer is not None:
+            self._timer.cancel()
+
+    def connected(self, certificate: Mapping[str, Any]) -> None:
+        """The other side has shown this certificate, in the form of `getpeercert`."""
         names = ", ".join(value for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS")
-        watched = names or "a client", certificate["notAfter"]
-        self._open[watched] = self._open.get(watched, 0) + 1
-        if watched not in self._timers:
-            begins, ends = (ssl.cert_time_to_seconds(certificate[name]) for name in ("notBefore", "notAfter"))
-            delay_s = begins + (ends - begins) * WARN_AT - time.time()
-            self._timers[watched] = self._loop.call_later(max(0.0, delay_s), self._warn, watched)
-        return watched
+        begins_s, ends_s = (ssl.cert_time_to_seconds(certificate[name]) for name in ("notBefore", "notAfter"))
+        _warn_if_due(_Watched(names or "a client", begins_s, ends_s), self._peer_warnings)
 
-    def lost(self, watched: Watched) -> None:
-        """The connection is closed."""
-        self._open[watched] -= 1
-        if not self._open[watched]:
-            del self._open[watched]
-            self._timers.pop(watched).cancel()
+    def _check(self) -> None:
+        warnings = _own_warnings.setdefault(self._loop, RateLimiter(int(WARN_EVERY_S * 1e9)))
+        delay_s = CHECK_EVERY_S
+        for context in self._contexts:
+            for watched in _in_use(current_context(context)):
+                if (left_s := watched.due_s - time.time()) > 0:
+                    delay_s = min(delay_s, left_s)
+                _warn_if_due(watched, warnings)
+        self._timer = self._loop.call_later(delay_s, self._check)
 
-    def _warn(self, watched: Watched) -> None:
-        names, expires = watched
-        log_event(logging.WARNING, "certificate_expires", {"names": names, "expires": expires})
-        self._timers[watched] = self._loop.call_later(WARN_EVERY_S, self._warn, watched)
+
+def _warn_if_due(watched: _Watched, warnings: RateLimiter) -> None:
+    if time.time() >= watched.due_s and warnings.allows(watched, time.time_ns()):
+        expires = f"{time.asctime(time.gmtime(watched.ends_s))[4:]} GMT"
+        log_event(logging.WARNING, "certificate_expires", {"names": watched.names, "expires": expires})
+
+
+def _in_use(context: ssl.SSLContext) -> Iterator[_Watched]:
+    """The certificate of a context, the rest of its chain, and its CAs."""
+    path, chain = loaded_chain(context) or ("", _shown(context))
+    trusted = [found for der in context.get_ca_certs(binary_form=True) if (found := read_certificate(der))]
+    if len(trusted) > AUTHORITIES_MAX:
+        trusted = [each for each in trusted if any(each.subject == own.issuer for own in chain)]
+    for own in chain[:1]:
+        yield _Watched(" in ".join(filter(None, (own.name, path))) or "this port", own.begins_s, own.ends_s)
+    # A file may still contain the old certificate of a renewed CA. The new one replaces it.
+    latest = {each.subject: each for each in sorted((*chain[1:], *trusted), key=lambda each: each.ends_s)}
+    for each in latest.values():
+        yield _Watched(f"the CA {each.name}".strip(), each.begins_s, each.ends_s)
+
+
+def _shown(context: ssl.SSLContext) -> list[Certificate]:
+    """The certificate of a server's context that the user has made. Only a handshake shows it, so this runs one in memory."""
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    with suppress(ssl.SSLError, ValueError):  # It is that of a client, or refuses this one too early.
+        ends = client.wrap_bio(down, up), context.wrap_bio(up, down, server_side=True)
+        for end in (*ends, *ends, ends[0]):
+            with suppress(ssl.SSLError):
+                end.do_handshake()
+        if found := read_certificate(ends[0].getpeercert(binary_form=True) or b""):
+            return [found]
+    return []

@@ -11,9 +11,15 @@ from os import PathLike, fspath
 from typing import Any, Final, NoReturn, TypeAlias
 
 from ...errors import ConfigurationError
+from .certificate_fields import Certificate, certificates_in
 from .log_messages import log_event
 
 _Path: TypeAlias = str | PathLike[str]
+
+CHAIN_BYTES_MAX: Final = 1 << 20
+"""The part of a certificate's file that is examined for dates."""
+
+_CHAIN: Final = "_totora_chain"
 
 
 class TlsFailed(ConnectionError):
@@ -98,30 +104,40 @@ class _Files:
     def __init__(self, paths: Sequence[_Path], load: Callable[[], Sequence[ssl.SSLContext]]) -> None:
         self._paths, self._load = paths, load
         self._state = self._read_state()
+        self._logged: object = None
         self.contexts = self._loaded()
 
     def _loaded(self) -> Sequence[ssl.SSLContext]:
-        contexts = self._load()
+        try:
+            contexts = self._load()
+        except OSError as error:  # The files were readable a moment ago.
+            names = ", ".join(fspath(path) for path in self._paths)
+            raise ConfigurationError(f"tls: {names} cannot be read: {error.strerror or error}") from error
         for index, context in enumerate(contexts):
             # A subclass of SSLContext would fail once gevent has replaced that class.
             vars(context)["_totora_files"] = self, index
         return contexts
 
-    def _read_state(self) -> list[tuple[int, int, int] | None]:
+    def _read_state(self) -> list[tuple[int, ...] | None]:
         """A value that changes when a file is replaced or written."""
         return [_state_of(path) for path in self._paths]
 
     def newest(self) -> Sequence[ssl.SSLContext]:
-        """The current contexts. They are made again if a file has changed. If new files are invalid, this is logged once, and the
-        old contexts remain.
+        """The current contexts. They are made again if a file has changed.
+
+        If that fails, the old contexts remain, and each call tries again, because the cause may pass without a change of the
+        files. Each cause is logged once.
         """
         state = self._read_state()
         if state != self._state:
-            self._state = state
             try:
                 self.contexts = self._loaded()
             except ConfigurationError as error:
-                log_event(logging.WARNING, "certificate_not_renewed", {"cause": str(error)})
+                if (failure := (state, str(error))) != self._logged:
+                    self._logged = failure
+                    log_event(logging.WARNING, "certificate_not_renewed", {"cause": str(error)})
+            else:
+                self._state, self._logged = state, None
         return self.contexts
 
 
@@ -129,6 +145,11 @@ def current_context(context: ssl.SSLContext) -> ssl.SSLContext:
     """The context for the next connection. A context of this module is replaced if its files have changed."""
     origin: tuple[_Files, int] | None = getattr(context, "_totora_files", None)
     return context if origin is None else origin[0].newest()[origin[1]]
+
+
+def loaded_chain(context: ssl.SSLContext) -> tuple[str, list[Certificate]] | None:
+    """The file of a context's certificate, and what it contained. None: the context is not of this module."""
+    return getattr(context, _CHAIN, None)
 
 
 def tls_contexts(
@@ -203,6 +224,10 @@ def _load(certificate: _Path, key: _Path, authority: _Path | None, *, is_server:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     _check_readable("certificate", certificate)
+    with open(certificate, "rb") as file:
+        # A pipe can be read only once, and OpenSSL needs its content.
+        pem = file.read(CHAIN_BYTES_MAX) if file.seekable() else b""
+    vars(context)[_CHAIN] = fspath(certificate), list(certificates_in(pem))
     _check_readable("key", key)
     if authority is not None:
         _check_readable("authority", authority)
@@ -221,12 +246,12 @@ def _load(certificate: _Path, key: _Path, authority: _Path | None, *, is_server:
     return context
 
 
-def _state_of(path: str | PathLike[str]) -> tuple[int, int, int] | None:
+def _state_of(path: str | PathLike[str]) -> tuple[int, ...] | None:
     try:
         found = os.stat(path)
     except OSError:
         return None  # It is being replaced.
-    return found.st_ino, found.st_mtime_ns, found.st_size
+    return found.st_ino, found.st_mtime_ns, found.st_ctime_ns, found.st_size
 
 
 def _check_readable(name: str, path: str | PathLike[str]) -> None:

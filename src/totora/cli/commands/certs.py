@@ -69,7 +69,7 @@ def certs(
     if renew and not existing:
         raise Failed(f"{directory} has no certificates to renew")
     hosts = _hosts_by_name(names or (sorted(existing - {CA}) if renew else ()), nodes or {})
-    wanted = {name: alternative_names(name, each) for name, each in hosts.items()}
+    wanted = {name: alternative_names(name, each, is_new=not renew) for name, each in hosts.items()}
     for name in wanted:
         if renew and name not in existing:
             raise Failed(f"{directory / name}.pem does not exist: omit --renew to create it")
@@ -81,6 +81,8 @@ def certs(
     authority = Authority(directory)
     if authority.is_new:
         _print(authority.path(CA), authority.certificate.not_valid_after_utc, as_json)
+    for name in wanted if renew else ():  # A refusal changes no file.
+        authority.renewable(name, wanted[name])
     sign = authority.renew if renew else authority.issue
     # The CA is first, because its expiry limits that of the others.
     for name in sorted(wanted, key=lambda name: name != CA):

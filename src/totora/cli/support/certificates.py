@@ -38,11 +38,14 @@ _CERTIFICATE: Final = re.compile(rb"-----BEGIN (X509 )?CERTIFICATE-----.*?CERTIF
 _Key: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
-def alternative_names(name: str, hosts: Iterable[str]) -> list[x509.GeneralName]:
-    """The names by which clients may reach the holder of a certificate. Raises Unusable."""
+def alternative_names(name: str, hosts: Iterable[str], *, is_new: bool) -> list[x509.GeneralName]:
+    """The names by which clients may reach the holder of a certificate. Raises Unusable.
+
+    is_new: the name of a node adds its own hosts. A renewal must not make a node of another certificate with such a file name.
+    """
     if not _NAME.fullmatch(name):
         raise Unusable(f"{name!r} is not a name: use up to 64 letters, digits and the characters . _ @ -")
-    implied = (name, "localhost", "127.0.0.1", "::1") if _NODE.fullmatch(name) else ()
+    implied = (name, "localhost", "127.0.0.1", "::1") if is_new and _NODE.fullmatch(name) else ()
     return [_alternative_name(name, host.lower().removesuffix(".")) for host in (*implied, *hosts)]
 
 
@@ -76,26 +79,50 @@ class Authority:
 
     def issue(self, name: str, hosts: list[x509.GeneralName], days: int) -> x509.Certificate:
         """Create a certificate. One without hosts is only valid for clients."""
-        builder = self._leaf(_subject(name), hosts, days)
+        builder = self._leaf(_subject(name), days)
+        purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]
+        if hosts:
+            purposes.append(ExtendedKeyUsageOID.SERVER_AUTH)
+            builder = builder.add_extension(x509.SubjectAlternativeName(dict.fromkeys(hosts)), critical=False)
+        builder = (
+            builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+            .add_extension(_key_usage(is_ca=False), critical=True)
+            .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
+        )
         return self._save(name, _with_key(builder, self._key_of(name)), self._key)
 
-    def renew(self, name: str, hosts: list[x509.GeneralName], days: int) -> x509.Certificate:
-        """Replace a certificate by one with the same key and names, and with these additional hosts."""
+    def renewable(self, name: str, hosts: list[x509.GeneralName]) -> x509.Certificate:
+        """The current certificate, if it can be renewed with these additional hosts."""
         old = _read_certificate(self.path(name))
         try:
             old.verify_directly_issued_by(self.certificate)
         except (ValueError, TypeError, InvalidSignature):
             raise Failed(f"{self.path(name)} was not signed by {self.path(CA)}") from None
+        if set(hosts) - set(_hosts_of(old)) and not _is_for_servers(old):
+            raise Failed(
+                f"{self.path(name)} is not for servers, and a renewal keeps its purpose: "
+                "to add a host, delete it and run this without --renew"
+            )
+        return old
+
+    def renew(self, name: str, hosts: list[x509.GeneralName], days: int) -> x509.Certificate:
+        """Replace a certificate by one with the same key, names and purposes, and with these additional hosts."""
+        old = self.renewable(name, hosts)
         if name == CA:
             builder = self._builder(old.subject, old.issuer, self._now + timedelta(CA_DAYS))
             for extension in old.extensions:
                 builder = builder.add_extension(extension.value, extension.critical)
             self.certificate = self._save(CA, builder.public_key(old.public_key()), self._key)
             return self.certificate
+        builder, is_critical = self._leaf(old.subject, days), False
         for extension in old.extensions:
             if isinstance(extension.value, x509.SubjectAlternativeName):
-                hosts = [*extension.value, *hosts]
-        return self._save(name, _with_key(self._leaf(old.subject, hosts, days), old), self._key)
+                is_critical = extension.critical
+            elif not isinstance(extension.value, x509.SubjectKeyIdentifier | x509.AuthorityKeyIdentifier):
+                builder = builder.add_extension(extension.value, extension.critical)
+        if hosts := [*_hosts_of(old), *hosts]:
+            builder = builder.add_extension(x509.SubjectAlternativeName(dict.fromkeys(hosts)), is_critical)
+        return self._save(name, _with_key(builder, old), self._key)
 
     def _create(self) -> None:
         if other := next(self._directory.glob("*.pem"), None):
@@ -109,21 +136,12 @@ class Authority:
         )
         self._save(CA, _with_key(builder, key), key)
 
-    def _leaf(self, subject: x509.Name, hosts: list[x509.GeneralName], days: int) -> x509.CertificateBuilder:
+    def _leaf(self, subject: x509.Name, days: int) -> x509.CertificateBuilder:
         expiry = min(self._now + timedelta(days), self.certificate.not_valid_after_utc)
         if expiry <= self._now:
             raise Failed(f"{self.path(CA)} has expired: run totora certs --renew {CA}")
         builder = self._builder(subject, self.certificate.subject, expiry)
-        purposes = [ExtendedKeyUsageOID.CLIENT_AUTH]
-        if hosts:
-            purposes.append(ExtendedKeyUsageOID.SERVER_AUTH)
-            builder = builder.add_extension(x509.SubjectAlternativeName(dict.fromkeys(hosts)), critical=False)
-        return (
-            builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_key_usage(is_ca=False), critical=True)
-            .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
-            .add_extension(self._key_identifier(), critical=False)
-        )
+        return builder.add_extension(self._key_identifier(), critical=False)
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
         for extension in self.certificate.extensions:
@@ -163,6 +181,21 @@ class Authority:
                 _copy_access(path.stat(), Path(folder, name))
             Path(folder, name).replace(path)
         return certificate
+
+
+def _hosts_of(certificate: x509.Certificate) -> list[x509.GeneralName]:
+    try:
+        return list(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+    except x509.ExtensionNotFound:
+        return []
+
+
+def _is_for_servers(certificate: x509.Certificate) -> bool:
+    try:
+        purposes = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
+    except x509.ExtensionNotFound:
+        return True  # It has no restriction.
+    return ExtendedKeyUsageOID.SERVER_AUTH in purposes
 
 
 def _copy_access(old: os.stat_result, new: Path) -> None:

@@ -1,0 +1,79 @@
+"""Reads the names and dates of an X.509 certificate (RFC 5280, 4.1). The `ssl` module does that only for the other side's."""
+
+from __future__ import annotations
+
+import calendar
+import re
+from base64 import b64decode
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+_PEM: Final = re.compile(rb"-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----([^-]*)-----END")
+_VERSION: Final = 0xA0
+_UTC_TIME: Final = 0x17
+_COMMON_NAME: Final = b"\x55\x04\x03"
+_ENCODINGS: Final = {0x14: "latin-1", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
+"""The encodings of strings by their tags. Others are UTF-8."""
+
+
+class Certificate(NamedTuple):
+    """name: its common name. subject, issuer: the encoded names. begins_s, ends_s: seconds since 1970."""
+
+    name: str
+    subject: bytes
+    issuer: bytes
+    begins_s: int
+    ends_s: int
+
+
+def certificates_in(pem: bytes) -> Iterator[Certificate]:
+    """The certificates in a file, in their order."""
+    for found in _PEM.finditer(pem):
+        with suppress(ValueError):
+            if (certificate := read_certificate(b64decode(found[1]))) is not None:
+                yield certificate
+
+
+def read_certificate(der: bytes) -> Certificate | None:
+    """None: it cannot be read. Nothing is verified, so the result only serves for messages."""
+    try:
+        fields = list(_values(_first(_first(der))))
+        _, _, (_, issuer), (_, validity), (_, subject), *_ = fields[fields[0][0] == _VERSION :]
+        begins_s, ends_s = (_seconds(*each) for each in _values(validity))
+        return Certificate(_common_name(subject), subject, issuer, begins_s, ends_s)
+    except (ValueError, IndexError, StopIteration):
+        return None
+
+
+def _values(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """The tag and the content of each value in DER. Raises ValueError, IndexError."""
+    at = 0
+    while at < len(data):
+        tag, size, at = data[at], data[at + 1], at + 2
+        if size > 127:
+            size, at = int.from_bytes(data[at : at + size - 128], "big"), at + size - 128
+        if at + size > len(data):
+            raise ValueError("the data ends within a value")
+        yield tag, data[at : at + size]
+        at += size
+
+
+def _first(data: bytes) -> bytes:
+    return next(_values(data))[1]
+
+
+def _seconds(tag: int, text: bytes) -> int:
+    """A year with two digits is from 1950 to 2049."""
+    if tag == _UTC_TIME:
+        text = (b"19" if text >= b"50" else b"20") + text
+    return calendar.timegm((int(text[:4]), *(int(text[at : at + 2]) for at in range(4, 14, 2))))
+
+
+def _common_name(subject: bytes) -> str:
+    for _, attributes in _values(subject):
+        for _, attribute in _values(attributes):
+            (_, kind), (tag, text) = _values(attribute)
+            if kind == _COMMON_NAME:
+                return text.decode(_ENCODINGS.get(tag, "utf-8"), "replace")
+    return ""
