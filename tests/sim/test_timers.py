@@ -372,14 +372,17 @@ def test_restored_cluster_continues_timers_and_repeats_no_id():
         """The clock of this world is earlier than the backup."""
         host, alarms = world.hosts[copy.node], Alarms()
         host.disk = copy.disk
+        for name in [name for name in host.disk.list() if name.endswith(".checkpoint")]:
+            host.disk.remove(name)  # It has a part of the checks of `Cluster`.
         Objects([alarms]).bind(await host.start())
         assert await alarms.now() >= time
         assert await alarms.note.using(key="key")("kept") == kept
         assert not {*await alarms.note("lost")} & {*kept, *lost_ids}
         assert await alarms.set("new", 1) > lost_timer
-        for position in (event.position, event.position + 1):
-            with pytest.raises(Compacted):
-                await first_events(alarms, position, 1)
+        first, second = await first_events(alarms, 0, 2)
+        assert [first, second] == [event, *await first_events(alarms, event.position, 1)]
+        with pytest.raises(Compacted):
+            await first_events(alarms, event.position + 1, 1)
         await world.sleep(7)
         assert [name for name, _ in host.machine.objects["Alarms"].rung] == ["new", "kept"]
 

@@ -67,6 +67,14 @@ class Rule(IntEnum):
     """An entry for a timer executes the earliest one."""
     ETCD_PEER_URLS = 6
     """The store for etcd's API has records with all peer URLs of a member."""
+    DEPTH_LIMIT = 6
+    """New arguments, events and timers are refused if they are nested too deeply."""
+    KEY_BEFORE_OUTCOME = 6
+    """An idempotency key is recorded even if its outcome cannot be encoded."""
+    UNORDERED_RETRIES = 6
+    """A retry with an idempotency key matches for each order of its sets and dictionaries."""
+    RESTORED_EVENTS = 6
+    """A restore from a backup keeps the events."""
 
 
 RULES: Final[int] = max(Rule).value

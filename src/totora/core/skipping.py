@@ -32,6 +32,9 @@ No log is expected to reach an index that is further than this after its end.
 _FIRST_NS: Final = 1_796_083_200_000_000_000
 """1 December 2026. No released cluster is older."""
 
+_NEEDED_RULES: Final = max(Rule.SKIPPED_NUMBERS, Rule.RESTORED_EVENTS)
+"""The latest rules that have changed what a state machine does at skipped indexes."""
+
 _COUNT_MAX: Final = (1 << 32) - 1
 """The highest `count` that fits into the header of a batch."""
 
@@ -51,10 +54,10 @@ def skip(term: Term, first_index: LogIndex, end: LogIndex, machine_version: int,
     machine_version: the version in force. 0: there is no state machine.
     rules: the rules in force.
 
-    A state machine that does not know skipped indexes would get another state than the others. So the batches need a version at
-    which older nodes stop.
+    A state machine that follows earlier rules at skipped indexes would get another state than the others. So the batches
+    need a version at which older nodes stop.
     """
-    version = joined(machine_version, library_version(Rule.SKIPPED_NUMBERS)) if machine_version else 0
+    version = joined(machine_version, library_version(_NEEDED_RULES)) if machine_version else 0
     rules = max(rules, library_of(version))  # As in `versions.next_rules`.
     batches: list[Batch] = []
     while first_index < end:

@@ -8,17 +8,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cached_property
+from itertools import takewhile
 from types import GenericAlias
 from typing import Any, Final
 
 import msgspec
 
+from ..core.rules import Rule
 from ..errors import Compacted, EntryTooLarge, InvalidRequest
+from ..schema.depth import DEPTH_MAX
 from ..wire.entries import EntryCodec
 from .containers.pages import page_of
 from .encoding.state import Declaration, declarations_of
+from .nesting import require_depth
 from .own import group_of
 from .replicated import Replicated, moment_of, query
+from .running import running_here
 from .waiting import not_yet, wake
 
 EVENTS: Final = "(events)"
@@ -32,17 +37,44 @@ HISTORY_BYTES_MAX: Final = 64 << 20
 
 
 class History(msgspec.Struct):
-    """The positions of the latest events, which are consecutive.
+    """The positions of the latest events, which are consecutive except for one jump at each restore from a backup.
 
     last: the position of the latest event; 0: there was none.
     dropped: the position of the latest event that is no longer kept; 0: all are kept.
-    sizes, size_bytes: the size of each kept event when it was emitted, and their sum.
+    sizes, size_bytes: the size of each kept event when it was emitted, and their sum. `sizes` begins with the
+        `jumps`, as negative numbers. Another field would change the stored schemas of users' classes, and the checksums that
+        members of earlier releases compare.
     """
 
     last: int = 0
     dropped: int = 0
     sizes: list[int] = []
     size_bytes: int = 0
+
+    @property
+    def jumps(self) -> list[tuple[int, int]]:
+        """The position before each jump and the one after it, the oldest first. The last one may have no event yet."""
+        positions = [-number for number in takewhile(lambda number: number < 0, self.sizes)]
+        return list(zip(positions[::2], positions[1::2], strict=True))
+
+    def set_jumps(self, jumps: list[tuple[int, int]]) -> None:
+        self.sizes[: 2 * len(self.jumps)] = [-position for jump in jumps for position in jump]
+
+    @property
+    def next_position(self) -> int:
+        if self.sizes and self.sizes[0] < 0 and (jump := self.jumps[-1])[0] == self.last:
+            return jump[1]
+        return self.last + 1
+
+    def runs(self, count: int) -> list[tuple[range, int]]:
+        """The consecutive positions of the latest `count` events, the oldest first, each with the index of its first event."""
+        found, last = [], self.last
+        for before, first in reversed([(0, 0), *self.jumps]):
+            if positions := range(max(first, last + 1 - count), last + 1):
+                count -= len(positions)
+                found.append((positions, count))
+            last = before
+        return found[::-1]
 
 
 class EventLog(Declaration):
@@ -88,10 +120,11 @@ class EventLog(Declaration):
             raise InvalidRequest(f"{replica.__totora__.name}.{self.name}.emit: {error}") from error
         if len(encoded) > EVENT_BYTES_MAX:
             raise EntryTooLarge(len(encoded), EVENT_BYTES_MAX, "an event")
+        require_depth(replica.__totora__.group, "an event", encoded, DEPTH_MAX)
         events = self.events(replica)
         events.append(self.codec.decode(encoded))
         # A restored log skips indexes. So this position is new even if the backup had no event yet.
-        history.last = history.last + 1 if history.last else moment.batch.first_index
+        history.last = history.next_position if history.last else moment.batch.first_index
         history.sizes.append(len(encoded))
         history.size_bytes += len(encoded)
         # Removing several at once makes the cost of each event independent of the limits.
@@ -102,28 +135,40 @@ class EventLog(Declaration):
 
     def _shorten(self, events: list[Any], history: History) -> None:
         """Remove the oldest events, as long as the others reach one of the limits."""
-        count = max(0, len(events) - self._limit)
-        history.size_bytes -= sum(history.sizes[:count])
-        while history.size_bytes - history.sizes[count] >= HISTORY_BYTES_MAX:
-            history.size_bytes -= history.sizes[count]
+        count, start = max(0, len(events) - self._limit), 2 * len(history.jumps)
+        history.size_bytes -= sum(history.sizes[start : start + count])
+        while history.size_bytes - history.sizes[start + count] >= HISTORY_BYTES_MAX:
+            history.size_bytes -= history.sizes[start + count]
             count += 1
-        del events[:count], history.sizes[:count]
-        history.dropped = history.last - len(events)
+        del events[:count], history.sizes[start : start + count]
+        history.dropped = history.runs(len(events) + 1)[0][0].start
+        history.set_jumps([jump for jump in history.jumps if jump[0] >= history.dropped])
 
     def page(self, replica: Replicated, after: int) -> tuple[int, tuple[bytes, ...]]:
         """The position of the next event, and some encoded events from there on. Raises NotYet, Compacted."""
         history, kept = self.history(replica), self.events(replica)
+        for before, first in history.jumps:
+            if before < after < first - 1:
+                raise Compacted(
+                    first,
+                    f"position {after:,} of {replica.__totora__.name}.{self.name} is not in the backup from which this "
+                    "cluster was restored: read the current state and its position, and continue from there",
+                )
+            if after == first - 1:  # Where a listener continues after that error.
+                after = before
         if after == history.last:
             raise not_yet(replica, "there is no new event", key=self)
-        first = history.last + 1 - len(kept)
+        runs = history.runs(len(kept))
+        first = runs[0][0].start if runs else history.next_position
         if after != history.dropped and not first <= after < history.last:
             raise Compacted(
                 first,
                 f"the events after position {after:,} of {replica.__totora__.name}.{self.name} are no longer kept, "
                 "or are not from this cluster: read the current state and its position, and continue from there",
             )
-        start = max(after + 1, first)
-        events = map(kept.__getitem__, range(start - first, len(kept)))
+        positions, index = next(run for run in runs if after < run[0][-1])
+        start = max(after + 1, positions.start)
+        events = map(kept.__getitem__, range(index + start - positions.start, index + len(positions)))
         return start, tuple(page_of(map(self.codec.encode, events), len))
 
 
@@ -133,9 +178,15 @@ def event_logs_of(replica: Replicated) -> list[EventLog]:
 
 
 def skip_positions(replica: Replicated, next_position: int) -> None:
-    """The cluster was restored from a backup. Readers may have seen events that it lacks, so none of them can continue."""
+    """The cluster was restored from a backup. Listeners may have seen events that it lacks, so new events get other positions."""
+    running = running_here()
     for log in event_logs_of(replica):
-        if (history := log.history(replica)).last:
+        if not (history := log.history(replica)).last:
+            continue
+        if running is None or running.rules >= Rule.RESTORED_EVENTS:
+            earlier = [jump for jump in history.jumps if jump[0] != history.last]
+            history.set_jumps([*earlier, (history.last, max(history.next_position + 1, next_position))])
+        else:
             log.events(replica).clear()
             history.sizes, history.size_bytes = [], 0
             history.last = history.dropped = max(history.last + 1, next_position - 1)

@@ -15,10 +15,12 @@ from typing import ClassVar, Final
 
 import msgspec
 
+from ..core.rules import Rule
 from ..errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
 from ..schema.compatibility import Difference, SchemaComparison, Use
 from ..schema.schema import Schema
 from ..wire.results import KeptOutcome, Results, encode_with_digests
+from .fingerprints import FINGERPRINT_BYTES
 from .local_failures import is_local
 from .own import group_of, name_of_call
 from .replicated import Replicated, command
@@ -47,7 +49,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(Results).decode
 class Keys(Replicated):
     """The idempotency keys of all objects, the oldest first.
 
-    keys: the fingerprint of the first call and the age of the log then, by key.
+    keys: the fingerprint of the first call followed by its digest (`fingerprints`), and the age of the log then, by key.
     outcomes: the ID of its result type, and its encoded `Results`. They differ between programs, for example in the line
         numbers of errors. So replicas do not compare them, and nothing but the answer to a repeated call depends on them.
     result_types: the encoded schemas, by their IDs.
@@ -70,14 +72,23 @@ class Keys(Replicated):
 
     @command
     @in_steps
-    def once(self, key: str, fingerprint: bytes, call: bytes) -> Steps[KeptOutcome]:
-        """Execute a call, unless the key is known. Raises KeyReused if it is known with another fingerprint."""
+    def once(self, key: str, fingerprint: bytes, call: bytes, digest: bytes = b"") -> Steps[KeptOutcome]:
+        """Execute a call, unless the key is known. Raises KeyReused if it is known for another call.
+
+        digest: release 0.3.0 neither sends nor reads it.
+        """
         require_key(key)
         if len(fingerprint) > FINGERPRINT_BYTES_MAX:
             raise InvalidRequest(f"a fingerprint has at most {FINGERPRINT_BYTES_MAX} bytes")
-        if key in self.keys:
-            return self._repeated(key, fingerprint, call)
         moment, outer = require_moment("an idempotency key"), sys.exception()
+        if (
+            moment.batch.rules >= Rule.UNORDERED_RETRIES
+            and len(fingerprint) == len(digest) == FINGERPRINT_BYTES
+        ):
+            group_of(self).depend_on(Rule.UNORDERED_RETRIES)
+            fingerprint += digest
+        if key in self.keys:
+            return self._repeated(key, fingerprint, call, moment.batch.rules)
         steps = group_of(self).stored.execute(call, is_timer=False)
         try:
             outcome = yield from steps
@@ -85,14 +96,31 @@ class Keys(Replicated):
             if is_local(error, moment.batch.rules, outer):
                 raise
             outcome = CommandFailed(0, error)
-        results, digests = encode_with_digests([outcome], is_canonical=True)
+        is_key_first = moment.batch.rules >= Rule.KEY_BEFORE_OUTCOME
+        if is_key_first:
+            self._add_key(key, fingerprint, moment.age_ns)
+        try:
+            kept, encoded = self._encoded(outcome, call, escapes=False)
+        except Exception as error:
+            if not is_key_first or is_local(error, moment.batch.rules, outer):
+                raise
+            group_of(self).depend_on(Rule.KEY_BEFORE_OUTCOME)
+            kept, encoded = self._encoded(outcome, call, escapes=True)
+        if not is_key_first:
+            self._add_key(key, fingerprint, moment.age_ns)
+        self._add_outcome(key, encoded)
+        return kept
+
+    def _encoded(self, outcome: object, call: bytes, *, escapes: bool) -> tuple[KeptOutcome, bytes]:
+        """The outcome for the caller, and for `outcomes`. Without `escapes`, this fails where release 0.3.0 does."""
+        results, digests = encode_with_digests([outcome], is_canonical=True, escapes=escapes)
         schema = b"" if results.raised else group_of(self).stored.result_type(call)
         self.result_types[id := blake2b(schema, digest_size=ID_BYTES).digest()] = schema
-        self._add(key, fingerprint, moment.age_ns, id + msgspec.msgpack.encode(results))
-        return KeptOutcome(results, digests[0])
+        return KeptOutcome(results, digests[0]), id + msgspec.msgpack.encode(results)
 
-    def _repeated(self, key: str, fingerprint: bytes, call: bytes) -> KeptOutcome:
-        if self.keys[key][0] != fingerprint:
+    def _repeated(self, key: str, fingerprint: bytes, call: bytes, rules: int) -> KeptOutcome:
+        may_differ = rules >= Rule.UNORDERED_RETRIES and _overlap(self.keys[key][0], fingerprint)
+        if self.keys[key][0] != fingerprint and not may_differ:
             raise KeyReused(
                 f"the idempotency key {key!r} was used with another command or other arguments: use a new key"
             )
@@ -105,7 +133,7 @@ class Keys(Replicated):
         lost = OutcomeUnknown(f"the call with the key {key!r} was executed, but {why}")
         return KeptOutcome(encode_with_digests([CommandFailed(0, lost)])[0])
 
-    def _add(self, key: str, fingerprint: bytes, age_ns: int, outcome: bytes) -> None:
+    def _add_key(self, key: str, fingerprint: bytes, age_ns: int) -> None:
         for _ in range(min(EXPIRED_MAX, len(self._order))):
             if len(self._order) < KEYS_MAX and self.keys[self._order[0]][1] + RETENTION_NS > age_ns:
                 break
@@ -113,8 +141,11 @@ class Keys(Replicated):
             del self.keys[oldest]
             if oldest in self.outcomes:
                 self._drop_outcome()
-        self.keys[key], self.outcomes[key] = (fingerprint, age_ns), outcome
+        self.keys[key] = fingerprint, age_ns
         self._order.append(key)
+
+    def _add_outcome(self, key: str, outcome: bytes) -> None:
+        self.outcomes[key] = outcome
         self._kept.append(key)
         self._size_bytes += len(outcome)
         while self._size_bytes > OUTCOMES_BYTES_MAX:
@@ -122,6 +153,12 @@ class Keys(Replicated):
 
     def _drop_outcome(self) -> None:
         self._size_bytes -= len(self.outcomes.pop(self._kept.popleft()))
+
+
+def _overlap(first: bytes, retry: bytes) -> bool:
+    """Whether two calls share a fingerprint or a digest."""
+    known = first[:FINGERPRINT_BYTES], first[FINGERPRINT_BYTES:]
+    return any(part and part in known for part in (retry[:FINGERPRINT_BYTES], retry[FINGERPRINT_BYTES:]))
 
 
 @lru_cache(maxsize=256)

@@ -3,28 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
-from hashlib import blake2b
 from typing import Any, Final
 
 import msgspec
 
 from ..core.version_numbers import includes, joined, library_of, library_version, program_of
 from ..errors import ConfigurationError, InvalidRequest, VersionTooNew
-from ..schema.models import UNSET_KEY, encode
-from ..schema.translation import ToStored
+from ..schema.depth import CALL_DEPTH_MAX
 from ..wire.entries import EntryCodec, EntryReader
-from ..wire.results import canonical_number
 from .call_types import CallType, result_schema
-from .encoding.values import in_order
+from .fingerprints import Fingerprints
 from .idempotency import KEYS
-from .own import name_of_call
+from .nesting import require_depth
+from .own import Group, name_of_call
 from .parameters import require_arguments
 from .running import require_moment
 from .steps import Steps, Unfinished
 from .timers import TIMERS
-
-FINGERPRINT_BYTES: Final = 16
 
 
 class StoredCalls:
@@ -34,12 +29,15 @@ class StoredCalls:
     version: the one in force.
     """
 
-    def __init__(self, commands: Iterable[CallType], start: Callable[[Any], Any], version: int) -> None:
+    def __init__(
+        self, group: Group, commands: Iterable[CallType], start: Callable[[Any], Any], version: int
+    ) -> None:
         self.commands: Final = {kind.message.__name__: kind for kind in commands}
+        self._group: Final = group
         self._start: Final = start
         self.version = version
         self._codecs: Final[dict[tuple[type, int], tuple[EntryCodec[Any], EntryReader[Any]]]] = {}
-        self._forms: Final[dict[type, list[ToStored]]] = {}
+        self._fingerprints: Final[dict[type, Fingerprints]] = {}
         self._result_types: Final[dict[CallType, bytes]] = {}
 
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
@@ -54,13 +52,17 @@ class StoredCalls:
         except TypeError:
             require_arguments(name, kind.method.function, replica, *args, **kwargs)
             raise
-        return self._codec_of(kind.message)[0].encode(message)
+        call = self._codec_of(kind.message)[0].encode(message)
+        require_depth(self._group, f"an argument of {name}", call, CALL_DEPTH_MAX)
+        return call
 
     def execute(self, call: bytes, *, is_timer: bool) -> Steps[Any]:
         """The steps of a call. Raises InvalidRequest or VersionTooNew at once if it cannot be executed.
 
-        is_timer: it was accepted earlier, so it is executed even if its command was removed since.
+        is_timer: it was accepted earlier, so it is executed even if its command was removed since, and at any depth.
         """
+        if not is_timer:  # Before anything is decoded, which may fail on some versions of Python only.
+            require_depth(self._group, "an argument", call, CALL_DEPTH_MAX)
         try:
             kind = self.commands[name_of_call(call)]
             self._require_available(kind, may_be_removed=is_timer)
@@ -103,20 +105,12 @@ class StoredCalls:
             self._codecs[message, version] = codec, codec.of_version(version)
         return self._codecs[message, version]
 
-    def fingerprint(self, message: Any) -> bytes:
-        """A digest that is equal for equal calls, in every process and in every version of the program."""
+    def fingerprints(self, message: Any, key: str) -> tuple[bytes, bytes]:
+        """See `Fingerprints.of_call`."""
         kind = type(message)
-        if kind not in self._forms:
-            schema = self._codec_of(kind)[0].schema
-            self._forms[kind] = [ToStored(schema, each, is_strict=True) for each in sorted(schema.versions)]
-        encoded = encode(in_order(message))
-        for to_stored in self._forms[kind]:  # The earliest version that can express it.
-            with suppress(VersionTooNew):
-                encoded = to_stored(encoded)
-                break
-        with suppress(TypeError, ValueError):  # For example, records are the keys of a dictionary.
-            encoded = encode(_canonical(msgspec.msgpack.decode(encoded)))
-        return blake2b(encoded, digest_size=FINGERPRINT_BYTES).digest()
+        if kind not in self._fingerprints:
+            self._fingerprints[kind] = Fingerprints(self._codec_of(kind)[0].schema)
+        return self._fingerprints[kind].of_call(message, key)
 
 
 def name_of_command(command: Any) -> str:
@@ -125,15 +119,3 @@ def name_of_command(command: Any) -> str:
     if name == f"{TIMERS}.fire":
         return f"{command.name} by a timer"
     return name_of_call(command.call) if name == f"{KEYS}.once" else name
-
-
-def _canonical(value: Any) -> Any:
-    """A decoded value with sorted dictionaries, without `model_fields_set`, and with 1 in place of 1.0."""
-    if type(value) is dict:
-        items = (
-            (encode(_canonical(key)), _canonical(inner)) for key, inner in value.items() if key != UNSET_KEY
-        )
-        return dict(sorted(items, key=lambda item: item[0]))
-    if type(value) in (list, tuple):
-        return list(map(_canonical, value))
-    return canonical_number(value) if type(value) is float else value

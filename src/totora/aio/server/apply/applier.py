@@ -32,12 +32,15 @@ from ....errors import (
     RaftError,
     Unavailable,
 )
+from ....machines import nesting
 from ....machines.local_failures import is_local
+from ....machines.own import group_of
 from ....machines.running import RUNNING, Moment, marked_steps
 from ....machines.steps import Steps, Unfinished
 from ....machines.stored_calls import name_of_command
-from ....machines.timers import skip_timer
+from ....machines.timers import TIMERS, skip_timer
 from ....ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, Timer
+from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ....types import LogIndex
 from ....wire.results import encode_with_digests
 from ...api.backend import Deliver
@@ -438,12 +441,18 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         awake_ns, until_ns = self._clock.awake_ns, self._until_ns
         done, outer = self._outcomes.append, sys.exception()
         run = self._run if self.signature.has_objects else None
+        has_limit = run is not None and run.rules >= Rule.DEPTH_LIMIT
+        shallow_bytes = CALL_DEPTH_MAX if has_limit else sys.maxsize
         if run is not None:
             RUNNING[run] = None
         try:
             for payload in payloads:
                 try:
-                    done(apply(read(payload)))
+                    # Before it is decoded, which may fail on some versions of Python only.
+                    if len(payload) > shallow_bytes and is_too_deep(payload, CALL_DEPTH_MAX):
+                        done(self._too_deep())
+                    else:
+                        done(apply(read(payload)))
                 except Unfinished as unfinished:
                     self._unfinished = self._finish_command(payload, unfinished.steps, outer)
                     return
@@ -456,6 +465,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         finally:
             if run is not None:
                 del RUNNING[run]
+
+    def _too_deep(self) -> CommandFailed:
+        group = group_of(cast("Objects", self.machine).objects[TIMERS])  # The simulator wraps the machine.
+        return CommandFailed(self.applied_index + 1, nesting.refusal(group, "an argument"))
 
     def _finish_command(
         self, payload: _Payload, steps: Steps[object], outer: BaseException | None
