@@ -137,6 +137,7 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     c.TakeSnapshot(89, 5_000_000_000),
     c.SnapshotReport(89, SnapshotStatus(index=7, term=3, size_bytes=300_000, first_index=5)),
     c.BeginBackup(88, 5_000_000_000),
+    c.BackupProgress(88),
     c.BackupStarted(88, 2, b"c" * 16, b"f" * 16, 9, 4, _SNAPSHOT),
     c.ReadPiece(87, _SNAPSHOT, 262_144, 1_000),
     c.PieceRead(87, b"piece"),

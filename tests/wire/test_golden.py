@@ -19,7 +19,7 @@ from totora.core.messages import (
     RequestVote,
     TimeoutNow,
 )
-from totora.wire.client import ChangeMembers, MembersReport, ReadRanges, StatusReport
+from totora.wire.client import BeginBackup, ChangeMembers, MembersReport, ReadRanges, StatusReport
 from totora.wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
 from totora.wire.handshake import (
     VERSION_MAX,
@@ -102,7 +102,8 @@ MESSAGES: Final = {
         "2e0000002e0000007160d19d932c5984a5696e64657807a47465726d03aa73697a655f6279746573ce000493"
         "e0ab66697273745f696e64657805"
     ),
-    "BeginBackup": ("0d0000000d000000920c2ea2942d58cf000000012a05f200c2"),
+    "BeginBackup": "0e0000000e0000000371c424952d58cf000000012a05f200c2c2",
+    "BackupProgress": "03000000030000007ecc61f4923758",
     "BackupStarted": (
         "47000000470000003ee07b139a2e5802c41063636363636363636363636363636363c4106666666666666666"
         "66666666666666660904940703ce000493e0c41064646464646464646464646464646464c400c0"
@@ -289,6 +290,8 @@ def test_missing_later_fields_are_accepted() -> None:
         ["voter", "voter"],
     )
     assert receive(bytes.fromhex(EARLIER["ReadRanges"])) == [ReadRanges(97, 5_000_000_000, (1, 10, 12, 12))]
+    (begin,) = receive(bytes.fromhex("0d0000000d000000920c2ea2942d58cf000000012a05f200c2"))
+    assert begin == BeginBackup(88, 5_000_000_000, wants_progress=False)
     (sample,) = (sample for sample in SAMPLES if named(sample) == "CommandsDone")
     assert receive(bytes.fromhex(EARLIER["CommandsDone"])) == [sample]
     for name, decode in (("Hello", decode_hello), ("Welcome", decode_answer)):

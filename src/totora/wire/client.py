@@ -149,11 +149,19 @@ class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
     """Start a backup. It will contain all entries that were acknowledged before this request.
 
     salvage: a node whose directory was deleted may answer with what it knows to be committed.
+    wants_progress: the client understands `BackupProgress`. Earlier releases neither send nor read this field.
     """
 
     request_id: int
     remaining_ns: int
     salvage: bool = False
+    wants_progress: bool = False
+
+
+class BackupProgress(msgspec.Struct, frozen=True, array_like=True, tag=55):
+    """The node has come closer to the checkpoint that `BeginBackup` waits for. Its answer follows later."""
+
+    request_id: int
 
 
 class BackupStarted(msgspec.Struct, frozen=True, array_like=True, tag=46):
@@ -282,6 +290,7 @@ ClientMessage: TypeAlias = (
     | RepairState
     | RepairReport
     | BeginBackup
+    | BackupProgress
     | BackupStarted
     | ReadPiece
     | PieceRead

@@ -63,17 +63,23 @@ async def back_up(
     timeout_s: float,
     *,
     salvage: bool = False,
+    on_progress: Callable[[Address], None] = lambda address: None,
 ) -> BackupContents:
     """Copy from the first node that allows it. Returns a description of the backup, which was read back and checked.
 
     ports: Network, Clock, Random and the writer, which runs `begin` and all writes, and is closed at the end. timeout_s: of each
-        response. salvage: see `BeginBackup`. Raises ConfigurationError, StorageError, and the error of the last node.
+        response or report of progress. salvage: see `BeginBackup`.
+    on_progress: called about twice a second while the node at this address saves its state.
+
+    Raises ConfigurationError, StorageError, and the error of the last node.
     """
     why: RaftError = Unavailable("there is no node to ask")
     try:
         for address in addresses:
             try:
-                return await _Copy(ports, address, begin, round(timeout_s * 1e9), salvage).carry_out()
+                return await _Copy(
+                    ports, address, begin, round(timeout_s * 1e9), salvage, on_progress
+                ).carry_out()
             except RaftError as error:
                 if _is_ours(error):
                     raise
@@ -113,13 +119,14 @@ class _Copy:
         begin: Callable[[Details], BackupWriter],
         timeout_ns: int,
         salvage: bool,
+        on_progress: Callable[[Address], None],
     ) -> None:
         self._ports = ports
         self._address = address
         self._begin = begin
         self._salvage = salvage
         self._timeout_ns = timeout_ns
-        self._connection = NodeConnection(ports, address, ClientIdentity(b""))
+        self._connection = NodeConnection(ports, address, ClientIdentity(b""), partial(on_progress, address))
         self._page_entries = PAGE_ENTRIES
         self._request_id = ports.random.getrandbits(48)
 
@@ -139,7 +146,8 @@ class _Copy:
     async def _attempt(self) -> BackupContents:
         writer_of = self._ports.writer
         started = await self._ask(
-            BackupStarted, BeginBackup(self._next(), self._node_timeout_ns, self._salvage)
+            BackupStarted,
+            BeginBackup(self._next(), self._node_timeout_ns, self._salvage, wants_progress=True),
         )
         details = Details(
             started.node_id,

@@ -15,6 +15,7 @@ import click
 
 from ...aio.remote.backup import back_up
 from ...aio.system.disk import RealDisk
+from ...aio.system.rate_limit import RateLimiter
 from ...aio.system.real import real_ports
 from ...aio.system.shared_directory import shared_disk
 from ...config import Settings, checked_member
@@ -38,6 +39,9 @@ from ..support.text import ADD_OTHERS, NEW_NUMBERS, count, to_json
 if TYPE_CHECKING:
     from ..support.etcd_import import Imported
 
+
+PROGRESS_EVERY_NS: Final = 5_000_000_000
+"""How often the command says that a node is still saving its state."""
 
 _SALVAGED: Final = (
     "warning: the data directory of node {} was deleted. The backup lacks writes that other members have acknowledged since: "
@@ -78,10 +82,22 @@ def backup(options: ClusterOptions, file: Path, node_id: NodeId | None, force: b
     def begin(details: Details) -> BackupWriter:
         return BackupWriter(disk, file.name, details, replace=force)
 
+    began_ns, limiter = time.monotonic_ns(), RateLimiter(PROGRESS_EVERY_NS)
+
+    def report(address: Address) -> None:
+        waited_ns = time.monotonic_ns() - began_ns
+        if waited_ns >= PROGRESS_EVERY_NS and limiter.allows(address, waited_ns):
+            print(f"{format_address(address)} is saving its state ({waited_ns / 1e9:.0f} s)", file=sys.stderr)
+
     async def copy_from(ids: list[NodeId], *, salvage: bool = False) -> BackupContents:
         ports = real_ports(None, options.security.contexts())
         return await back_up(
-            [options.nodes[id] for id in ids], ports, begin, options.timeout_s, salvage=salvage
+            [options.nodes[id] for id in ids],
+            ports,
+            begin,
+            options.timeout_s,
+            salvage=salvage,
+            on_progress=report,
         )
 
     async def copying() -> BackupContents:

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
-from typing import Final, NamedTuple, cast
+from typing import Final, cast
 
 from msgspec.structs import replace
 
@@ -49,12 +50,15 @@ PIN_NS: Final = 60_000_000_000
 WARN_EVERY_NS: Final = 600_000_000_000
 
 
-class _Request(NamedTuple):
-    """A wish for the state after this entry. may_reuse: an earlier checkpoint with that state will do."""
+@dataclass(slots=True)
+class _Request:
+    """See `Checkpoints.request`. progress: the applied index and the steps of the saver at the last tick."""
 
     last_index: LogIndex
     resolve: Callable[[Snapshot | None], None]
     may_reuse: bool
+    on_progress: Callable[[], None] | None
+    progress: tuple[LogIndex, int] | None = None
 
 
 class Checkpoints:
@@ -152,9 +156,19 @@ class Checkpoints:
 
     def tick(self) -> None:
         """Take a checkpoint if one is due."""
+        self._report_progress()
         if (self._requests or self._is_due()) and not self._is_waiting:
             self._is_waiting = True
             self._applier.at(self._requests[0].last_index if self._requests else 0, self._take_due)
+
+    def _report_progress(self) -> None:
+        """A node that waits for its disk or for entries reports nothing, so that the client tries another one."""
+        saver = self._context.saver
+        for request in self._requests:
+            before = request.progress
+            request.progress = min(self._applier.applied_index, request.last_index), saver.step_count
+            if request.on_progress and before and (saver.is_decoding or request.progress != before):
+                request.on_progress()
 
     def _is_due(self) -> bool:
         applier, now = self._applier, self._context.clock.now_ns()
@@ -193,7 +207,7 @@ class Checkpoints:
     def _reuse(self, request: _Request) -> None:
         def verified(checkpoint: Snapshot | None) -> None:
             if checkpoint is None:
-                self.request(request.last_index, request.resolve)
+                self.request(request.last_index, request.resolve, on_progress=request.on_progress)
             else:
                 request.resolve(checkpoint)
 
@@ -274,16 +288,22 @@ class Checkpoints:
     # -- for backups and repairs
 
     def request(
-        self, index: LogIndex, resolve: Callable[[Snapshot | None], None], *, may_reuse: bool = False
+        self,
+        index: LogIndex,
+        resolve: Callable[[Snapshot | None], None],
+        *,
+        may_reuse: bool = False,
+        on_progress: Callable[[], None] | None = None,
     ) -> None:
         """Take a checkpoint that includes the committed entry `index`. None: this node cannot take one.
 
         may_reuse: provide the last one instead if no entry up to `index` has changed the state since.
+        on_progress: called at each tick before which the node has come closer to the checkpoint.
         """
         if not self._applier.takes_snapshots or len(self._requests) >= REQUESTS_MAX:
             resolve(None)
         else:
-            self._requests.append(_Request(index, resolve, may_reuse))
+            self._requests.append(_Request(index, resolve, may_reuse, on_progress))
             self.tick()
 
     def request_stored(self, resolve: Callable[[Snapshot | None], None]) -> None:

@@ -156,11 +156,15 @@ class Replica:
         values = (each for types in self._applier.signature.objects.values() for each in types.values)
         return self.context.program != LIBRARY_ONLY or any(each.schema.records for each in values)
 
-    def checkpoint_for_backup(self, resolve: Callable[[Snapshot | None], None]) -> None:
+    def checkpoint_for_backup(
+        self, resolve: Callable[[Snapshot | None], None], on_progress: Callable[[], None] | None = None
+    ) -> None:
         """Provide the committed state, so that a later program can restore the backup. None: the log suffices.
 
         If it cannot be saved, for example while the removal of an attribute waits, this is the last checkpoint.
         Earlier releases cannot read a backup with a checkpoint, so there is none while one of them is a member.
+
+        on_progress: see `Checkpoints.request`.
         """
         context, raft = self.context, self.context.raft
 
@@ -175,7 +179,7 @@ class Replica:
             self._has_user_classes and raft.log.summary.last_user_index > context.snapshot_index
         )
         if is_needed and raft.log.summary.rules >= Rule.MARKS:
-            self.checkpoints.request(raft.commit_index, taken)
+            self.checkpoints.request(raft.commit_index, taken, may_reuse=True, on_progress=on_progress)
         else:
             resolve(None)
 
