@@ -23,6 +23,7 @@ CASE_MAX_S: Final = 900.0
 
 CASES: Final = {
     "compare": ("", "--rounds 1 --seconds 0.2"),
+    "web_workers": ("", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "etcd_api": ("", "--rounds 1 --seconds 0.3"),
     "etcd_move": ("", "--store-mb 10,20"),
     "failover": ("--trials 3", "--trials 1"),

@@ -12,7 +12,7 @@ from typing import Final
 
 from totora import Address, NodeId
 
-__all__ = ["free_addresses"]
+__all__ = ["HOST", "free_addresses"]
 
 HOST: Final = "127.0.0.1"
 PORTS: Final = range(11_000, 20_000)

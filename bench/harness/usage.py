@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
+import time
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-__all__ = ["Usage", "memory_bytes", "peak_memory_bytes", "peak_mib", "reset_peaks"]
+__all__ = ["Usage", "family_processor_s", "memory_bytes", "peak_memory_bytes", "peak_mib", "reset_peaks"]
 
-_TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
+_LIBC: Final = ctypes.CDLL(None)
 
 
 class Usage:
@@ -32,11 +35,24 @@ class Usage:
 
 def _processor_s(ids: Iterable[int]) -> float:
     """Return the user and system time of these processes so far, in seconds."""
-    ticks = 0
+    total_s, clock = 0.0, ctypes.c_int()
     for id in ids:
-        fields = Path(f"/proc/{id}/stat").read_text().rpartition(")")[2].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / _TICKS_PER_S
+        # The times in /proc have steps of 10 ms, which is too coarse for short rounds with many processes.
+        if code := _LIBC.clock_getcpuclockid(id, ctypes.byref(clock)):
+            raise OSError(code, os.strerror(code))
+        total_s += time.clock_gettime(clock.value)
+    return total_s
+
+
+def family_processor_s(ids: Iterable[int]) -> dict[int, float]:
+    """Return the processor time so far of these processes and their children, by process ID."""
+    parents, found = set(ids), {}
+    for id in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError):  # The process has ended.
+            parent = int(Path(f"/proc/{id}/stat").read_text().rpartition(")")[2].split()[1])
+            if id in parents or parent in parents:
+                found[id] = _processor_s([id])
+    return found
 
 
 def peak_memory_bytes(id: int) -> int:

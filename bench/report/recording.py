@@ -17,6 +17,7 @@ from pathlib import Path
 
 from bench.harness.folders import ROOT
 from bench.report.results import Case, Results
+from support.postgresql import postgresql_folder
 
 __all__ = ["new_results", "run_case"]
 
@@ -70,10 +71,14 @@ def _hardware() -> str:
 
 def _software() -> list[str]:
     found = [f"Python {platform.python_version()}"]
-    for package in ("msgspec", "uvloop", "PySyncObj"):
+    for package in ("msgspec", "uvloop", "PySyncObj", "psycopg", "hiredis"):
         with suppress(metadata.PackageNotFoundError):
             found.append(f"{package} {metadata.version(package)}")
     found += [
         f"etcd {version}" for version in re.findall(r"etcd Version: (\S+)", _output("etcd", "--version"))
     ]
+    if folder := postgresql_folder():
+        version = _output(str(folder / "postgres"), "--version")
+        found += [f"PostgreSQL {each}" for each in re.findall(r"\(PostgreSQL\) (\S+)", version)]
+    found += [f"Redis {each}" for each in re.findall(r" v=(\S+)", _output("redis-server", "--version"))]
     return found

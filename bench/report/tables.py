@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Callable, Iterable, Sequence
+from itertools import product
 from typing import Final
 
 from bench.harness.loads import Load
@@ -112,6 +113,54 @@ def variants(results: Results) -> str:
     rates = {name: case.samples("per_s", system=name, load=BUSY) for name in ("five nodes", "JSON over UDP")}
     rows = [[name, rate, rate.ratio(usual)] for name, rate in rates.items()]
     return _table([BUSY, "requests/s", "relative to three nodes over TCP"], rows)
+
+
+def web_workers(results: Results) -> str:
+    case = results["web_workers"]
+    columns = {
+        "per_s": "calls/s",
+        "p50_ms": "p50, ms",
+        "worker_us": "worker, µs",
+        "servers_us": "servers, µs",
+    }
+    rows = [
+        [line["call"], line["workers"], line["system"], *(Samples(line[field]) for field in columns)]
+        for line in case.select(style="blocking", link="plain")
+        if "/" not in line["system"]
+    ]
+    return _table(["call", "workers", "system", *columns.values()], rows)
+
+
+def web_worker_ratios(results: Results) -> str:
+    case = results["web_workers"]
+    many, styles, links = (
+        max(case.distinct("workers"), default=1),
+        case.distinct("style"),
+        case.distinct("link"),
+    )
+    figures = [
+        (f"writes per second, {many} workers", "per_s", "write", many),
+        (f"reads per second, {many} workers", "per_s", "read", many),
+        ("latency of a write, 1 worker", "p50_ms", "write", 1),
+        ("latency of a read, 1 worker", "p50_ms", "read", 1),
+        (f"the worker's time for a write, {many} workers", "worker_us", "write", many),
+        (f"the servers' time for a write, {many} workers", "servers_us", "write", many),
+    ]
+
+    def table(system: str) -> str:
+        rows = [
+            [
+                title,
+                *(
+                    case.samples(field, system=system, call=call, workers=workers, style=style, link=link)
+                    for style, link in product(styles, links)
+                ),
+            ]
+            for title, field, call, workers in figures
+        ]
+        return _table([system, *map(", ".join, product(styles, links))], rows)
+
+    return "\n\n".join(table(name) for name in case.distinct("system") if "/" in name) or "Not measured."
 
 
 def libraries(results: Results) -> str:
@@ -285,6 +334,8 @@ BLOCKS: Final[dict[str, Callable[[Results], str]]] = {
         machine,
         throughput,
         variants,
+        web_workers,
+        web_worker_ratios,
         libraries,
         own_clients,
         etcd_api,

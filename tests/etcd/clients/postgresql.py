@@ -18,6 +18,7 @@ import pytest
 
 from support.etcd import Cluster
 from support.ports import free_addresses
+from support.postgresql import NOT_AS_ROOT, postgresql_folder
 from support.waiting import HANG_S, eventually_in_thread
 from tests.etcd.clients.guide import find_configuration, replace_addresses
 from tests.etcd.clients.servers import ENVIRONMENT, find_program
@@ -27,14 +28,11 @@ __all__ = ["Database", "Databases"]
 HOSTS: Final = (1, 2)
 REQUEST_S: Final = 20.0
 POLL_S: Final = 0.25
-NOBODY: Final = ("unshare", "--user", "--map-user=65534", "--map-group=65534", "--")
-"""Runs a command of root as the user nobody, to whom the files of root belong. PostgreSQL refuses to run as root."""
 
 
 def find_postgresql() -> Path:
     """Return the directory with PostgreSQL's programs, or fail the test."""
-    found = sorted(Path("/usr/lib/postgresql").glob("*/bin/postgres"), key=lambda path: int(path.parts[-3]))
-    return (found[-1] if found else Path(find_program("postgres", "postgresql"))).resolve().parent
+    return postgresql_folder() or Path(find_program("postgres", "postgresql")).resolve().parent
 
 
 class Database:
@@ -50,10 +48,9 @@ class Database:
         self._patroni: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        prefix = NOBODY if os.geteuid() == 0 else ()
         with open(self._log, "ab") as log:
             self._patroni = subprocess.Popen(
-                [*prefix, str(ENVIRONMENT / "bin/patroni"), str(self.configuration)],
+                [*NOT_AS_ROOT, str(ENVIRONMENT / "bin/patroni"), str(self.configuration)],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

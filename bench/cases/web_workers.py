@@ -1,0 +1,151 @@
+"""Measure the calls of web workers on totora, PostgreSQL and Redis.
+
+    python -m bench.web_workers [--rounds 9] [--seconds 0.5] [--workers 1,12] [--calls write read]
+        [--styles blocking asyncio] [--links plain TLS] [--systems totora PostgreSQL Redis]
+
+Each worker is a process with one call in flight. A write increments one of 1,000 counters and returns
+its value; a read returns one. The systems take turns for each load of each round. Prints one JSON line
+for each system and load, with a value for each round, and the medians on stderr. The system
+"totora / PostgreSQL" has the ratios within each round. Systems that are not installed are skipped.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections import defaultdict
+from collections.abc import Generator, Sequence
+from contextlib import ExitStack, contextmanager
+from itertools import product
+from pathlib import Path
+from statistics import median
+from typing import Final, NamedTuple
+
+from bench.harness.cluster import ANSWER_S, Worker, python, worker_processes
+from bench.harness.folders import scratch
+from bench.harness.options import argument_parser, numbers
+from bench.harness.output import emit
+from bench.harness.usage import family_processor_s
+from bench.systems.web.servers import SYSTEMS, Servers, create_certificates, missing, running
+
+__all__ = ["main"]
+
+CHOICES: Final = {
+    "calls": ["write", "read"],
+    "styles": ["blocking", "asyncio"],
+    "links": ["plain", "TLS"],
+    "systems": list(SYSTEMS),
+}
+WARM_UP_S: Final = 0.2
+
+
+class Load(NamedTuple):
+    call: str
+    workers: int
+    style: str
+    link: str
+
+
+class Figures(NamedTuple):
+    """One round. worker_us, servers_us: the processor time for one call."""
+
+    per_s: float
+    p50_ms: float
+    p99_ms: float
+    worker_us: float
+    servers_us: float
+
+
+class Deployment(NamedTuple):
+    servers: Servers
+    workers: list[Worker]
+
+    def measure(self, load: Load, seconds: float) -> Figures:
+        # The workers take turns, because their connections may lead to different servers.
+        self.workers.append(self.workers.pop(0))
+        workers, pids = self.workers[: load.workers], self.servers.processes.pids
+        before_s = family_processor_s(pids)
+        for worker in workers:
+            worker.send(load.call, style=load.style, seconds=seconds)
+        answers = [worker.answer(ANSWER_S + seconds) for worker in workers]
+        servers_s = sum(now_s - before_s.get(id, 0.0) for id, now_s in family_processor_s(pids).items())
+        times_s = sorted(time_s for answer in answers for time_s in answer["times_s"])
+        elapsed_s = max(each["ended_s"] for each in answers) - min(each["began_s"] for each in answers)
+        count = len(times_s)
+        return Figures(
+            count / elapsed_s,
+            median(times_s) * 1e3,
+            times_s[int(count * 0.99)] * 1e3,
+            sum(answer["cpu_s"] for answer in answers) / count * 1e6,
+            servers_s / count * 1e6,
+        )
+
+
+@contextmanager
+def deployed(system: str, folder: Path, certificates: Path | None, count: int) -> Generator[Deployment]:
+    with running(system, folder, certificates) as servers, worker_processes() as processes:
+        setup = {"system": system, "ports": servers.ports, "certificates": certificates and str(certificates)}
+        workers = [Worker(processes, id, python(setup, "bench.systems.web.worker")) for id in range(count)]
+        deployment = Deployment(servers, workers)
+        for style, call in product(CHOICES["styles"], CHOICES["calls"]):
+            deployment.measure(Load(call, count, style, ""), WARM_UP_S)
+        yield deployment
+
+
+def report(load: Load, rounds: dict[str, list[Figures]]) -> None:
+    for other in [system for system in rounds if system != "totora" and "totora" in rounds]:
+        rounds[f"totora / {other}"] = [
+            Figures(*(a / b for a, b in zip(own, theirs, strict=True)))
+            for own, theirs in zip(rounds["totora"], rounds[other], strict=True)
+        ]
+    for system, figures in rounds.items():
+        columns = dict(zip(Figures._fields, zip(*figures, strict=True), strict=True))
+        short = {name: [float(f"{value:.3g}") for value in values] for name, values in columns.items()}
+        emit(system=system, **load._asdict(), **short)
+        medians = "".join(f"  {name} {median(values):<7g}" for name, values in short.items())
+        print(f"{' '.join(map(str, load)):<24}{system:<20}{medians}", file=sys.stderr)
+
+
+def compare(systems: Sequence[str], loads: Sequence[Load], rounds: int, seconds: float, folder: Path) -> None:
+    links, count = sorted({load.link for load in loads}), max(load.workers for load in loads)
+    certificates = {"TLS": create_certificates(folder / "certs")} if "TLS" in links else {}
+    found: dict[Load, dict[str, list[Figures]]] = {load: defaultdict(list) for load in loads}
+    with ExitStack() as stack:
+        deployments = {
+            (system, link): stack.enter_context(
+                deployed(system, folder / f"{system}-{link}", certificates.get(link), count)
+            )
+            for system, link in product(systems, links)
+        }
+        os.sync()  # Otherwise the files that the servers have prepared are written during the load.
+        for number, load in product(range(rounds), loads):
+            first = number % len(systems)
+            for system in (*systems[first:], *systems[:first]):
+                found[load][system].append(deployments[system, load.link].measure(load, seconds))
+    for load, figures in found.items():
+        report(load, figures)
+
+
+def main() -> None:
+    parser = argument_parser(__doc__, folder=True)
+    parser.add_argument("--rounds", type=int, default=9)
+    parser.add_argument("--seconds", type=float, default=0.5, help="duration of each measurement")
+    parser.add_argument("--workers", type=numbers, default=[1, 12])
+    for name, choices in CHOICES.items():
+        parser.add_argument(f"--{name}", nargs="+", choices=choices, default=choices)
+    options = parser.parse_args()
+    if options.rounds < 1 or options.seconds <= 0:
+        parser.error("--rounds and --seconds must be positive")
+    for name in [name for name in os.environ if name.startswith(("TOTORA_", "PG"))]:
+        del os.environ[name]  # The settings of a real deployment must not reach these servers and workers.
+    for system in filter(missing, options.systems):
+        print(f"without {system}: {missing(system)}", file=sys.stderr)
+    if not (systems := [name for name in SYSTEMS if name in options.systems and not missing(name)]):
+        parser.error("none of these systems is installed")
+    loads = [Load(*each) for each in product(options.calls, options.workers, options.styles, options.links)]
+    with scratch(options.folder) as folder:
+        compare(systems, list(dict.fromkeys(loads)), options.rounds, options.seconds, folder.resolve())
+
+
+if __name__ == "__main__":
+    main()
