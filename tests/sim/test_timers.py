@@ -229,6 +229,52 @@ def test_timers_catch_up_in_the_order_of_their_times():
         assert rung(cluster, 1) == ["0", "1", "2", "3", "4", "5", "5.5", "6"]
 
 
+def test_entries_with_rules_5_keep_their_effect(monkeypatch):
+    """A listed timer overtakes a later set one, and a time that is ahead passes at 99 %."""
+    monkeypatch.setattr("totora.core.versions.RULES", 5)
+    cluster, alarms = started()
+    with cluster:
+        alarms.set.wait("5.5", 5.5)
+        alarms.repeat.wait(alarms.now.wait(), 0)
+        cluster.lose_power(*cluster.ids).advance(10).start()
+        cluster.expect(lambda: len(rung(cluster, 1)) == 8, "the timers run", within=5)
+        assert rung(cluster, 1)[:4] == ["0", "1", "5.5", "2"]
+        before = alarms.now.wait()
+        assert abs(error_s(cluster, before)) < 1
+        for id in cluster.ids:
+            cluster.host(id).shift_clock(-DAYS_NS)
+        cluster.advance(10)
+        assert 9.9 <= (alarms.now.wait() - before).total_seconds() < 10
+
+
+def test_skipped_entry_removes_the_timer_that_it_would_execute():
+    def run(skipped):
+        with Cluster(1, seed=1, machine=Alarms, settings=Settings(skip_entries=skipped)).start() as cluster:
+            alarms = cluster.settle().attach(Alarms())
+            alarms.set.wait("5.5", 5.5)
+            alarms.repeat.wait(alarms.now.wait(), 0)
+            last_index = cluster.status(1).commit_index
+            cluster.lose_power(1).advance(10).start().advance(5)
+            return last_index, rung(cluster, 1)
+
+    last_index, _ = run(())
+    # After the first entry of the term follow those for "1" and "5.5". The second of them would execute "2".
+    assert run((last_index + 3,))[1] == ["0", "1", "5.5"]
+
+
+def test_leader_with_two_fast_clocks_asks_the_others_after_a_pause():
+    with Cluster(
+        2, seed=1, machine=Alarms, settings=Settings(election_min_s=60, election_max_s=70)
+    ) as cluster:
+        cluster.host(1).drift_ppm = 100_000
+        cluster.start().advance(80).transfer(1)
+        alarms = cluster.attach(Alarms())
+        cluster.advance(2).host(1).pause()
+        time = cluster.advance(30).spawn(lambda _: alarms.now(), at=1)
+        cluster.host(1).resume()
+        assert abs(error_s(cluster, time.result())) < 1
+
+
 async def keep_busy(cluster, call, count, seconds):
     """Several callers send `count` calls at once, again and again. So the leader always has more to execute."""
     end = cluster.now + seconds

@@ -61,6 +61,8 @@ class Rule(IntEnum):
     """There are transactional objects."""
     CLOCK_REQUESTS = 6
     """Members exchange `RequestClock` and `ClockAnswer`."""
+    CALL_TIMEOUTS = 6
+    """A node waits for the result of a command as long as its client does."""
     BOUNDED_TIME = 6
     """A leader whose monotonic clock is fast does not move the time of commands ahead."""
     TIMERS_IN_ORDER = 6

@@ -58,6 +58,8 @@ class Clocks:
         self._estimate: _Reading | None = None
         self._jump_ns = -FAR_NS
         """When this node has last noticed that a clock was set ahead."""
+        self._unsure_ns: int | None = None
+        """Since when there are too few recent readings; None: there are enough."""
         self._ask_ns = 0
         self.due_ns = FAR_NS
         self.skipped_ns = 0
@@ -71,11 +73,21 @@ class Clocks:
         if self.due_ns < FAR_NS:
             self.start()
 
+    def begin_term(self) -> None:
+        """This node has become a candidate. A voter answers at once, but votes only after a sync."""
+        self._unsure_ns = None
+        self.ask_soon()
+
+    @property
+    def awaits_answers(self) -> bool:
+        """Whether commands should wait for readings, as after a pause. A network that stays slow does not stop them."""
+        return self._unsure_ns is not None and self._clock.now_ns() < self._unsure_ns + ASK_NS
+
     def outgoing(self, rules: Mapping[NodeId, int]) -> list[tuple[NodeId, RequestClock | ClockReport]]:
         """The messages to send now. rules: the latest ones that each reachable member knows."""
         now = self._clock.now_ns()
         self.due_ns = now + CHECK_NS
-        if now < self._ask_ns:
+        if now < self._ask_ns and not self.awaits_answers:
             return []
         self._ask_ns = now + ASK_NS
         return [
@@ -138,11 +150,12 @@ class Clocks:
         steady_ns, now = self._steady_ns(), self._clock.now_ns()
         self._store(self._id, _Reading(self._set_by_ns, FAR_NS))
         if (offset_ns := self._agreed_ns(voters, now)) is not None:
-            self._estimate = _Reading(offset_ns, now)
-        elif self._estimate is not None:
-            offset_ns = self._estimate.offset_ns
+            self._estimate, self._unsure_ns = _Reading(offset_ns, now), None
         else:
-            offset_ns = min(self._offsets_ns(voters, -FAR_NS), default=self._set_by_ns)
+            if self._unsure_ns is None and self.due_ns < FAR_NS:
+                self._unsure_ns = now
+            earliest_ns = min(self._offsets_ns(voters, -FAR_NS), default=self._set_by_ns)
+            offset_ns = earliest_ns if self._estimate is None else self._estimate.offset_ns
         return steady_ns + offset_ns + self.skipped_ns
 
     def _offsets_ns(self, voters: Collection[NodeId], since_ns: int) -> list[int]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug, Mistake
+from totora.aio.server.apply.applier import Applier
+from totora.aio.server.requests.requests import Requests
 from totora.aio.server.timer_runner import TimerRunner
 from totora.machines.context import Context
 from totora.machines.events import EventLog
@@ -28,6 +30,58 @@ BUGS: Final = (
         (Clocks._agreed_ns, "len(voters) // 2 + 1", "1"),
         ["the time is not ahead of UTC"],
         "test_wrong_clock_of_the_leader_is_ignored",
+    ),
+    _bug(
+        "fast_leader_moves_time_ahead",
+        "The time does not depend on the rate of the leader's monotonic clock.",
+        (Timers.time_at, "rules >= Rule.BOUNDED_TIME", "False"),
+        ["the time is not ahead of UTC"],
+        "test_rate_of_the_monotonic_clock_is_ignored",
+    ),
+    _bug(
+        "old_clock_readings_count",
+        "Only recent readings of clocks count.",
+        (Clocks._offsets_ns, " if each.asked_ns >= since_ns", ""),
+        ["the time is not ahead of UTC"],
+        "test_clocks_that_are_ahead_in_turn_are_no_majority",
+    ),
+    Bug(
+        "clock_reading_dated_by_its_arrival",
+        "A pause or a delayed message does not set the time back.",
+        "design/timers.md",
+        [
+            (Clocks.outgoing, "known >= Rule.CLOCK_REQUESTS", "False"),
+            (Clocks.outgoing, "now + ASK_NS", "now + REPORT_NS"),
+        ],
+        ["the time is not behind UTC"],
+        ["test_pause_does_not_set_the_time_back"],
+        "Reports of a majority must wait for a node that leads soon afterwards.",
+        "timers",
+    ),
+    _bug(
+        "timers_wait_until_idle",
+        "Timers run while the leader is busy.",
+        (
+            Applier._slice,
+            "if self._unfinished is None and not self._pauses",
+            "if is_idle and not self._pauses",
+        ),
+        ["timers run while commands do"],
+        "test_timer_runs_while_the_leader_is_busy",
+    ),
+    _bug(
+        "listed_timer_overtakes",
+        "Timers run in the order of their times.",
+        (Timers.fired_by, "moment.batch.rules >= Rule.TIMERS_IN_ORDER", "False"),
+        ["timers run in the order of their times"],
+        "test_timers_catch_up_in_the_order_of_their_times",
+    ),
+    _bug(
+        "node_ignores_timeout_of_client",
+        "A call ends without an outcome only at its timeout.",
+        (Requests.accepted_for, "client.waits_until_ns", "0"),
+        ["a call ends without an outcome only at its timeout"],
+        "test_node_waits_as_long_as_its_client",
     ),
     _bug(
         "downtime_does_not_count",

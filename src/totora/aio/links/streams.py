@@ -202,6 +202,7 @@ class Accepted(StreamEnd):
     """A stream that another node or a client process opened, to receive from it.
 
     wants_results: a client that wants the results of its commands.
+    waits_until_ns: until then, it may wait for one of those results.
     delivered: called with each message after the handshake.
     on_traffic: called with the size of received and written data.
     """
@@ -217,6 +218,7 @@ class Accepted(StreamEnd):
         super().__init__(owner, clock, handshake_timeout_ns)
         self.hello: Hello | None = None
         self.wants_results = False
+        self.waits_until_ns = 0
         self._out_bytes = 0
         self._on_hello = on_hello
         self.delivered = delivered

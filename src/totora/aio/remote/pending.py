@@ -19,6 +19,34 @@ PARKED_NS: Final = 10_000_000_000
 """The maximum time for which a node keeps a query that had no answer before."""
 
 
+CALM_NS: Final = 10_000_000_000
+DOUBLINGS_MAX: Final = 8
+
+
+class Attempts:
+    """The time that one node gets to answer a read, before the client tries the next.
+
+    It doubles whenever all nodes were too slow, because then they are busy, and a new attempt only waits again. It begins
+    anew after `CALM_NS` without a failure.
+    """
+
+    def __init__(self, first_ns: int, node_count: int) -> None:
+        self._first_ns, self._node_count = first_ns, node_count
+        self._failures, self._failed_ns = 0, -FAR_NS
+
+    def timeout_ns(self, now: int) -> int:
+        timeout_ns = self._first_ns << min(self._failures // self._node_count, DOUBLINGS_MAX)
+        if now < self._failed_ns + timeout_ns + CALM_NS:
+            return timeout_ns
+        self._failures = 0
+        return self._first_ns
+
+    def failed(self, now: int) -> None:
+        """A node has not answered. One that refuses at once was not too slow."""
+        if now >= self._failed_ns + self.timeout_ns(now) // 2:
+            self._failures, self._failed_ns = self._failures + 1, now
+
+
 class PendingRequest(Struct):
     """A request without an outcome.
 

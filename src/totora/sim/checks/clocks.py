@@ -1,65 +1,81 @@
-"""`HostClocks`: compares the time of commands with the simulated UTC, while the clocks of a majority are right."""
+"""`HostClocks`: compares the time of each command with the simulated UTC, within the bounds of the guide."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections import deque
+from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
+from itertools import permutations, takewhile
 from typing import Final
 
-from ...core.batch import Kind
-from ...core.configuration import Configuration
 from ...types import NodeId
-from ..env.clock import EPOCH_NS, S, VirtualClock
+from ..env.clock import EPOCH_NS, MS, S
 from ..world import Host, World
 
 ERROR_MAX_NS: Final = S
-"""The error that is allowed in addition to the drift of the clocks. A leader corrects its time by whole seconds."""
+"""The error that is allowed in addition to that of the wall clocks and to the delay of the network."""
+
+REMEMBERED_NS: Final = 3_500 * MS
+"""A clock or a link still counts as wrong for this time after it is corrected: 3 s by a clock that is 10 % slow."""
 
 
 class HostClocks:
-    """The errors of the clocks in one run. A clock that was set once counts as wrong, because others may remember it."""
+    """The errors of the wall clocks in one run. The rates of the monotonic clocks excuse nothing."""
 
     def __init__(self, world: World) -> None:
         self._world: Final = world
-        self._drifts_ns: Final[dict[VirtualClock, int]] = {}
-        self._may_be_ahead = False
+        self._errors: Final[deque[tuple[int, dict[NodeId, int]]]] = deque()
+        """The recent samples: a time, and the errors of the running clocks."""
+        self._ahead_ns = 0
+        """How far a majority has ever been ahead. The time never decreases, so it may stay there."""
+        self._behind: Final[list[tuple[int, int]]] = []
+        """All samples: a time, and how far the time of a command may be behind."""
 
     def sample(self) -> None:
-        """Measure the drift of the running nodes. Call this several times a second."""
-        for host in self._world.hosts.values():
-            if host.up:
-                self._drifts_ns[host.clock] = abs(host.clock.now_ns() - self._world.loop.now_ns)
+        """Measure the clocks and the network. Call this several times a second."""
+        now_ns, hosts = self._world.loop.now_ns, [host for host in self._world.hosts.values() if host.up]
+        errors = {host.id: host.clock.wall_ns() - EPOCH_NS - now_ns for host in hosts}
+        self._errors.append((now_ns, errors))
+        while self._errors[0][0] < now_ns - REMEMBERED_NS:
+            self._errors.popleft()
+        ahead = {id: max(each.get(id, 0) for _, each in self._errors) for id in self._world.hosts}
+        behind, behind_ns = {id: -error_ns for id, error_ns in errors.items()}, 0
+        for voters in {frozenset(host.raft.configuration.voters) for host in hosts} - {frozenset[NodeId]()}:
+            self._ahead_ns = max(self._ahead_ns, _of_majority(ahead, voters))
+            is_complete = self._are_connected(voters)
+            behind_ns = max(behind_ns, _of_majority(behind, voters) if is_complete else max(behind.values()))
+        self._behind.append((now_ns, behind_ns + self._delay_ns(hosts)))
 
-    def check_not_ahead(self, time: datetime) -> None:
-        """Check the time of a command that was just executed. Raises AssertionError."""
-        error_ns = _error_ns(time, self._world.loop.now_ns)
-        if error_ns > self._allowed_ns() and not self._may_be_ahead:
-            right = self._right(self._world.hosts.values())
-            # The time never decreases, so it stays ahead.
-            self._may_be_ahead = not all(_is_majority(right, voters) for voters in self._all_voters())
-            assert self._may_be_ahead, f"the time is not ahead of UTC: {error_ns / S:.3f} s"
+    def check(self, time: datetime, sent_ns: int | None) -> None:
+        """Check the time of a command that was just executed. sent_ns: None for a timer. Raises AssertionError."""
+        self.sample()
+        time_ns = round(time.timestamp() * S) - EPOCH_NS
+        ahead_ns = time_ns - self._world.loop.now_ns
+        assert ahead_ns <= ERROR_MAX_NS + self._ahead_ns, (
+            f"the time is not ahead of UTC: {ahead_ns / S:.3f} s"
+        )
+        if sent_ns is not None:
+            since = takewhile(lambda sample: sample[0] >= sent_ns - REMEMBERED_NS, reversed(self._behind))
+            assert sent_ns - time_ns <= ERROR_MAX_NS + max(behind_ns for _, behind_ns in since), (
+                f"the time is not behind UTC: {(sent_ns - time_ns) / S:.3f} s"
+            )
 
-    def check_not_behind(self, time: datetime, sent_ns: int, members: Sequence[Host]) -> None:
-        """Check the time of a command that was sent after these members had reported their clocks. Raises AssertionError."""
-        if _is_majority(self._right(members), members[0].raft.configuration.voters):
-            error_ns = -_error_ns(time, sent_ns)
-            assert error_ns <= self._allowed_ns(), f"the time is not behind UTC: {error_ns / S:.3f} s"
+    def _are_connected(self, voters: Collection[NodeId]) -> bool:
+        """Whether each of these nodes can read the clocks of all others."""
+        hosts = [self._world.hosts[id] for id in voters]
+        if not all(host.up and not host.gate.paused for host in hosts):
+            return False
+        for one, other in permutations(hosts, 2):
+            link = self._world.network.link(one.name, other.name)
+            if link.cut or link.held or link.loss or link.bytes_per_s or other.id not in one.raft.rules_known:
+                return False
+        return True
 
-    def _allowed_ns(self) -> int:
-        return ERROR_MAX_NS + sum(self._drifts_ns.values())
-
-    @staticmethod
-    def _right(hosts: Collection[Host]) -> set[NodeId]:
-        return {host.id for host in hosts if not host.was_clock_set}
-
-    def _all_voters(self) -> list[Collection[NodeId]]:
-        batches = [batch for batch in self._world.written.values() if batch.kind == Kind.CONFIGURATION]
-        return [Configuration.decode(batch.payloads()[0]).voters for batch in batches]
+    def _delay_ns(self, hosts: Iterable[Host]) -> int:
+        links = (self._world.network.link(one.name, other.name) for one, other in permutations(hosts, 2))
+        return max((link.delay_ns[1] for link in links), default=0)
 
 
-def _error_ns(time: datetime, now_ns: int) -> int:
-    return round(time.timestamp() * S) - EPOCH_NS - now_ns
-
-
-def _is_majority(ids: set[NodeId], voters: Collection[NodeId]) -> bool:
-    return 2 * len(ids.intersection(voters)) > len(voters)
+def _of_majority(errors_ns: Mapping[NodeId, int], voters: Collection[NodeId]) -> int:
+    """The error that the best majority of the voters does not exceed."""
+    return sorted(errors_ns[id] for id in voters)[len(voters) // 2]

@@ -7,6 +7,7 @@ executes a command adds it to one sequence. Other replicas, the outcomes of call
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import random
 from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
@@ -19,7 +20,8 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown
+from ...aio.client import Client
+from ...errors import Compacted, KeyReused, NodeStopped, NotAppended, OutcomeUnknown, Overloaded
 from ...machines.context import Context
 from ...machines.objects import Objects
 from ...machines.replicated import Replicated, command, query
@@ -32,6 +34,7 @@ from ..env.gate import Gate
 from ..env.sampling import pick
 from ..world import Host, World
 from .dictionary import SlowObjects
+from .load import Load, run_inside
 
 HISTORY: Final = 24
 """The number of events that are kept. Listeners often fall further behind."""
@@ -46,6 +49,15 @@ STAY_S: Final = 6.0
 """The maximum time in seconds that a listener stays at one node."""
 
 POLL_S: Final = 0.1
+
+NOTICED_S: Final = 1.2
+"""The maximum time in seconds until a leader notices that a correction of its time has made a timer due."""
+
+TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0, 10.0)
+
+BUSY: Final = 0.4
+DRIFTING: Final = 0.4
+"""The shares of the runs in which the leader is busy for long, and in which monotonic clocks are wrong by up to 10 %."""
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True):
@@ -85,13 +97,20 @@ class Action(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Agenda(Replicated):
-    """An object that uses everything in `Context`. report: receives each action, and the position of its event."""
+    """An object that uses everything in `Context`.
+
+    report: receives each action, and the position of its event. spend: lets a command take simulated time.
+    """
 
     count: int
     actions = Events(Action, history=HISTORY)
 
-    def __init__(self, report: Callable[[tuple[Action, int]], None] = lambda _: None) -> None:
-        self._report = report
+    def __init__(
+        self,
+        report: Callable[[tuple[Action, int]], None] = lambda _: None,
+        spend: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._report, self._spend = report, spend
         super().__init__()
 
     @command
@@ -101,6 +120,10 @@ class Agenda(Replicated):
     @command
     def ring(self, request: Request) -> Action:
         return self._perform("timer", request)
+
+    @command
+    def work(self) -> None:
+        self._spend()
 
     @query
     def latest(self) -> tuple[int, int]:
@@ -131,12 +154,13 @@ def _timer_name(request: Request, index: int) -> str:
 
 
 class _Timer(NamedTuple):
-    """set_ns: the simulated time at which it was set."""
+    """set_ns, number: the simulated time at which it was set, and the action that did."""
 
     id: int
     due: datetime
     delay_s: float
     set_ns: int
+    number: int
 
 
 class _Model:
@@ -162,15 +186,37 @@ class _Model:
             timer = self.pending.pop(request.name, None)
             assert timer is not None, f"a cancelled timer never runs: {action}"
             assert action.time >= timer.due, f"no timer runs early: {action} for {timer}"
+            # The real times have nanoseconds.
+            earlier = [
+                each for each in self.pending.values() if each.due < timer.due - timedelta(microseconds=1)
+            ]
+            assert not earlier, f"timers run in the order of their times: {timer} before {earlier[0]}"
         for index, (id, delay_s) in enumerate(zip(action.timers, request.delays_s, strict=True)):
             assert id not in self.timer_names, f"no ID of a timer repeats: {action}"
             name = self.timer_names[id] = _timer_name(request, index)
             due = action.time + timedelta(microseconds=round(delay_s * 1e6))
-            self.pending[name] = _Timer(id, due, delay_s, now_ns)
+            self.pending[name] = _Timer(id, due, delay_s, now_ns, action.number)
         was_pending = self.pending.pop(self.timer_names.get(request.cancels, ""), None) is not None
         assert action.has_cancelled == was_pending, f"cancel tells whether the timer was pending: {action}"
         self.events.append((action, position))
         self.by_name[request.name] = action
+
+
+def _check_timeout(error: Exception, took_s: float, timeout_s: float, host: Host | None) -> None:
+    """Check a call that has ended without an outcome. Raises AssertionError."""
+    assert took_s * CLOCK_ERROR >= timeout_s or isinstance(error, Overloaded) or _has_ceased(host), (
+        f"a call ends without an outcome only at its timeout: {error!r} after {took_s:.3f} of {timeout_s} s"
+    )
+
+
+def _has_ceased(host: Host | None) -> bool:
+    """Whether the node of a call has stopped or is quarantined. Then its calls end at once."""
+    if host is None:
+        return False
+    if not host.up or host.gate is not Gate.inside():
+        return True
+    applier = host.running._started().applier
+    return applier is not None and applier.refusal is not None
 
 
 class _Listener:
@@ -186,8 +232,8 @@ class _Listener:
 class TimersWorkload:
     """Clients that together send about `rate_per_s` calls per second, and listeners."""
 
-    patience_s: float = 32
-    """After this time, the leader knows the clocks of all members, even if earlier reports were delayed or lost."""
+    patience_s: float = 2 * LATE_S + DELAY_MAX_S / 2
+    """After this time all calls have ended, and most timers are overdue."""
 
     history: Sequence[Operation] = ()
 
@@ -200,13 +246,23 @@ class TimersWorkload:
         self._clocks = HostClocks(world)
         self._keyed: list[Request] = []
         self._handles: dict[Gate, Agenda] = {}
-        self._final_calls_ns: dict[str, int] = {}
+        self._sent_ns: dict[str, int] = {}
         self._calls = self._until_ns = self._end_ns = 0
         self._listeners = [_Listener() for _ in range(LISTENERS)]
+        self._load = Load(world, self._work)
+        rng = world.fork()
+        self._is_busy = rng.random() < BUSY
+        if (
+            self._is_busy
+        ):  # Calls have their own timeouts, which must count although the backlog is longer than this.
+            world.settings = dataclasses.replace(world.settings, request_timeout_s=0.5)
+        if rng.random() < DRIFTING:
+            for host in world.hosts.values():
+                host.drift_ppm, host.is_wall_exact = pick(rng, (100_000, 100_000, 0, -100_000)), True
         self.entry_type: Any = self.machine().signature.command
 
     def machine(self) -> Objects:
-        return SlowObjects([Agenda(self.world.abort_on_error(self._executed))])
+        return SlowObjects([Agenda(self.world.abort_on_error(self._executed), self._load.spend)])
 
     def _executed(self, event: tuple[Action, int]) -> None:
         if self.world.loop.is_closed():
@@ -217,7 +273,7 @@ class TimersWorkload:
             assert event == first, f"all replicas do the same: {event} and {first}"
         else:
             self._model.add(action, position, self.world.loop.now_ns)
-            self._clocks.check_not_ahead(action.time)
+            self._clocks.check(action.time, self._sent_ns.get(action.request.name))
             self.counts["timer"] += action.by == "timer"
 
     # -- clients
@@ -226,7 +282,11 @@ class TimersWorkload:
         """Let the clients send calls for this many seconds. Listeners continue after the last fault."""
         self._until_ns = self.world.loop.now_ns + round(seconds * S)
         self._end_ns = self._until_ns + round(self.patience_s * S)
-        clients = [self._client(self.world.fork()) for _ in range(self._clients)]
+        clients = [self._client(self.world.fork()) for _ in range(self._clients - 1)]
+        clients += self._client_process(self.world.fork()), self._watch_lateness()
+        if self._is_busy:
+            self.counts["busy"] += 1
+            clients.append(self._load.run(seconds))
         listeners = [self._move(listener, self.world.fork()) for listener in self._listeners]
         self._tasks = [self.world.task(one) for one in (*clients, *listeners, self._watch())]
 
@@ -234,12 +294,19 @@ class TimersWorkload:
         self, host: Host, what: Callable[[Agenda], Coroutine[Any, Any, None]]
     ) -> list[asyncio.Task[None]]:
         """Run a coroutine inside the node's process. The list contains its task once the process runs."""
+        agenda, begun = self._handle(host), list[asyncio.Task[None]]()
+        host.gate.enter(lambda: begun.append(self.world.task(what(agenda))))
+        return begun
+
+    def _handle(self, host: Host) -> Agenda:
         if host.gate not in self._handles:
             self._handles[host.gate] = Agenda()
             Objects([self._handles[host.gate]]).bind(host.running)
-        agenda, begun = self._handles[host.gate], list[asyncio.Task[None]]()
-        host.gate.enter(lambda: begun.append(self.world.task(what(agenda))))
-        return begun
+        return self._handles[host.gate]
+
+    async def _work(self, host: Host) -> None:
+        with suppress(NotAppended, OutcomeUnknown, NodeStopped):
+            await self._handle(host).work.using(timeout_s=max(TIMEOUTS_S))()
 
     async def _client(self, rng: random.Random) -> None:
         """Send one call after the other, each through any node."""
@@ -248,9 +315,18 @@ class TimersWorkload:
             if self.world.loop.now_ns >= self._until_ns:
                 return
             if (host := self.world.any_member(rng)) is not None:
-                gate, begun = host.gate, self._enter(host, partial(self._call, *self._request(rng)))
-                while not gate.crashed and not (begun and begun[0].done()):
-                    await self.world.sleep(POLL_S)
+                call = partial(
+                    self._call, self._handle(host), *self._request(rng), pick(rng, TIMEOUTS_S), host
+                )
+                await run_inside(host, call, POLL_S)
+
+    async def _client_process(self, rng: random.Random) -> None:
+        """Send one call after the other from a process that is no member."""
+        agenda, ports = Agenda(), self.world.client_ports(rng)
+        async with Client(self.world.addresses, objects=[agenda], ports=lambda: ports):
+            while self.world.loop.now_ns < self._until_ns:
+                await self._call(agenda, *self._request(rng), pick(rng, TIMEOUTS_S), None)
+                await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
 
     def _request(self, rng: random.Random) -> tuple[Request, str | None]:
         """A new call or a repeated one, with its key. Most repeated calls are recent, and many still in progress."""
@@ -258,7 +334,8 @@ class TimersWorkload:
             request = self._keyed[-1 - int(rng.random() ** 4 * len(self._keyed))]
             return replace(request, variant=int(rng.random() < 0.2)), request.name
         self._calls += 1
-        delay_s = DELAY_MAX_S * rng.random() ** 3
+        # A busy leader often has no pending timer, which would let it look for new ones.
+        delay_s = (1 if self._is_busy else DELAY_MAX_S) * rng.random() ** 3
         timers = list(self._model.timer_names)[-8:]
         request = Request(
             str(self._calls),
@@ -272,12 +349,18 @@ class TimersWorkload:
         self._keyed.append(request)
         return request, request.name
 
-    async def _call(self, request: Request, key: str | None, agenda: Agenda) -> None:
+    async def _call(
+        self, agenda: Agenda, request: Request, key: str | None, timeout_s: float, host: Host | None
+    ) -> None:
+        """host: of the node that sends the call; None: a client process does."""
         outcome: Action | str
+        began_ns = self.world.loop.now_ns
+        self._sent_ns.setdefault(request.name, began_ns)
         try:
-            outcome = await agenda.call.using(key=key)(request)
+            outcome = await agenda.call.using(key=key, timeout_s=timeout_s)(request)
         except (NotAppended, OutcomeUnknown, NodeStopped) as error:
             self.counts[type(error).__name__] += 1
+            _check_timeout(error, (self.world.loop.now_ns - began_ns) / S, timeout_s, host)
             return
         except KeyReused:
             first = self._model.by_name.get(request.name)
@@ -293,6 +376,43 @@ class TimersWorkload:
         expected = str(first.id) if request.fails else first
         assert outcome == expected, f"each call gets the first outcome: {outcome} for {first}"
         self.counts["ok"] += 1
+
+    # -- timers during the faults
+
+    async def _watch_lateness(self) -> None:
+        while self.world.loop.now_ns < self._until_ns:
+            if (host := self.world.leader()) is not None:
+                await run_inside(host, partial(self._check_lateness, host, self._handle(host)), POLL_S)
+            await self.world.sleep(2 * NOTICED_S)
+
+    async def _check_lateness(self, host: Host, agenda: Agenda) -> None:
+        """While timers are overdue, a leader executes some for every three calls that it answers one after the other.
+
+        This bound holds for any load and for any speed of disks and networks.
+        """
+        raft, term = host.raft, host.raft.current_term
+        with suppress(NotAppended, OutcomeUnknown, NodeStopped):
+            first = await self._probe(agenda)
+            overdue = {
+                name
+                for name, timer in self._model.pending.items()
+                if timer.due <= first.time and timer.number < first.number
+            }
+            await asyncio.sleep(NOTICED_S)
+            while overdue := overdue & self._model.pending.keys():
+                count = self.counts["timer"]
+                for _ in range(3):
+                    await self._probe(agenda)
+                if raft.current_term != term or raft.role_name != "leader":
+                    return
+                assert self.counts["timer"] > count or overdue - self._model.pending.keys(), (
+                    f"timers run while commands do: {sorted(overdue)}"
+                )
+
+    async def _probe(self, agenda: Agenda) -> Action:
+        self._calls += 1
+        self._sent_ns[name := str(self._calls)] = self.world.loop.now_ns
+        return await agenda.call.using(timeout_s=max(TIMEOUTS_S))(Request(name))
 
     # -- listeners
 
@@ -359,14 +479,12 @@ class TimersWorkload:
             assert due_ns > until_ns, f"each timer runs: {name}, {timer}"
 
     def farewell(self, id: NodeId) -> Any:
-        name = f"farewell {len(self._final_calls_ns)}"
-        self._final_calls_ns[name] = self.world.loop.now_ns
+        name = f"farewell {len(self._sent_ns)}"
+        self._sent_ns[name] = self.world.loop.now_ns
         return Agenda.call.messages["Agenda.call"](Request(name))
 
     def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
-        """Check the time of the last commands, and the final state machines. Raises AssertionError."""
-        for name, sent_ns in self._final_calls_ns.items():
-            self._clocks.check_not_behind(self._model.by_name[name].time, sent_ns, hosts)
+        """Check the final state machines. Raises AssertionError."""
         for host in hosts:
             assert isinstance(host.machine, Objects), "each node has a machine"
             assert host.machine.timers.dues.keys() == {timer.id for timer in self._model.pending.values()}, (

@@ -404,12 +404,21 @@ class Requests:
             self._links.send_client(client, message)
             return
 
-        def done(outcomes: Sequence[object] | RaftError) -> None:
+        def wait() -> None:
+            # The client may leave long before its timeout, so this is checked from time to time.
+            deadline_ns = self.deadline_ns(None)
+            machine.await_results(message.first_index, 0, deadline_ns, partial(done, deadline_ns))
+
+        def done(deadline_ns: int, outcomes: Sequence[object] | RaftError) -> None:
             if isinstance(outcomes, RaftError):
                 # The command is committed, but its result is unknown here. If this node is stopping, the client asks another one.
                 if machine.refusal is not None:
                     self._redirect(client, message.request_id, is_appended=True)
-                elif self._lifecycle.is_open:
+                elif not self._lifecycle.is_open or client.closed:
+                    pass
+                elif deadline_ns <= self.clock.now_ns() < client.waits_until_ns:
+                    wait()
+                else:
                     self._links.send_client(client, message)
                 return
             results = encode_for_client(outcomes)
@@ -417,9 +426,12 @@ class Requests:
                 client, CommandsDone(message.request_id, message.first_index, message.entry_term, results)
             )
 
-        machine.await_results(message.first_index, 0, self.deadline_ns(None), done)
+        wait()
 
     def propose_for(self, client: Client, message: Propose) -> None:
+        # The clocks of the client and of this node may have different rates.
+        until_ns = self.clock.now_ns() + message.remaining_ns + message.remaining_ns // 4
+        client.waits_until_ns = max(client.waits_until_ns, until_ns)
         if self._applier is not None and self._applier.refusal is not None:
             self._redirect(client, message.request_id, is_appended=False)
         else:

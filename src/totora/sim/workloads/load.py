@@ -1,0 +1,59 @@
+"""`Load`: keeps the state machine of the leader busy for a long period, with commands that take simulated time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from typing import Any, Final
+
+from ..env.clock import S
+from ..env.gate import Gate
+from ..world import Host, World
+
+STREAMS: Final = 3
+"""Groups of commands in flight. One is executed while the others are committed."""
+
+POLL_S: Final = 0.01
+
+
+class Load:
+    """The load of one run. work: sends one command that calls `spend` through a node, and ignores its errors."""
+
+    def __init__(self, world: World, work: Callable[[Host], Awaitable[object]]) -> None:
+        self._world, self._work, self._rng = world, work, world.fork()
+        # All hosts wait meanwhile, so longer commands would cause elections.
+        self._command_ns = max(S // 100, world.settings.heartbeat_ns // 4)
+        self._count = round((0.5 + self._rng.random()) * S / self._command_ns / STREAMS)
+        self._until_ns = 0
+
+    async def run(self, seconds: float) -> None:
+        """Keep a backlog of about a second during a random part of this time."""
+        await self._world.sleep(0.4 * seconds * self._rng.random())
+        self._until_ns = self._world.loop.now_ns + round((0.3 + 0.3 * self._rng.random()) * seconds * S)
+        await asyncio.gather(*(self._stream(0.2 * number) for number in range(STREAMS)))
+
+    def spend(self) -> None:
+        """Let the current command take its time. Only the leader does, because all hosts share one processor."""
+        if self._world.loop.now_ns < self._until_ns and any(
+            host.gate is Gate.inside() and host.role == "leader" for host in self._world.hosts.values()
+        ):
+            self._world.loop.spend(self._command_ns)
+
+    async def _stream(self, delay_s: float) -> None:
+        await self._world.sleep(delay_s)
+        while self._world.loop.now_ns < self._until_ns:
+            if (host := self._world.leader()) is not None:
+                await run_inside(host, partial(self._send_group, host), POLL_S)
+            await self._world.sleep(POLL_S)
+
+    async def _send_group(self, host: Host) -> None:
+        await asyncio.gather(*(self._work(host) for _ in range(self._count)))
+
+
+async def run_inside(host: Host, what: Callable[[], Coroutine[Any, Any, None]], poll_s: float) -> None:
+    """Run a coroutine in the process of a node, and wait until it ends or the node crashes."""
+    gate, begun = host.gate, list[asyncio.Task[None]]()
+    gate.enter(lambda: begun.append(host.world.task(what())))
+    while not gate.crashed and not (begun and begun[0].done()):
+        await host.world.sleep(poll_s)
