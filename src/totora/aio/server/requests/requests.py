@@ -327,9 +327,15 @@ class Requests:
         self._replica.expedite()
 
     def begin_backup(
-        self, timeout_s: float | None, resolve: Callable[[BackupStarted | RaftError], None]
+        self,
+        timeout_s: float | None,
+        resolve: Callable[[BackupStarted | RaftError], None],
+        on_progress: Callable[[], None] | None = None,
     ) -> None:
-        """The snapshot and the entries that a backup of the committed state consists of. `resolve` is called once."""
+        """The snapshot and the entries that a backup of the committed state consists of. `resolve` is called once.
+
+        on_progress: see `Checkpoints.request`.
+        """
 
         def confirmed(outcome: LogIndex | RaftError) -> None:
             if isinstance(outcome, RaftError):
@@ -339,7 +345,9 @@ class Requests:
             elif self._replica.auditor.is_wrong:
                 resolve(Unavailable(str(self._replica.auditor.diverged)))
             else:
-                self._replica.checkpoint_for_backup(partial(saved, self._engine.raft.commit_index))
+                self._replica.checkpoint_for_backup(
+                    partial(saved, self._engine.raft.commit_index), on_progress
+                )
 
         def saved(commit_index: LogIndex, checkpoint: Snapshot | None) -> None:
             # Later commands are left out, because the program that restores the backup would execute them.

@@ -20,6 +20,7 @@ from ....wire.client import (
     PIECE_BYTES_MAX,
     AskMachine,
     AwaitCommit,
+    BackupProgress,
     BeginBackup,
     ChangeMembers,
     ClientMessage,
@@ -108,13 +109,14 @@ def _serve_as_member(
             _request(node, client, message, MembersReport, node.list_members)
         case ChangeMembers(change=change):
             _request(node, client, message, MembersReport, partial(node.change_members, change))
-        case BeginBackup():
+        case BeginBackup(wants_progress=wants_progress):
+            report = partial(node.reply, client, BackupProgress(message.request_id))
             _request(
                 node,
                 client,
                 message,
                 lambda id, begun: msgspec.structs.replace(begun, request_id=id),
-                node.begin_backup,
+                partial(node.begin_backup, on_progress=report if wants_progress else None),
             )
         case AwaitCommit(after=after):
             _request(node, client, message, CommitReached, partial(node.report_commit, after))
