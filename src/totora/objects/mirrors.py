@@ -13,7 +13,6 @@ import logging
 import math
 import os
 import weakref
-from asyncio import _get_running_loop
 from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
 from dataclasses import dataclass
 from functools import partial
@@ -21,6 +20,7 @@ from typing import Any, Final, TypeVar
 
 from ..aio.api.futures import new_future, own_copy, settle
 from ..aio.system.log_messages import log_event
+from ..aio.system.running_loop import current_loop
 from ..errors import (
     Compacted,
     ConfigurationError,
@@ -234,7 +234,7 @@ class Mirror(Mapping[str, V]):
 
 
 def _is_on_loop(caller: Caller) -> bool:
-    loop = _get_running_loop()
+    loop = current_loop()
     return loop is not None and loop is getattr(caller, "_loop", None)
 
 

@@ -13,7 +13,7 @@ from msgspec import inspect as mi
 from .defaults import is_constant
 from .field_types import Scalar, as_text, union_of
 from .model_unions import ModelUnion, with_unions
-from .models import UNSET_KEY, encode, field_values, first_names, is_model, model_hints
+from .models import UNSET_KEY, encode, field_values, first_names, is_model, model_hints, restored
 from .type_info import field_types, model_problem
 
 _Hook: TypeAlias = Callable[[Any, Any], Any]
@@ -98,15 +98,8 @@ def _restore(model: Any, data: Any, hook: _Hook) -> Any:
 def model_with(model: Any, found: dict[str, Any], unset: Container[str]) -> Any:
     """A model with these stored fields. unset: the first names of those that are not in `model_fields_set`."""
     names = first_names(model)
-    state = {
-        "__dict__": {name: found[name] if name in found else _default(model, name) for name in names},
-        "__pydantic_fields_set__": {name for name in found if names[name] not in unset},
-        "__pydantic_extra__": None,
-        "__pydantic_private__": None,
-    }
-    value = object.__new__(model)
-    value.__setstate__(state)  # `model_construct` would apply aliases, and call `model_post_init`.
-    return value
+    fields = {name: found[name] if name in found else _default(model, name) for name in names}
+    return restored(model, fields, {name for name in found if names[name] not in unset})
 
 
 @lru_cache(maxsize=1_024)

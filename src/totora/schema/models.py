@@ -24,12 +24,41 @@ def is_model(kind: Any) -> bool:
     return isinstance(kind, type) and base in kind.__mro__[1:] and hasattr(base, "model_rebuild")
 
 
+def restored(model: Any, fields: dict[str, Any], fields_set: set[str]) -> Any:
+    """A model with these values, made as pickle makes it. `model_construct` would apply aliases, and call `model_post_init`."""
+    value = object.__new__(model)
+    value.__setstate__(
+        {
+            "__dict__": fields,
+            "__pydantic_fields_set__": fields_set,
+            "__pydantic_extra__": None,
+            "__pydantic_private__": None,
+        }
+    )
+    return value
+
+
+@lru_cache(maxsize=1)
+def _can_restore() -> bool:
+    """Whether `restored` works. pydantic does not document its keys, and would ignore those that it has renamed."""
+    sample = sys.modules["pydantic"].create_model("Sample", given=(int, 0), unset=(int, 0))
+    try:
+        value = restored(sample, {"given": 1, "unset": 0}, {"given"})
+        return bool(value == sample(given=1) and value.model_fields_set == {"given"})
+    except (AttributeError, KeyError, TypeError, ValueError):
+        return False
+
+
 @lru_cache(maxsize=1_024)
 def model_hints(model: Any) -> dict[str, Any]:
     """The type of each field of a model. Raises TypeError if the fields do not describe all of its data."""
     name, version = model.__name__, sys.modules["pydantic"].VERSION
     if tuple(map(int, version.split(".")[:2])) < (2, 6):  # A restored model might not equal the original.
         raise TypeError(f"{name} needs pydantic 2.6 or newer, not {version}")
+    if not _can_restore():
+        raise TypeError(
+            f"{name} cannot be restored with pydantic {version}: upgrade totora, or use an earlier pydantic"
+        )
     try:
         model.model_rebuild()
     except NameError as error:

@@ -30,7 +30,7 @@ _PLAIN: Final = (str, int, float, bool, bytes, type(None))
 _CONTAINERS: Final[dict[str, type]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, dict)}
 _KNOWN_PACKAGES: Final = frozenset(("builtins", "datetime", "decimal", "totora", "uuid"))
 _PYDANTIC_ERROR: Final = "pydantic_core._pydantic_core:ValidationError"
-"""It has neither `args` nor attributes nor a constructor."""
+"""The stored name of `pydantic_core.ValidationError`, wherever it is defined. It has no `args`, attributes or constructor."""
 
 
 class Raised(msgspec.Struct, frozen=True, array_like=True):
@@ -81,6 +81,8 @@ def encode_exception(position: int, error: Exception, *, is_nested: bool = False
 
 
 def _name_of(kind: type) -> str:
+    if kind is getattr(sys.modules.get("pydantic_core"), "ValidationError", None):
+        return _PYDANTIC_ERROR
     return f"{kind.__module__}:{kind.__qualname__}"
 
 
@@ -179,7 +181,7 @@ def _package_of(kind: type) -> str:
 
 def _imported(name: str) -> type | None:
     """Find a class without `getattr`, with which lazy modules would import something."""
-    module, _, path = name.partition(":")
+    module, _, path = ("pydantic_core:ValidationError" if name == _PYDANTIC_ERROR else name).partition(":")
     found: Any = sys.modules.get(module)
     try:
         for part in path.split("."):

@@ -6,6 +6,8 @@ import asyncio
 from contextlib import suppress
 from typing import Any
 
+from ..system.running_loop import current_loop
+
 
 class Body:
     """Create it in `__aenter__`, in the task that runs the body.
@@ -28,7 +30,7 @@ class Body:
     def cancel(self) -> None:
         """Cancel the body, from any thread. The block must raise another error instead of `asyncio.CancelledError`."""
         loop = self._task.get_loop()
-        if asyncio._get_running_loop() is not loop:
+        if current_loop() is not loop:
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(self.cancel)
         elif not self._has_ended:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from asyncio import _get_running_loop
 from collections.abc import Callable
 from copy import copy
 from functools import partial
@@ -29,7 +28,7 @@ def running_loop() -> asyncio.AbstractEventLoop:
 
 
 def new_future() -> asyncio.Future[R]:
-    future: asyncio.Future[R] = (_get_running_loop() or running_loop()).create_future()
+    future: asyncio.Future[R] = running_loop().create_future()
     return future
 
 

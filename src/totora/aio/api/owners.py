@@ -10,12 +10,12 @@ import asyncio
 import sys
 import threading
 import weakref
-from asyncio import _get_running_loop
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final
 
 from ..system.native_threads import uses_gevent
+from ..system.running_loop import current_loop
 
 
 class Owner:
@@ -70,7 +70,7 @@ _tasks: Final = weakref.WeakKeyDictionary[asyncio.Task[Any], Owner]()
 
 def current_owner() -> Owner:
     """The task that is running, or else the thread."""
-    if (loop := _get_running_loop()) is None:
+    if (loop := current_loop()) is None:
         return _current_thread()
     if (task := asyncio.current_task(loop)) is None:
         return ORIGIN.get() or _current_thread()

@@ -302,7 +302,7 @@ def _in_dates() -> Iterator[_Place]:
     """
 
     def write(kind: type, name: str, value: object) -> None:
-        gc.get_referents(vars(kind))[0][name] = value
+        _dictionary_of(kind)[name] = value
         ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))  # Clear the attribute cache.
 
     def watched(real: Any, source: Source) -> Any:
@@ -314,11 +314,23 @@ def _in_dates() -> Iterator[_Place]:
         return classmethod(call)
 
     for kind in dt.datetime, dt.date:
+        _dictionary_of(kind)  # An error must come before anything is replaced.
         for name, source in _DATE_SOURCES.items():
             if (real := vars(kind).get(name)) is not None:
                 yield _Place(
                     partial(vars(kind).get, name), partial(write, kind, name), real, watched(real, source)
                 )
+
+
+def _dictionary_of(kind: type) -> dict[str, object]:
+    """The dictionary behind `vars(kind)`, which is read-only. Raises RuntimeError."""
+    for found in gc.get_referents(vars(kind)):
+        if type(found) is dict and found == vars(kind):
+            return found
+    raise RuntimeError(
+        f"totora cannot watch {kind.__name__} for reads of the clock in Python {sys.version.split()[0]}: "
+        "upgrade totora, or use an earlier Python"
+    )
 
 
 def _in_generators() -> Iterator[_Place]:

@@ -13,12 +13,12 @@ The comparison of replicas detects its effects. `set_order` checks the order of 
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from types import FrameType
 from typing import Final, NoReturn
 
+from ...aio.system import running_loop
 from ...aio.user_code.interception import Report, Source, caller_of, intercepted
 from ..env.clock import VirtualLoop
 
@@ -52,7 +52,7 @@ class NondeterminismError(AssertionError):
 
 def current_loop() -> VirtualLoop | None:
     """Return the virtual loop that runs in this thread. None: calls in this thread are not checked."""
-    loop = asyncio._get_running_loop()
+    loop = running_loop.current_loop()
     return loop if isinstance(loop, VirtualLoop) else None
 
 

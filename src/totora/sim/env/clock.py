@@ -11,10 +11,12 @@ import asyncio
 import contextlib
 import gc
 import heapq
+import sys
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context
 from typing import Any, Final, NoReturn, TypeVar
 
+from ...aio.system.running_loop import current_loop
 from .gate import ARRIVAL, TIMER, Gate
 
 T = TypeVar("T")
@@ -76,6 +78,12 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def __init__(self, *, limit_ns: int | None = None) -> None:
         super().__init__()
+        if not (hasattr(super(), "_run_once") and hasattr(self, "_ready") and hasattr(self, "_stopping")):
+            super().close()
+            raise RuntimeError(
+                f"the simulator does not work with the event loop of Python {sys.version.split()[0]}: "
+                "upgrade totora, or use an earlier Python"
+            )
         self.now_ns = 0
         self.events = 0
         self.limit_ns = limit_ns
@@ -273,7 +281,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 @contextlib.contextmanager
 def _detach_outer_loop() -> Generator[None]:
     """Detach an event loop that already runs in this thread, such as that of a notebook, until the block ends."""
-    outer = asyncio._get_running_loop()
+    outer = current_loop()
     if outer is None:
         yield
         return

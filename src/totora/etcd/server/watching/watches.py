@@ -15,6 +15,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
+from ....aio.system.running_loop import current_loop
 from ....machines.steps import Steps, Unfinished, advance, portions
 from ...store import Change, Store
 from ...store.feed import Feed
@@ -369,7 +370,7 @@ class Watches:
             self._keep(feed)
         if not self._is_scheduled:
             self._is_scheduled = True
-            if asyncio._get_running_loop() is self._loop:
+            if current_loop() is self._loop:
                 self._loop.call_soon(self.deliver)
             else:
                 self._loop.call_soon_threadsafe(self.deliver)

@@ -1,0 +1,13 @@
+"""`current_loop`: the event loop of this thread, for code that also runs without one."""
+
+from __future__ import annotations
+
+from asyncio import AbstractEventLoop, get_running_loop
+
+
+def current_loop() -> AbstractEventLoop | None:
+    """None: no event loop runs in this thread."""
+    try:
+        return get_running_loop()
+    except RuntimeError:
+        return None
