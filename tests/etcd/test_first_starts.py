@@ -287,9 +287,9 @@ def test_one_port_on_different_hosts_is_no_conflict():
     ("name", "value", "same_as"),
     [
         *(
-            ("log-level", spell(level), level)
+            ("log-level", change_case(level), level)
             for level in ("debug", "info", "warn", "error", "panic", "fatal")
-            for spell in (str.upper, str.title)
+            for change_case in (str.upper, str.title)
         ),
         ("log-level", "DPanic", "panic"),
         ("log-level", "warning", "warn"),
