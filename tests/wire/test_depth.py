@@ -51,6 +51,14 @@ def test_keys_and_repeated_keys_count():
     assert is_too_deep(b"\x82\x01" + deep + b"\x01\x01")
 
 
+def test_floats_hide_no_levels():
+    floats = [number / 7 for number in range(1_000)]
+    assert [is_too_deep(encode(floats), limit) for limit in (0, 1)] == [True, False]
+    for position in (0, 500, 1_000):
+        data = encode([*floats[:position], [[1.5]], *floats[position:]])
+        assert [is_too_deep(data, limit) for limit in (2, 3)] == [True, False]
+
+
 def test_wide_values_are_not_deep():
     assert not is_too_deep(encode([{"a": [number]} for number in range(70_000)]))
     assert not is_too_deep(encode([[[[[{number: [] for number in range(300)}]]]]]))

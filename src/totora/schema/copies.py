@@ -22,7 +22,8 @@ from .type_info import fields_of
 R = TypeVar("R")
 T = TypeVar("T")
 
-_are_constant: Final = frozenset((str, int, float, bool, bytes, type(None))).issuperset
+_CONSTANT: Final = frozenset((str, int, float, bool, bytes, type(None)))
+_are_constant: Final = _CONSTANT.issuperset
 _BASES: Final = (OrderedDict, defaultdict, dict, list, tuple, set, frozenset)
 
 
@@ -53,14 +54,19 @@ def copied(value: T) -> T:
 
 def _copy(value: Any) -> Any:
     kind: Any = type(value)
-    if _are_constant((kind,)) or issubclass(kind, Enum):
+    if kind in _CONSTANT:
         return value
+    if kind is dict:
+        duplicate = {}
+        for key, inner in value.items():
+            duplicate[key if type(key) in _CONSTANT else _copy(key)] = (
+                inner if type(inner) in _CONSTANT else _copy(inner)
+            )
+        return duplicate
     if kind in (list, tuple, set, frozenset):
         return kind(value) if _are_constant(map(type, value)) else kind(map(_copy, value))
-    if kind is dict:
-        if _are_constant(map(type, value)) and _are_constant(map(type, value.values())):
-            return value.copy()
-        return dict(zip(map(_copy, value), map(_copy, value.values()), strict=True))
+    if issubclass(kind, Enum):
+        return value
     if issubclass(kind, _BASES):
         try:
             return _copy_of_subclass(value)

@@ -37,6 +37,9 @@ _FIXED_BYTES: Final = (
 )
 """The bytes that follow the first one of an item, without a length and what it counts."""
 
+_FLOAT: Final = b"\xcb"
+_FLOAT_BYTES: Final = 9
+
 _SPLIT: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
@@ -53,8 +56,11 @@ def _exceeds(data: bytes, depth_max: int) -> bool:
     while pending:
         value, level = pending.pop()
         left = depth_max - level
-        # Each level needs a byte that begins an array or a map.
-        if value[0] not in _CONTAINERS or len(value.translate(None, _OTHER_BYTES)) <= left:
+        if value[0] not in _CONTAINERS or (left and _has_only_floats(value)):
+            continue
+        if (
+            len(value.translate(None, _OTHER_BYTES)) <= left
+        ):  # Each level needs a byte that begins an array or a map.
             continue
         items = _items_of(value) if level < min(_SPLIT_LEVELS, depth_max) else None
         if items is None:
@@ -63,6 +69,12 @@ def _exceeds(data: bytes, depth_max: int) -> bool:
         elif max(map(len, items), default=0) >= left:
             pending += ((bytes(item), level + 1) for item in items if len(item) >= left)
     return False
+
+
+def _has_only_floats(container: bytes) -> bool:
+    """The bytes of floats often look like arrays and maps. But all floats have the same size."""
+    start = _header(container, 0)[1]
+    return container.startswith(_FLOAT, start) and not container[start::_FLOAT_BYTES].strip(_FLOAT)
 
 
 def _items_of(container: bytes) -> list[msgspec.Raw] | None:
