@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from inspect import Parameter
-from types import MethodType
-from typing import Any, get_args
+from types import MethodType, NoneType
+from typing import Any, Final, get_args
 
 import msgspec
 
@@ -19,6 +19,7 @@ from ..core.rules import Rule
 from ..core.version_numbers import joined
 from ..errors import ConfigurationError
 from ..schema.decoding import decoder_of
+from ..schema.depth import DEPTH_MAX, is_too_deep
 from ..schema.evolution import evolved
 from ..schema.model_unions import with_unions
 from ..schema.models import encode, is_model
@@ -39,6 +40,10 @@ from .own import is_ready_made
 from .replicated import Method, Replicated
 from .running import running_here
 from .steps import Steps, advance, steps_of
+from .transactional import transaction_of
+
+RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
+"""A result may have the deepest row inside a few collections or records."""
 
 
 class CallType:
@@ -95,15 +100,49 @@ class CallType:
             function = _with_added_fields(function)
         if self.schema is not None and may_be_incomplete(self.returns):
             function = _with_complete_result(function)
-        if steps is None and may_change(self.returns):
+        if replica.__totora_transactional__ and method.changes:
+            function = _checking_result(function, self.returns, tag)
+        elif steps is None and may_change(self.returns):
             function = _copying_result(function, self.returns, tag, changes=method.changes)
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns)
+        if replica.__totora_transactional__:
+            function = _in_transaction(function, writes=method.changes)
         self.run: Callable[..., Any] = MethodType(function, replica)
 
 
 def _first_step(steps: Callable[..., Steps[Any]]) -> Callable[..., Any]:
     return lambda *values: advance(steps(*values))
+
+
+def _in_transaction(function: Callable[..., Any], *, writes: bool) -> Callable[..., Any]:
+    """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too."""
+
+    def run(*values: Any) -> Any:
+        return transaction_of(values[0], writes).run(function, values)
+
+    return run
+
+
+def _checking_result(function: Callable[..., Any], returns: Any, name: str) -> Callable[..., Any]:
+    """Wrap a transactional command so that it fails if its caller could not get its result, and returns a copy otherwise."""
+    decode = None if returns is Any else _result_decoder(returns, name)
+    allows_none = returns in (Any, NoneType)
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        if result is None and allows_none:
+            return None
+        try:
+            if is_too_deep(encoded := encode(result), RESULT_DEPTH_MAX):
+                raise ValueError(f"it has more than {RESULT_DEPTH_MAX} levels")
+            return deepcopy(result) if decode is None else decode(encoded)
+        except Exception as error:
+            raise ConfigurationError(
+                f"{name} failed, because its result cannot be sent as {format_type(returns)}: {error}"
+            ) from error
+
+    return run
 
 
 def _with_added_fields(function: Callable[..., Any]) -> Callable[..., Any]:

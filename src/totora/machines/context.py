@@ -14,6 +14,7 @@ from .randomness import Random
 from .replicated import Call, Replicated, moment_of
 from .running import running_here
 from .timers import TIMERS, Timers
+from .transaction import writing
 
 P = ParamSpec("P")
 
@@ -43,6 +44,7 @@ class Context:
                 f"Context takes the replicated object, as in Context(self), not {type(replica).__name__}"
             )
         self._moment: Final = moment_of(replica, "Context")
+        writing("a Context")
         self._own: Final = replica.__totora__
         self._group: Final = None if self._moment.is_unit_test else self._own.group
 

@@ -7,7 +7,7 @@ depends on its program, so nothing but the answer to a listener may depend on th
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import takewhile
 from types import GenericAlias
 from typing import Any, Final
@@ -19,11 +19,13 @@ from ..errors import Compacted, EntryTooLarge, InvalidRequest
 from ..schema.depth import DEPTH_MAX
 from ..wire.entries import EntryCodec
 from .containers.pages import page_of
+from .encoding.canonical import encode_in_order
 from .encoding.state import Declaration, declarations_of
 from .nesting import require_depth
 from .own import group_of
 from .replicated import Replicated, moment_of, query
 from .running import running_here
+from .transaction import restore_on_failure, writing
 from .waiting import not_yet, wake
 
 EVENTS: Final = "(events)"
@@ -114,8 +116,9 @@ class EventLog(Declaration):
     def append(self, replica: Replicated, event: object) -> int:
         """Add a copy of the event, and return its position. Raises InvalidRequest if it has another type."""
         moment, history = moment_of(replica, f"{self.name}.emit"), self.history(replica)
+        transaction = writing(f"{self.name}.emit")
         try:
-            encoded = self.codec.encode(event)
+            encoded = self.codec.encode(event) if transaction is None else encode_in_order(self.codec, event)
         except InvalidRequest as error:
             raise InvalidRequest(f"{replica.__totora__.name}.{self.name}.emit: {error}") from error
         if len(encoded) > EVENT_BYTES_MAX:
@@ -123,18 +126,24 @@ class EventLog(Declaration):
         require_depth(replica.__totora__.group, "an event", encoded, DEPTH_MAX)
         events = self.events(replica)
         events.append(self.codec.decode(encoded))
+        restore_on_failure(history, "last", "size_bytes")
         # A restored log skips indexes. So this position is new even if the backup had no event yet.
         history.last = history.next_position if history.last else moment.batch.first_index
         history.sizes.append(len(encoded))
         history.size_bytes += len(encoded)
-        # Removing several at once makes the cost of each event independent of the limits.
-        if len(events) > self._limit * 9 // 8 or history.size_bytes > HISTORY_BYTES_MAX * 9 // 8:
+        if transaction is None:
             self._shorten(events, history)
+        else:
+            transaction.undo += events.pop, history.sizes.pop
+            transaction.effects[id(history)] = partial(self._shorten, events, history)
         wake(replica, self)
         return history.last
 
     def _shorten(self, events: list[Any], history: History) -> None:
         """Remove the oldest events, as long as the others reach one of the limits."""
+        # Removing several at once makes the cost of each event independent of the limits.
+        if len(events) <= self._limit * 9 // 8 and history.size_bytes <= HISTORY_BYTES_MAX * 9 // 8:
+            return
         count, start = max(0, len(events) - self._limit), 2 * len(history.jumps)
         history.size_bytes -= sum(history.sizes[start : start + count])
         while history.size_bytes - history.sizes[start + count] >= HISTORY_BYTES_MAX:

@@ -4,51 +4,62 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from ..errors import ConfigurationError
 from ..schema.evolution import require_version
 from .parameters import function_signature
 
-F = TypeVar("F", bound=Callable[[Any], None])
+F = TypeVar("F", bound=Callable[..., None])
 
 _ATTRIBUTE: Final = "__totora_migration__"
+_TABLE: Final = "__totora_migrated_table__"
 
 
-def migration(version: int) -> Callable[[F], F]:
+def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
     """Mark a method that converts the state for a version of your program.
 
     It runs once, at the same entry on all nodes, when every member has that version, and before its first command.
     In a new cluster it runs on the initial state. Like a command, it may depend only on the state. If it raises an
     error, the nodes stop, and run it on the unchanged state at their next start.
 
+    table: the name of a `Table`. The method is then called with the key and the value of each row. The node does this
+        in short steps, so that a large table causes no election. All calls together are one transaction.
+
     Example::
 
-        class Users(Replicated):
-            names: list[str]
+        class Users(Transactional):
+            users: Table[int, User]
 
-            @migration(2)
-            def lower_names(self) -> None:
-                self.names = [name.lower() for name in self.names]
+            @migration(2, table="users")
+            def lower_names(self, id: int, user: User) -> None:
+                user.name = user.name.lower()
     """
     require_version(version, "@migration")
 
     def mark(function: F) -> F:
-        if not _is_plain_method(function):
+        if not _is_plain_method(function, 1 if table is None else 3):
+            takes = "only self" if table is None else "self, a key and a value"
             raise ConfigurationError(
-                f"the migration {function.__name__} must be a plain method that takes only self"
+                f"the migration {function.__name__} must be a plain method that takes {takes}"
             )
         setattr(function, _ATTRIBUTE, version)
+        setattr(function, _TABLE, table)
         return function
 
     return mark
 
 
-def _is_plain_method(function: object) -> bool:
+def table_of(function: object) -> str | None:
+    """The table for whose rows a migration is called; None: it is called once."""
+    return getattr(function, _TABLE, None)
+
+
+def _is_plain_method(function: object, parameter_count: int) -> bool:
     deferred = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
     if not inspect.isfunction(function) or function.__code__.co_flags & deferred:
         return False
-    return len(function_signature(function).parameters) == 1
+    return len(function_signature(function).parameters) == parameter_count
 
 
 def migrations_of(kind: type, since: int = 1) -> dict[str, int]:

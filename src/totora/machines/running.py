@@ -55,6 +55,10 @@ class Running(Protocol):
         """Report that a command has changed this attribute although no snapshot contains it."""
         ...
 
+    def large_attribute(self, attribute: str) -> None:
+        """Report that this attribute of a transactional object should be a table."""
+        ...
+
     def omit_result(self) -> None:
         """Report that a command does not build a result that an earlier release builds. Replicas cannot compare it."""
         ...
@@ -97,4 +101,7 @@ def require_moment(what: str) -> Moment:
 
 def running_here() -> Running | None:
     """The state machine that is executing in the current thread; None: there is none, so a user makes the call."""
-    return next((running for running in list(RUNNING) if running.is_here()), None)
+    for running in tuple(RUNNING):
+        if running.is_here():
+            return running
+    return None

@@ -27,6 +27,7 @@ class Signature(msgspec.Struct, frozen=True):
         `CommandFailed` or `QueryFailed`, and states have checksums.
     version: the latest version that it knows.
     since: the version that added a command, by type, if it is later than 1.
+    sent_since: the version from which callers send a command, by type, if its promises depend on rules of totora.
     problems: reasons why a snapshot may not restore some of the state, as far as they are known before the start.
     values: the encoded form of the values, by object, for objects that store values as bytes.
     classes: the classes whose code executes the commands.
@@ -47,6 +48,7 @@ class Signature(msgspec.Struct, frozen=True):
     has_objects: bool = False
     version: int = 1
     since: Mapping[type, int] = {}
+    sent_since: Mapping[type, int] = {}
     problems: Sequence[str] = ()
     values: Mapping[str, Form] = {}
     result_types: Mapping[str, int] = {}

@@ -12,6 +12,7 @@ from ..errors import ConfigurationError, InvalidRequest, VersionTooNew
 from ..schema.depth import CALL_DEPTH_MAX
 from ..wire.entries import EntryCodec, EntryReader
 from .call_types import CallType, result_schema
+from .encoding.canonical import encode_in_order
 from .fingerprints import Fingerprints
 from .idempotency import KEYS
 from .nesting import require_depth
@@ -20,6 +21,7 @@ from .parameters import require_arguments
 from .running import require_moment
 from .steps import Steps, Unfinished
 from .timers import TIMERS
+from .transaction import current
 
 
 class StoredCalls:
@@ -52,7 +54,8 @@ class StoredCalls:
         except TypeError:
             require_arguments(name, kind.method.function, replica, *args, **kwargs)
             raise
-        call = self._codec_of(kind.message)[0].encode(message)
+        codec = self._codec_of(kind.message)[0]
+        call = codec.encode(message) if current() is None else encode_in_order(codec, message, CALL_DEPTH_MAX)
         require_depth(self._group, f"an argument of {name}", call, CALL_DEPTH_MAX)
         return call
 
@@ -87,6 +90,10 @@ class StoredCalls:
         except Unfinished as unfinished:
             steps = unfinished.steps
         return (yield from steps)
+
+    def require_available(self, name: str) -> None:
+        """Raises VersionTooNew or InvalidRequest unless the version in force has the command with this name."""
+        self._require_available(self.commands[name], may_be_removed=False)
 
     def _require_available(self, kind: CallType, *, may_be_removed: bool) -> None:
         rules = require_moment("a stored call").batch.rules

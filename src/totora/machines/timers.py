@@ -9,6 +9,7 @@ Every group of objects has one. It is part of a snapshot only after its first us
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
+from functools import partial
 from itertools import islice, takewhile
 from typing import Any, ClassVar, Final
 
@@ -19,6 +20,7 @@ from .own import group_of, name_of_call
 from .replicated import Replicated, command
 from .running import Moment, require_moment, running_here
 from .steps import Steps, in_steps
+from .transaction import current, restore_on_failure
 
 TIMERS: Final = "(timers)"
 """The name of the object. No class can have it."""
@@ -70,6 +72,7 @@ class Timers(Replicated):
 
     def read_time(self, moment: Moment) -> int:
         """The time of the current command. No later command gets an earlier one."""
+        restore_on_failure(self, "now_ns", "age_ns")
         self.now_ns = self.time_at(moment.batch.utc_ns, moment.age_ns, moment.batch.rules)
         self.age_ns = moment.age_ns
         return self.now_ns
@@ -86,15 +89,23 @@ class Timers(Replicated):
                 f"the calls of the pending timers would exceed {CALLS_BYTES_MAX:,} bytes: cancel some, "
                 "or pass keys instead of large arguments"
             )
+        restore_on_failure(self, "last")
         # A restored log skips indexes, so no ID is given out twice.
         self.last = max(self.last + 1, moment.batch.first_index)
         self.calls[self.last] = call
         self._size_bytes += len(call)
         self._deadlines.put(self.last, due_ns)
+        if (transaction := current()) is not None:
+            transaction.undo.append(partial(self.cancel, self.last))
         return self.last
 
     def cancel(self, id: int) -> bool:
         """Remove a timer. Returns whether it was pending."""
+        if (transaction := current()) is not None:
+            is_pending = id in self.calls and (self, id) not in transaction.effects
+            if is_pending:
+                transaction.effects[self, id] = partial(self.cancel, id)
+            return is_pending
         self._deadlines.drop(id)
         call = self.calls.pop(id, None)
         self._size_bytes -= len(call or b"")

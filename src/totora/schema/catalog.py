@@ -50,15 +50,20 @@ class Command(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class ValueType(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The type of the values of a dictionary, a set or a queue. version: of the latest program that had it."""
+    """The type of the values of a dictionary, a set or a queue.
+
+    version: of the latest program that had it.
+    is_compared: commands can add values. Then each replica encodes them itself, and all must get the same bytes.
+    """
 
     schema: Schema
     is_set: bool = False
     version: int = 1
+    is_compared: bool = False
 
-    @property
-    def use(self) -> Use:
-        return Use.MEMBERS if self.is_set else Use.VALUES
+    def use_after(self, former: ValueType) -> Use:
+        """What decides whether this type may follow another one."""
+        return Use.MEMBERS if self.is_set or (self.is_compared and former.is_compared) else Use.VALUES
 
 
 class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -45,7 +45,7 @@ class LossCheck:
             for name in names:
                 self(getattr(value, name, None), f"{path}.{name}" if path else name)
         elif getattr(value, "tzinfo", None) is not None:
-            _check_zone(value, path)
+            check_zone(value, path)
 
     def _check_class(self, kind: type, path: str) -> None:
         known = next((base for base in kind.__mro__ if base in self._records), None)
@@ -71,7 +71,7 @@ def _quoted(path: str) -> str:
     return f"`{path}` " if path else "it "
 
 
-def _check_zone(value: Any, path: str) -> None:
+def check_zone(value: Any, path: str) -> None:
     """Check the time zone of a datetime or a time. A zone counts as UTC only if its offset is always 0, unlike London's."""
     try:
         offset = value.tzinfo.utcoffset(None)

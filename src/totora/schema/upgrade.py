@@ -145,7 +145,8 @@ class Upgrade:
 
     def _value_differences(self, stored: tuple[ValueType, ...], now: ValueType) -> Iterator[Difference]:
         comparisons = [
-            SchemaComparison(each.schema, now.schema, now.use, self._next) for each in reversed(stored)
+            SchemaComparison(each.schema, now.schema, now.use_after(each), self._next)
+            for each in reversed(stored)
         ]
         missing = {path for each in comparisons for path in each.added}
         for each in comparisons:

@@ -159,6 +159,8 @@ class _Checks:
     def _state(self) -> Iterator[tuple[tuple[str, Attribute], bytes]]:
         """The encoded attributes of all objects, because a command may change other objects."""
         for replica in self._replicas:
+            if replica.__totora_transactional__:  # Its changes are undone.
+                continue
             for name, attribute in state_of(type(replica)).attributes.items():
                 with suppress(Exception):  # Snapshots report values that cannot be encoded.
                     value = getattr(replica, name)

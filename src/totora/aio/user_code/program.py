@@ -23,6 +23,7 @@ from types import CodeType, FunctionType, MemberDescriptorType, ModuleType, None
 from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
+from ...machines.tables.column import declared_members
 from ...schema.models import is_model
 
 LIBRARY_ONLY: Final = 1
@@ -84,7 +85,7 @@ class Walk:
     def _visit_class(self, kind: type) -> None:
         if self._add_module(kind.__module__):
             self.classes.append(kind)
-            members = dict(vars(kind)) | (_model_members(kind) if is_model(kind) else {})
+            members = declared_members(kind) | (_model_members(kind) if is_model(kind) else {})
             if "_field_defaults" in members:
                 # That of a named tuple has no source, so its defaults would count even if they are computed.
                 members.pop("__new__", None)

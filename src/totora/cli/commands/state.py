@@ -10,8 +10,10 @@ import msgspec
 
 from ...aio.past import execute
 from ...machines.encoding.state import state_of
+from ...machines.encoding.unset_fields import completed
 from ...machines.objects import Objects
 from ...machines.replicated import Replicated
+from ...machines.tables.table import Table
 from ...schema.models import is_model
 from ...types import LogIndex
 from ..support.options import INDEX, json_option
@@ -71,6 +73,13 @@ def _other(value: Any) -> object:
 
 def _plain(value: Any) -> Any:
     """The value in the form of JSON. Bytes that are text become text."""
+    if isinstance(value, Table):
+        value = {_key_text(key): completed(row) for key, row in value.items()}
     return msgspec.to_builtins(
         dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=_other
     )
+
+
+def _key_text(key: object) -> str:
+    """The key of a table as a key of JSON. A tuple is the text of an array."""
+    return msgspec.json.encode(key).decode() if isinstance(key, tuple) else str(key)

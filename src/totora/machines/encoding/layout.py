@@ -104,6 +104,11 @@ class Variant:
                 found += [each for each in branch.layout.values() if each not in found]
         return found
 
+    @property
+    def is_mutable(self) -> bool:
+        """Whether a value itself can be changed, or is compared by identity."""
+        return _is_mutable(self)
+
     @cached_property
     def may_change(self) -> bool:
         """Whether a value, or anything inside it, is mutable or is compared by identity."""

@@ -47,7 +47,7 @@ def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
             continue
         if size_bytes is None:  # This version of msgspec does not report the position.
             count, size_bytes = left, len(window)
-        yield total - left, _head(is_mapping, count) + window[:size_bytes]
+        yield total - left, collection_head(is_mapping, count) + window[:size_bytes]
         at, left, window_bytes = at + size_bytes, left - count, WINDOW_BYTES
 
 
@@ -57,7 +57,7 @@ def join(pieces: Sequence[bytes]) -> bytes:
         return pieces[0]
     heads = [head for piece in pieces if (head := _read_head(memoryview(piece)))]
     items = (piece[at:] for piece, (_, _, at) in zip(pieces, heads, strict=True))
-    return b"".join((_head(heads[0][0], sum(count for _, count, _ in heads)), *items))
+    return b"".join((collection_head(heads[0][0], sum(count for _, count, _ in heads)), *items))
 
 
 def items_of(value: bytes | memoryview | msgspec.Raw) -> tuple[bool, list[msgspec.Raw]] | None:
@@ -66,16 +66,17 @@ def items_of(value: bytes | memoryview | msgspec.Raw) -> tuple[bool, list[msgspe
     if (head := _read_head(view)) is None:
         return None
     is_mapping, count, at = head
-    return is_mapping, _ITEMS(_head(False, 2 * count if is_mapping else count) + view[at:])
+    return is_mapping, _ITEMS(collection_head(False, 2 * count if is_mapping else count) + view[at:])
 
 
-def _head(is_mapping: bool, count: int) -> bytes:
+def collection_head(is_mapping: bool, count: int) -> bytes:
+    """The beginning of an encoded list or mapping with this many items."""
     return struct.pack(">BI", 0xDF if is_mapping else 0xDD, count)
 
 
 def _size_bytes(window: memoryview, is_mapping: bool, count: int) -> int | None:
     """The size of the first `count` items; None: they do not fit into the window."""
-    head = _head(is_mapping, count)
+    head = collection_head(is_mapping, count)
     try:
         _SKIP(head + window)
     except msgspec.DecodeError as error:

@@ -81,6 +81,8 @@ class Attribute:
         self.public = name if declaration is None else declaration.name
         self.name, self.stored, self.label = name, stored, f"{kind.__name__}.{self.public}"
         self._type = format_type(hint)
+        if remedy := getattr(get_origin(hint) or hint, "__totora_not_plain__", None):
+            raise ConfigurationError(f"{self.label} is a table: {remedy}")
         default = getattr(kind, name, _NOTHING)
         if isinstance(default, dataclasses.Field):
             raise ConfigurationError(
@@ -358,8 +360,9 @@ class StateAttributes:
         self.removed: Final = changes.removed
         _check_changes(kind.__name__, {*hints, *declared}, changes)
         self.declarations: Final = {changes.renamed.get(name, name): each for name, each in declared.items()}
+        make: type[Attribute] = getattr(kind, "__totora_attribute__", Attribute)
         self.attributes: Final = {
-            name: Attribute(kind, name, hint, changes.renamed.get(name, name)) for name, hint in hints.items()
+            name: make(kind, name, hint, changes.renamed.get(name, name)) for name, hint in hints.items()
         } | {
             each.attribute: Attribute(kind, each.attribute, each.hint, stored, each)
             for stored, each in self.declarations.items()

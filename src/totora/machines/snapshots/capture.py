@@ -1,28 +1,33 @@
 """`Capture`: one snapshot of replicated objects, from the state to verified parts.
 
 step(), while no command runs    encodes each attribute once, and scans it (`scan`)
-parts(), while commands run      encodes the buckets whose values cannot change
+parts(), while commands run      encodes tables, and the buckets whose values cannot change
 verify(), in another thread      decodes each part, and computes the checksums (`checksums`)
 """
 
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, Self
 from zlib import crc32
 
+import msgspec
+
 from ...errors import SnapshotFailed
-from ...schema.models import is_model
+from ...schema.models import encode, is_model
 from ..containers.buckets import Buckets
 from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of
 from ..own import is_ready_made
 from ..replicated import Replicated
+from ..tables.attribute import RowAttribute
+from ..tables.store import ONLY_KEY, Store, stores_of
 from .checksums import STRICT, Checksums, add_checksums
 from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
+from .tables import TableCapture
 
 
 class Capture:
@@ -50,7 +55,9 @@ class Capture:
         """The attributes with cycles, each with the suffix of its checksums."""
         self._uncompared: set[Path] = set()
         """The attributes that differ between replicas (`preparing`)."""
-        self._is_after_marker = False
+        self._table_parts: dict[int, tuple[bytes, Callable[[], None]]] = {}
+        """The parts of tables that are not verified yet, by their IDs, each with the function for its checksums."""
+        self._has_tables = self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
         """A sentence for each kind of value that a restart would change. Complete after the last part."""
@@ -74,6 +81,9 @@ class Capture:
 
     def verify(self, part: bytes) -> None:
         """Check that a restart can read this part, and add it to the checksums."""
+        if (own := self._table_parts.pop(id(part), None)) is not None:
+            own[1]()
+            return
         is_tree, self._is_after_marker = self._is_after_marker, part == MARKER
         if part in self._head or self._is_after_marker:
             return
@@ -87,7 +97,9 @@ class Capture:
             return
         sums, orders = self.sums.setdefault((name, stored), {}), {} if is_ready_made(kind) else strict
         label += self._trees.get((name, stored), "")
-        by_bytes = is_ready_made(kind) and attribute.has_one_encoding
+        by_bytes = (
+            is_ready_made(kind) and attribute.has_one_encoding and not isinstance(attribute, RowAttribute)
+        )
         former = self._former_sums.setdefault((name, stored), {})
         for start, piece in attribute.pieces(name, value, is_tree=is_tree):
             if not by_bytes:
@@ -106,7 +118,7 @@ class Capture:
     @property
     def needs_new_release(self) -> bool:
         """Whether earlier releases refuse the state, after the last step."""
-        return self._has_cycle_or_rejected or self._scan.has_models
+        return self._has_cycle_or_rejected or self._scan.has_models or self._has_tables
 
     @property
     def _has_cycle_or_rejected(self) -> bool:
@@ -159,10 +171,33 @@ class Capture:
     def _capture(self) -> Iterator[None]:
         for name, replica in self.objects.items():
             for attribute in state_of(type(replica)).attributes.values():
-                path, value = (name, attribute.stored), getattr(replica, attribute.name)
+                path = name, attribute.stored
                 if attribute.stored in replica.__totora__.uncompared:
                     self._uncompared.add(path)
-                yield from self._capture_attribute(attribute, path, value)
+                if isinstance(attribute, RowAttribute):
+                    self._capture_rows(attribute, path, stores_of(replica)[attribute.name])
+                else:
+                    yield from self._capture_attribute(attribute, path, getattr(replica, attribute.name))
+
+    def _capture_rows(self, attribute: RowAttribute, path: Path, store: Store) -> None:
+        """Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail."""
+        self._scan.has_models |= attribute.has_models
+        if attribute.keys is None:
+            row = store.rows.get(ONLY_KEY)
+            assert row is not None, "an attribute always has its row"
+            if self._sort_sets and not attribute.has_one_encoding:
+                row = store.codec.with_sorted_sets(row)
+            self.sums[path] = {".".join(path): 0}
+            self._parts.append([encode((*path, msgspec.Raw(row)))])
+        else:
+            table = TableCapture(path[0], attribute, store, sort_sets=self._sort_sets)
+            self.sums[path], self._has_tables = table.checksums, True
+            self._parts.append(self._each_table_part(table))
+
+    def _each_table_part(self, table: TableCapture) -> Iterator[bytes]:
+        for part, add_to_checksums in table.parts():
+            self._table_parts[id(part)] = part, add_to_checksums
+            yield part
 
     def _capture_attribute(self, attribute: Attribute, path: Path, value: Any) -> Iterator[None]:
         is_buckets = isinstance(value, Buckets)

@@ -178,6 +178,12 @@ def add_checksums(
         _add_root(all_sums, root, value, start or 0)
 
 
+def subtract_checksums(sums: dict[str, int], removed: Mapping[str, int]) -> None:
+    """Take the checksums of values that no longer exist out of the sums."""
+    for name, total in removed.items():
+        _add(sums, name, -total)
+
+
 def _recursive_shape(layout: Layout) -> int | None:
     """A number that is equal for types with the same classes and fields. None: no field contains itself."""
     if not layout.is_recursive:

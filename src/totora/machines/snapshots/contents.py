@@ -1,6 +1,6 @@
 """The content of a snapshot of replicated objects: parts of the form (object, attribute, value).
 
-A value of type `Buckets` has one part for each bucket. Any other value has one part. The last parts
+A value of type `Buckets` has one part for each bucket, and a table has several too. Any other value has one part. The last parts
 are `corrections`.
 """
 
@@ -18,8 +18,10 @@ from ..encoding.builder import Builder
 from ..encoding.state import PART, state_of
 from ..encoding.unset_fields import set_added_fields
 from ..replicated import Replicated
+from ..tables.attribute import RowAttribute, row_attributes
+from ..tables.store import stores_of
 from .capture import Capture
-from .corrections import PREFIX, Correction, Path, correct, decode_corrections
+from .corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
 from .cycles import MARKER
 from .preparing import UNCOMPARED, add_uncompared, decode_uncompared, prepare_restored
 from .unsaved import require_saved
@@ -87,11 +89,13 @@ def restore(
     parts: Iterator[bytes],
     newest: int,
     extended: Set[tuple[str, str]] = frozenset(),
+    unchanged: Set[tuple[str, str]] = frozenset(),
 ) -> None:
     """Replace the states of the objects with those in the snapshot. Attributes without data in the snapshot get their initial
     values.
 
     extended: the objects and attributes whose records lack added fields. It is read after all parts.
+    unchanged: in the same way, those that are known to have the type with which they were saved.
 
     Raises ConfigurationError if the snapshot contains data that this program does not know.
     """
@@ -125,12 +129,41 @@ def restore(
             uncompared[name] = decode_uncompared(stored)
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
-    correct(objects, corrections, first_parts, trees.unfilled)
+    correct(objects, [each for each in corrections if _applies(objects, each)], first_parts, trees.unfilled)
     for name, attribute in extended:
-        set_added_fields(getattr(objects[name], attribute))
+        if attribute not in stores_of(objects[name]):
+            set_added_fields(getattr(objects[name], attribute))
+    for name, replica in objects.items():
+        for rows in row_attributes(state_of(type(replica)).attributes):
+            if (name, rows.name) not in unchanged:
+                rows.require_readable(replica)
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}
         prepare_restored(name, replica, restored, uncompared.get(name))
+
+
+def _applies(objects: Mapping[str, Replicated], correction: Correction) -> bool:
+    """Whether a correction concerns only plain attributes. Raises ConfigurationError if rows would lose what it restores."""
+    for path in (correction.path, correction.first) if isinstance(correction, Shared) else (correction.path,):
+        attribute = state_of(type(objects[path[0]])).stored.get(path[1]) if path[0] in objects else None
+        if not isinstance(attribute, RowAttribute):
+            continue
+        if not isinstance(correction, Converted):
+            raise attribute.not_convertible("an object that is also in another place of the state")
+        is_mapping_of_table = len(path) == 2 and attribute.keys is not None
+        if not is_mapping_of_table and not _is_equal_without(correction):
+            raise attribute.not_convertible(
+                f"a value of type {correction.kind} that its annotation does not name"
+            )
+        return False
+    return True
+
+
+def _is_equal_without(correction: Converted) -> bool:
+    """Whether the decoded value equals the original and behaves like it, as 1.0 does in place of 1."""
+    return correction.kind == "Enum" or (
+        correction.kind == "int" and float(correction.data) == correction.data
+    )
 
 
 def attribute_gone(kind: str, stored: str, version: int) -> ConfigurationError:

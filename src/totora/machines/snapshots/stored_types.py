@@ -32,14 +32,20 @@ _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _NO_DATA: Final = tuple(map(_ENCODE, (None, [], {})))
 
 
-def types_of(replica: Replicated, version: int) -> ObjectTypes:
-    """The types of an object. version: the latest one of the program."""
+def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> ObjectTypes:
+    """The types of an object.
+
+    version: the latest one of the program.
+    gets_jobs: it is a queue to which commands can add jobs.
+    """
     kind, values = type(replica), replica.__totora__.values
     attributes = () if is_ready_made(kind) else state_of(kind).attributes.values()
     initial = {attribute.stored: attribute.encoded_initial for attribute in attributes}
     return ObjectTypes(
         {attribute.stored: attribute.schema for attribute in attributes},
-        () if values is None else (msgspec.structs.replace(values, version=program_of(version)),),
+        ()
+        if values is None
+        else (msgspec.structs.replace(values, version=program_of(version), is_compared=gets_jobs),),
         tuple(migrations_of(kind, program_of(replica.__totora__.since)).values()),
         {name: value for name, value in initial.items() if 0 < len(value) <= INITIAL_BYTES_MAX},
     )
@@ -61,11 +67,13 @@ def checked(
     own: Catalog,
     assumed: Catalog,
     extended: set[tuple[str, str]],
+    unchanged: set[tuple[str, str]],
 ) -> Iterator[bytes]:
     """The parts of a snapshot, without its schemas and without the fields that this program lacks.
 
     assumed: describes the attributes if the snapshot has no schemas.
     extended: gets the names of each object and attribute whose records lack fields that were added since.
+    unchanged: gets those that the snapshot itself describes with the schema that they have now.
 
     Raises ConfigurationError if a stored value would be lost or change its meaning.
     """
@@ -76,6 +84,7 @@ def checked(
         if stored.startswith(_PREFIX):
             former, version = _compatible_catalog(stored, own)
             adapters = dict(_adapters(former, objects, version))
+            unchanged.update(_unchanged(former, objects))
         elif adapter := adapters.get((name, stored)):
             if adapter.has_added_fields:
                 extended.add((name, adapter.attribute))
@@ -127,6 +136,13 @@ def _compatible_catalog(text: str, own: Catalog) -> tuple[Catalog, int]:
     for conflict in Upgrade(former, own, int(version)).snapshot_conflicts():
         raise ConfigurationError(f"the snapshot holds data of another type: {conflict}")
     return former, int(version)
+
+
+def _unchanged(former: Catalog, objects: Mapping[str, Replicated]) -> Iterator[tuple[str, str]]:
+    for name in former.objects.keys() & objects.keys():
+        for attribute in state_of(type(objects[name])).attributes.values():
+            if former.objects[name].attributes.get(attribute.stored) == attribute.schema:
+                yield name, attribute.name
 
 
 def _adapters(

@@ -24,6 +24,8 @@ from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Replicated
 from ...machines.signature import signature_of
 from ...machines.snapshots.capture import Capture
+from ...machines.steps import Steps
+from ...machines.transactional import Transactional
 from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ...schema.catalog import Catalog
 from ...types import NodeId
@@ -92,7 +94,8 @@ class Replicas:
         This also checks that each state is the same after a restart from a snapshot.
         """
         firsts: dict[tuple[int, ...], tuple[NodeId, Plain]] = {}
-        for id, replica in self._newest().items():
+        settled = {id: replica for id, replica in self._newest().items() if not replica.is_migrating}
+        for id, replica in settled.items():
             state = plain(_content(replica.machine))
             self._on_output(msgspec.json.encode(state, order="sorted"))
             known = replica.applied, replica.age_ns, replica.version, replica.signature.version
@@ -103,7 +106,7 @@ class Replicas:
                     f"after the same {replica.applied} commands the machines of nodes {one} and {id} differ at {where}: {REMEDY}"
                 )
 
-        for id, replica in self._newest().items():
+        for id, replica in settled.items():
             if isinstance(replica, _Restorable):
                 self._restart(id, replica)
         if self._earlier is not None:
@@ -173,6 +176,7 @@ class _Replica:
         self.machine: Any = machine
         self.applied = self.age_ns = 0
         self.version = 1
+        self.is_migrating = False
         self.signature = signature_of(machine)
 
     def apply(self, command: Any) -> Any:
@@ -249,9 +253,14 @@ class _Restorable(_Replica):
         next(parts)
         return bool(self.machine.may_refuse(parts, assumed))
 
-    def migrate(self, before: int, now: int) -> None:
+    def migrate_in_steps(self, before: int, now: int) -> Steps[bool]:
         """Only called for replicated objects."""
-        self.machine.migrate(before, now)
+        self.is_migrating = True
+        try:
+            has_run: bool = yield from self.machine.migrate_in_steps(before, now)
+        finally:
+            self.is_migrating = False
+        return has_run
 
     @property
     def objects(self) -> dict[str, Replicated]:
@@ -343,9 +352,10 @@ def _inner(value: Any, above: tuple[int, ...] = ()) -> dict[str, Any]:
     match value:
         case Replicated():
             skipped = getattr(value, "__totora_uncompared__", ())
+            members = value.__getstate__() if isinstance(value, Transactional) else vars(value)
             return {
                 f".{name}": each
-                for name, each in vars(value).items()
+                for name, each in members.items()
                 if not isinstance(each, Call) and name not in skipped
             }
         case Mapping():

@@ -380,7 +380,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             if batch.first_index == 1:
                 self.time.use_version(self.time.version)  # The initial state may depend on the rules.
         if self.migrator.is_due(batch):
-            self._upgrade(batch)
+            yield from self._upgrade(batch)
         began_ns = self._clock.now_ns()
         if (yield from self.time.follow_in_steps(batch)):
             self._report_if_slow("pass_time", began_ns)
@@ -418,10 +418,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._observer.noted(batch)
         self.calls.reached(batch.last_index)
 
-    def _upgrade(self, batch: Batch) -> None:
+    def _upgrade(self, batch: Batch) -> Steps[None]:
         """From this batch on, every node uses another version of the state machine."""
         try:
-            if self.migrator.upgrade(batch, may_migrate=not self.is_unusable):
+            if (yield from self.migrator.upgrade(batch, may_migrate=not self.is_unusable)):
                 self.changed_index = batch.last_index
         except ConfigurationError as error:
             if self._observer is None:  # No member can supply the state.

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Final, cast
 
 from ....core.batch import Batch
 from ....core.version_numbers import joined, library_version, program_of
-from ....machines.running import Moment
+from ....machines.running import Moment, marked_steps
+from ....machines.steps import Steps
 from ....types import LogIndex
-from ...api.execution import marked
+from ...api.execution import Execution
 from .local_machine import AnyLocalMachine
 
 if TYPE_CHECKING:
@@ -44,7 +45,7 @@ class Migrator:
     def is_due(self, batch: Batch) -> bool:
         return batch.machine_version > self._time.version or batch.rules != self.rules
 
-    def upgrade(self, batch: Batch, *, may_migrate: bool) -> bool:
+    def upgrade(self, batch: Batch, *, may_migrate: bool) -> Steps[bool]:
         """Use the version and the rules of this batch from now on. Returns whether the state may have changed.
 
         Raises ConfigurationError if the version needs deleted code, or if a migration fails.
@@ -54,18 +55,20 @@ class Migrator:
             self._time.use_version(joined(before, batch.machine_version))
         self.rules = batch.rules
         self._know_version()
-        return may_migrate and self._migrate(batch, before)
+        return may_migrate and (yield from self._migrate(batch, before))
 
-    def _migrate(self, batch: Batch, before: int) -> bool:
+    def _migrate(self, batch: Batch, before: int) -> Steps[bool]:
         time = self._time
         self._codec.types.require_executable(f"entry {batch.first_index:,}", time.version)
         if (version := program_of(time.version)) <= program_of(before):
             return False
         if self._local.signature.has_objects:
-            with marked(batch.rules, Moment(batch, time.age_at(batch), draws=MIGRATION_DRAWS)):
-                if cast("Objects", self._local.machine).migrate(before, time.version):
-                    self.migrated_index = batch.first_index
-                    self._on_migrated(batch)
+            run = Execution()
+            run.rules, run.moment = batch.rules, Moment(batch, time.age_at(batch), draws=MIGRATION_DRAWS)
+            steps = cast("Objects", self._local.machine).migrate_in_steps(before, time.version)
+            if (yield from marked_steps(run, steps)):
+                self.migrated_index = batch.first_index
+                self._on_migrated(batch)
         self._log("info", "machine_version", version=version, index=batch.first_index)
         return True
 

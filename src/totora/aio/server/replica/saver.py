@@ -187,7 +187,7 @@ class StateSaver:
         if not job.state.capture.step():
             if job.must_be_compatible and job.state.capture.needs_new_release:
                 raise SnapshotFailed(
-                    "the state has a cycle, a pydantic model or a value that __post_init__ rejects: "
+                    "the state has a table, a cycle, a pydantic model or a value that __post_init__ rejects: "
                     "upgrade totora on all members first"
                 )
             job.pieces = job.state.pieces()

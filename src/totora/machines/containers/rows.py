@@ -1,0 +1,133 @@
+"""`Rows`: encoded values in the order of their keys, with copies that cost almost nothing."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from itertools import islice
+from operator import lt
+from typing import Any, Final, TypeAlias
+
+CHUNK_MAX: Final = 512
+
+Span: TypeAlias = tuple[list[Any], list[bytes]]
+"""Neighbouring keys in their order, and their rows."""
+
+
+class _Chunk:
+    """A span. Only the `Rows` that has the token `owner` may change it."""
+
+    __slots__ = ("keys", "owner", "rows")
+
+    def __init__(self, keys: list[Any], rows: list[bytes], owner: object) -> None:
+        self.keys, self.rows, self.owner = keys, rows, owner
+
+
+class Rows:
+    """A sorted mapping from keys to bytes. All keys must be comparable with each other.
+
+    The rows are in chunks. A copy shares all chunks with its original, and whichever of the two changes a chunk copies it first.
+    So another thread can read a copy while commands continue, and a copy of a million rows takes microseconds.
+
+    How the keys are divided into chunks depends on the history of a replica. So no result of a method may depend on it, apart
+    from the lengths of spans.
+
+    count: the number of rows.
+    """
+
+    __slots__ = ("_bounds", "_chunks", "_token", "count")
+
+    def __init__(self) -> None:
+        self._token = object()
+        self._bounds: list[Any] = []
+        """Where each chunk after the first begins. A chunk is empty only if there is no other."""
+        self._chunks = [_Chunk([], [], self._token)]
+        self.count = 0
+
+    def copy(self) -> Rows:
+        copy = Rows()
+        copy._bounds, copy._chunks, copy.count = self._bounds.copy(), self._chunks.copy(), self.count
+        self._token = object()
+        return copy
+
+    def get(self, key: Any) -> bytes | None:
+        chunk = self._chunks[bisect_right(self._bounds, key)]
+        keys = chunk.keys
+        at = bisect_left(keys, key)
+        return chunk.rows[at] if at < len(keys) and keys[at] == key else None
+
+    def put(self, key: Any, row: bytes) -> None:
+        """Add or replace a row."""
+        index = bisect_right(self._bounds, key)
+        chunk = self._chunks[index]
+        keys = chunk.keys
+        at = bisect_left(keys, key)
+        if at < len(keys) and keys[at] == key:
+            if chunk.rows[at] != row:
+                (chunk if chunk.owner is self._token else self._own(index)).rows[at] = row
+            return
+        chunk = self._own(index)
+        chunk.keys.insert(at, key)
+        chunk.rows.insert(at, row)
+        self.count += 1
+        if len(chunk.keys) > CHUNK_MAX:
+            half = len(chunk.keys) // 2
+            self._bounds.insert(index, chunk.keys[half])
+            self._chunks[index : index + 1] = (
+                _Chunk(chunk.keys[:half], chunk.rows[:half], self._token),
+                _Chunk(chunk.keys[half:], chunk.rows[half:], self._token),
+            )
+
+    def remove(self, key: Any) -> None:
+        """Remove a row, which must exist."""
+        index = bisect_right(self._bounds, key)
+        chunk = self._own(index)
+        at = bisect_left(chunk.keys, key)
+        del chunk.keys[at], chunk.rows[at]
+        self.count -= 1
+        if not chunk.keys and self._bounds:
+            del self._bounds[max(index - 1, 0)], self._chunks[index]
+
+    def _own(self, index: int) -> _Chunk:
+        chunk = self._chunks[index]
+        if chunk.owner is not self._token:
+            chunk = self._chunks[index] = _Chunk(chunk.keys.copy(), chunk.rows.copy(), self._token)
+        return chunk
+
+    def update(self, keys: list[Any], rows: list[bytes]) -> None:
+        """Put many rows. This is fast if the keys are in order and follow all others, as in a snapshot."""
+        if not all(map(lt, keys, islice(keys, 1, None))) or self._chunks[-1].keys[-1:] >= keys[:1]:
+            for key, row in zip(keys, rows, strict=True):
+                self.put(key, row)
+            return
+        for start in range(0, len(keys), CHUNK_MAX):
+            chunk = _Chunk(keys[start : start + CHUNK_MAX], rows[start : start + CHUNK_MAX], self._token)
+            if self.count:
+                self._bounds.append(chunk.keys[0])
+                self._chunks.append(chunk)
+            else:
+                self._chunks = [chunk]
+            self.count += len(chunk.keys)
+
+    def spans(self, start: Any = None, stop: Any = None, *, reverse: bool = False) -> Iterator[Span]:
+        """The rows from `start` on whose keys are less than `stop`, in spans that are not empty. None: there is no limit.
+
+        Each span is a copy, and the next one is looked up by its key. So rows may be changed during the iteration.
+        """
+        while start is None or stop is None or start < stop:
+            bounds = self._bounds
+            if reverse:
+                index = len(bounds) if stop is None else bisect_left(bounds, stop)
+                bound = bounds[index - 1] if index else None
+            else:
+                index = 0 if start is None else bisect_right(bounds, start)
+                bound = bounds[index] if index < len(bounds) else None
+            chunk = self._chunks[index]
+            first = 0 if start is None else bisect_left(chunk.keys, start)
+            last = len(chunk.keys) if stop is None else bisect_left(chunk.keys, stop)
+            if first < last:
+                keys, rows = chunk.keys[first:last], chunk.rows[first:last]
+                yield (keys[::-1], rows[::-1]) if reverse else (keys, rows)
+            if bound is None:
+                return
+            start, stop = (start, bound) if reverse else (bound, stop)

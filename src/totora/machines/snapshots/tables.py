@@ -1,0 +1,135 @@
+"""`TableCapture`: the parts and the checksums of one table in one snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain, compress, pairwise
+from operator import is_not
+from typing import Any, Final
+
+from ...errors import SnapshotFailed
+from ...schema.models import encode
+from ..containers.rows import Rows, Span
+from ..encoding.pieces import collection_head
+from ..tables.attribute import RowAttribute
+from ..tables.store import Store, Summed
+from .checksums import add_checksums, subtract_checksums
+
+PART_BYTES: Final = 128 << 10
+"""A part ends with the row that reaches this size."""
+
+DECODED_ROWS_MAX: Final = 1_024
+"""Changed rows are collected up to this number or `PART_BYTES`, because each update of the checksums has a fixed cost."""
+
+
+class TableCapture:
+    """A table as it is when this object is created. That takes microseconds, and commands may continue afterwards.
+
+    The checksums are sums over the rows. So they follow from those of any earlier copy of the table: subtract the rows that only
+    the copy has, and add those that only the table has. A snapshot that is completed becomes that copy for the next one, and one
+    that is cancelled changes nothing. Commands record nothing for this.
+
+    checksums: complete after the function of each part was called, in their order.
+    """
+
+    def __init__(self, owner: str, attribute: RowAttribute, store: Store, *, sort_sets: bool) -> None:
+        self._attribute, self._store = attribute, store
+        self._label: Final = f"{owner}.{attribute.stored}"
+        self._head: Final = encode((owner, attribute.stored, None))[:-1]
+        self._sort_sets: Final = sort_sets and not attribute.has_one_encoding
+        self._rows: Final = store.rows.copy()
+        self._base: Final = store.summed.rows
+        self.checksums: Final = {self._label: 0, **store.summed.checksums}
+        self._added: Final = _Changed(partial(self._update, 1))
+        self._removed: Final = _Changed(partial(self._update, -1))
+
+    def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
+        """Each part, with the function that adds it to the checksums. Another thread may call that."""
+        start = None
+        spans = _short_spans(self._rows) if self._rows.count else [([], [])]
+        for span, following in pairwise(chain(spans, [None])):
+            assert span is not None, "only the last item is None"
+            stop = None if following is None else following[0][0]
+            yield self._part(*span), partial(self._compare, span, start, stop)
+            start = stop
+
+    def _part(self, keys: list[Any], rows: list[bytes]) -> bytes:
+        if self._sort_sets:
+            rows = list(map(self._store.codec.with_sorted_sets, rows))
+        items = chain.from_iterable(zip(map(encode, keys), rows, strict=True))
+        return b"".join((self._head, collection_head(True, len(keys)), *items))
+
+    def _compare(self, span: Span, start: Any, stop: Any) -> None:
+        """Update the checksums with the rows between two keys that differ from those of the base."""
+        keys, rows = span
+        former = list(self._base.spans(start, stop))
+        if len(former) == 1 and former[0][0] == keys:
+            former_rows = former[0][1]
+            for at in (
+                () if former_rows == rows else compress(range(len(rows)), map(is_not, rows, former_rows))
+            ):
+                self._removed.add(keys[at], former_rows[at])
+                self._added.add(keys[at], rows[at])
+        else:
+            added = dict(zip(keys, rows, strict=True))
+            for key, row in chain.from_iterable(zip(*each, strict=True) for each in former):
+                if added.get(key) == row:
+                    del added[key]
+                else:
+                    self._removed.add(key, row)
+            for key, row in added.items():
+                self._added.add(key, row)
+        if stop is None:
+            self._added.flush()
+            self._removed.flush()
+            self._store.summed = Summed(self._rows, dict(self.checksums))
+
+    def _update(self, sign: int, rows: dict[Any, bytes]) -> None:
+        values, decode = {}, self._store.codec.decode
+        for key, row in rows.items():
+            try:
+                values[key] = decode(row)
+            except MemoryError:
+                raise
+            except Exception as error:  # An edited `__post_init__` may raise anything.
+                raise SnapshotFailed(
+                    f"{self._store.name_of(key)} cannot be read: {type(error).__name__}: {error}"
+                ) from error
+        sums: dict[str, int] = self.checksums if sign > 0 else {}
+        add_checksums(sums, self._label, self._attribute.layout, values, 0, {})
+        if sign < 0:
+            subtract_checksums(self.checksums, sums)
+
+
+class _Changed:
+    """Collects rows, and passes them on in groups."""
+
+    def __init__(self, update: Callable[[dict[Any, bytes]], None]) -> None:
+        self._update: Final = update
+        self._rows: dict[Any, bytes] = {}
+        self._size_bytes = 0
+
+    def add(self, key: Any, row: bytes) -> None:
+        self._rows[key] = row
+        self._size_bytes += len(row)
+        if self._size_bytes >= PART_BYTES or len(self._rows) >= DECODED_ROWS_MAX:
+            self.flush()
+
+    def flush(self) -> None:
+        rows, self._rows, self._size_bytes = self._rows, {}, 0
+        if rows:
+            self._update(rows)
+
+
+def _short_spans(table: Rows) -> Iterator[Span]:
+    """The rows in spans that have at most `PART_BYTES` without their last row."""
+    for keys, rows in table.spans():
+        first = size_bytes = 0
+        for at, row in enumerate(rows if sum(map(len, rows)) > PART_BYTES else (), 1):
+            size_bytes += len(row)
+            if size_bytes >= PART_BYTES:
+                yield keys[first:at], rows[first:at]
+                first, size_bytes = at, 0
+        if first < len(keys):
+            yield (keys[first:], rows[first:]) if first else (keys, rows)

@@ -1,0 +1,1 @@
+"""The state of transactional objects: rows of encoded values, and `Table`, through which commands and queries use them."""

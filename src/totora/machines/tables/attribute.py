@@ -1,0 +1,129 @@
+"""`RowAttribute`: an annotated attribute of a transactional class, and its rows in snapshots.
+
+A snapshot has the format that a plain class has for `dict[K, V]` or for the value. So stored schemas and their declarations apply
+unchanged, and a class can become transactional, or plain again, without a conversion of its files.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, get_args, get_origin
+
+import msgspec
+
+from ...errors import ConfigurationError, InvalidRequest
+from ...schema.decoding import decoder_of
+from ...schema.depth import DEPTH_MAX, is_too_deep
+from ..containers.buckets import Buckets
+from ..containers.rows import Rows
+from ..encoding.builder import Builder
+from ..encoding.state import Attribute
+from ..own import Metadata
+from .codec import RowCodec
+from .keys import KeyType
+from .store import ONLY_KEY, Store, stores_of
+from .table import Table
+
+
+class RowAttribute(Attribute):
+    """A table, or another attribute, which is one row. Raises ConfigurationError if it cannot be stored.
+
+    keys: the type of the keys; None: it is no table.
+    """
+
+    __slots__ = ("_split_rows", "codec", "keys")
+
+    def __init__(self, kind: type, name: str, hint: Any, stored: str) -> None:
+        label, origin = f"{kind.__name__}.{name}", get_origin(hint) or hint
+        self.keys: KeyType | None = None
+        row = hint
+        if origin is Buckets:
+            raise ConfigurationError(
+                f"{label} is in a transactional class: use Table[str, ...] instead of Buckets"
+            )
+        if origin is Table:
+            if not get_args(hint) or hasattr(kind, name):
+                raise ConfigurationError(
+                    f"declare {label} with the types of its keys and values, and without a value, as in "
+                    f"`{name}: Table[str, int]`: a table starts empty"
+                )
+            key, row = get_args(hint)
+            self.keys, hint = KeyType(label, key), dict[key, row]  # type: ignore[valid-type]
+            self._split_rows = decoder_of(dict[key, msgspec.Raw])  # type: ignore[valid-type]
+        super().__init__(kind, name, hint, stored)
+        if self.problem is not None:
+            raise ConfigurationError(self.problem)
+        self.codec: Final = RowCodec(row)
+
+    def new_store(self, own: Metadata) -> Store:
+        return Store(own, self.label, self.codec, self.keys)
+
+    def reset(self, store: Store) -> None:
+        """Give the attribute its initial value."""
+        rows = Rows()
+        if self.keys is None:
+            try:
+                rows.put(ONLY_KEY, store.encode(ONLY_KEY, self.begin()))
+            except InvalidRequest as error:
+                raise ConfigurationError(f"the initial value of {error}") from error
+        store.reset(rows)
+
+    def is_at_beginning(self, value: Any) -> bool:
+        if self.keys is not None:
+            return not value
+        return self.codec.encode(value) == self.codec.encode(self._default)
+
+    def _decode(self, data: Any, tree: Builder | None) -> Any:
+        """Unlike a plain attribute, this one has no record that its own class rejects."""
+        return self._decode_typed(self._from_stored(bytes(data)) if self._from_stored.is_needed else data)
+
+    def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> None:
+        """Keep the rows of a part without decoding them. Raises ConfigurationError if rows cannot represent it."""
+        store = stores_of(replica)[self.name]
+        if tree is not None:
+            raise self.not_convertible("objects that refer to each other")
+        if self.keys is None:
+            if not is_first:
+                raise ConfigurationError(f"{self.label} is stored in several parts: annotate it as Table")
+            self._add(store, {ONLY_KEY: value})
+            return
+        for _, piece in self._split(value):
+            try:
+                self._add(store, self._split_rows(piece))
+            except ValueError as error:
+                raise self._unreadable(self.label, error) from error
+
+    def _add(self, store: Store, found: dict[Any, msgspec.Raw]) -> None:
+        rows = list(map(bytes, found.values()))
+        if self.codec.may_be_deep and any(map(is_too_deep, rows)):
+            raise self.not_convertible(f"a value with more than {DEPTH_MAX} levels")
+        store.rows.update(list(found), rows)
+
+    def require_readable(self, replica: object) -> None:
+        """Decode all rows, because another type has written them. Raises ConfigurationError."""
+        store, decode = stores_of(replica)[self.name], self.codec.decode
+        for keys, rows in store.rows.spans():
+            for key, row in zip(keys, rows, strict=True):
+                try:
+                    decode(row)
+                except MemoryError:
+                    raise
+                except Exception as error:  # `__post_init__` may raise anything.
+                    raise self._unreadable(store.name_of(key), error) from error
+
+    def _unreadable(self, name: str, error: Exception) -> ConfigurationError:
+        return ConfigurationError(
+            f"{name} cannot be read from the snapshot: {type(error).__name__}: {error}; keep the former type and "
+            "__post_init__ until a @migration has changed such values"
+        )
+
+    def not_convertible(self, what: str) -> ConfigurationError:
+        """The error for something in the snapshot of a plain class that rows cannot keep."""
+        return ConfigurationError(
+            f"{self.label} has {what}, which a transactional class cannot keep: change that in a @migration while the "
+            "class still derives from Replicated, and make it transactional in a later release"
+        )
+
+
+def row_attributes(attributes: dict[str, Attribute]) -> list[RowAttribute]:
+    """Those of a class that consist of rows. Its events do not."""
+    return [each for each in attributes.values() if isinstance(each, RowAttribute)]

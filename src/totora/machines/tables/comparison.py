@@ -1,0 +1,131 @@
+"""`Comparison`: finds where a decoded row differs from the value that was encoded."""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Callable, Iterable
+from datetime import datetime, time
+from itertools import chain, repeat
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
+
+from msgspec import UNSET
+
+from ...schema.lossless import check_zone
+from ..encoding.layout import Access, Branch, Layout, Variant
+
+_UNTYPED: Final = Layout()
+
+
+class Difference(NamedTuple):
+    """path: such as `.owner.tags[0]`; "": the values themselves differ."""
+
+    path: str
+    why: str
+
+    def within(self, step: str) -> Difference:
+        return Difference(step + self.path, self.why)
+
+
+class _Record(NamedTuple):
+    """plain_fields: returns the fields that `==` can compare. others: the other fields."""
+
+    plain_fields: Callable[[Any], object]
+    others: tuple[Branch, ...]
+
+
+class Comparison:
+    """Compares values of one type.
+
+    Records are compared by their classes and fields. Their own `==` would not do: it may ignore fields or compare identities, and
+    for NaN it depends on the version of Python. All other values are compared with `==`, but NaN equals NaN, and a time zone must
+    not be lost.
+    """
+
+    def __init__(self, layout: Layout) -> None:
+        variants = set(layout.within())
+        self._special: Final = {each for each in variants if any(map(_is_special, each.within))}
+        """The variants for which `==` is not enough."""
+        self._records: Final = {each: self._record(each) for each in variants if _is_record(each)}
+
+    def _record(self, variant: Variant) -> _Record:
+        others = tuple(
+            each for each in variant.branches if not self._special.isdisjoint(each.layout.values())
+        )
+        return _Record(
+            attrgetter("__class__", *(each.name for each in variant.branches if each not in others)), others
+        )
+
+    def difference(self, written: Any, read: Any, layout: Layout) -> Difference | None:
+        """The first difference; None: there is none. Each level of the values needs one frame of the stack."""
+        variant = layout.get(type(read))
+        if variant is not None and (record := self._records.get(variant)) is not None:
+            if type(written) is not type(read):
+                return _changed(written, read)
+            try:
+                is_equal = record.plain_fields(written) == record.plain_fields(read)
+            except AttributeError:
+                is_equal = False
+            for field in record.others if is_equal else variant.branches:
+                name = field.name
+                if found := self.difference(
+                    getattr(written, name, UNSET), getattr(read, name, UNSET), field.layout
+                ):
+                    return found.within(f".{name}")
+            return None
+        if variant not in self._special and written == read:
+            return None
+        if not isinstance(read, dict | list | tuple):
+            return _difference_of_single(written, read)
+        if not _has_same_items(written, read):
+            return _changed(written, read)
+        for key, inner in _items(read, variant):
+            if found := self.difference(written[key], read[key], inner):
+                return found.within(f"[{reprlib.repr(key)}]")
+        return None
+
+
+def _is_record(variant: Variant) -> bool:
+    return variant.record is not None and not issubclass(variant.kind, dict | tuple)
+
+
+def _is_special(variant: Variant) -> bool:
+    return _is_record(variant) or variant.kind in (datetime, time)
+
+
+def _has_same_items(written: Any, read: dict[Any, Any] | list[Any] | tuple[Any, ...]) -> bool:
+    """Whether both are the same kind of collection, with the same keys or length."""
+    if isinstance(read, dict):
+        return isinstance(written, dict) and written.keys() == read.keys()
+    return isinstance(written, list if isinstance(read, list) else tuple) and len(written) == len(read)
+
+
+def _items(read: Any, variant: Variant | None) -> Iterable[tuple[Any, Layout]]:
+    """The keys or indexes of a collection, each with the layout of its item."""
+    keys = read if isinstance(read, dict) else range(len(read))
+    branches = () if variant is None else variant.branches
+    if branches and branches[0].access is Access.KEY:
+        return [(each.name, each.layout) for each in branches if each.name in read]
+    if branches and branches[0].stored is None:
+        return zip(keys, repeat(branches[-1].layout))
+    return zip(keys, chain((each.layout for each in branches), repeat(_UNTYPED)), strict=False)
+
+
+def _difference_of_single(written: Any, read: Any) -> Difference | None:
+    if isinstance(written, datetime | time) and written.tzinfo is not None:
+        try:
+            check_zone(written, "")
+        except ValueError as error:
+            return Difference("", str(error))
+    is_nan = type(written) is type(read) and written != written and read != read
+    return None if is_nan or written == read else _changed(written, read)
+
+
+def _changed(written: Any, read: Any) -> Difference:
+    if type(written) is type(read):
+        return Difference("", "it would be read back as another value")
+    return Difference(
+        "",
+        f"it is of type {type(written).__name__}, and would be read back as {type(read).__name__}: "
+        "convert it, or correct the annotation",
+    )

@@ -1,0 +1,193 @@
+"""`Table`: the mapping through which commands and queries use many rows, and `TableView`: a range of its keys."""
+
+from __future__ import annotations
+
+from collections.abc import ItemsView, Iterator, KeysView, Mapping, MutableMapping, ValuesView
+from itertools import islice
+from operator import itemgetter
+from typing import Any, ClassVar, Final, Self, TypeVar, cast
+
+from ...errors import ConfigurationError
+from ..encoding.values import SHOWN_MAX
+from .keys import KeyType
+from .store import Store
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class TableView(Mapping[K, V]):
+    """The rows of a `Table` whose keys are in a range, in the order of the keys. `Table.range` and `Table.prefix` return one.
+
+    It copies nothing, and a command can change its records in place. `reversed` works on it, and on its keys, values and items.
+    """
+
+    __slots__ = ("_start", "_stop", "_store")
+
+    _store: Store
+    _start: Any
+    _stop: Any
+
+    def __init__(self, *_: object, **__: object) -> None:
+        raise ConfigurationError(
+            "a table exists only in a transactional object: annotate an attribute, as in `accounts: Table[str, Account]`, "
+            "and assign nothing to it"
+        )
+
+    @classmethod
+    def _of(cls, store: Store, start: Any = None, stop: Any = None) -> Self:
+        view = object.__new__(cls)
+        view._store, view._start, view._stop = store, start, stop
+        return view
+
+    @property
+    def _keys(self) -> KeyType:
+        return cast(KeyType, self._store.keys)
+
+    def __getitem__(self, key: K) -> V:
+        if key not in self:
+            raise KeyError(key)
+        return cast(V, self._store.get(key))
+
+    def __contains__(self, key: object) -> bool:
+        checked = self._keys.checked(key)
+        if (self._start is not None and checked < self._start) or (
+            self._stop is not None and not checked < self._stop
+        ):
+            return False
+        return self._store.rows.get(checked) is not None
+
+    def __len__(self) -> int:
+        return sum(len(keys) for keys, _ in self._store.rows.spans(self._start, self._stop))
+
+    def __bool__(self) -> bool:
+        return any(self._store.rows.spans(self._start, self._stop))
+
+    def __iter__(self) -> Iterator[K]:
+        return self._store.each_key(self._start, self._stop, reverse=False)
+
+    def __reversed__(self) -> Iterator[K]:
+        return self._store.each_key(self._start, self._stop, reverse=True)
+
+    def __repr__(self) -> str:
+        count = len(self)
+        return f"<{type(self).__name__} {f'of {count:,}' if count > SHOWN_MAX else dict(self.items())}>"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A copy is a dictionary."""
+        return dict, (list(self.items()),)
+
+    def _items(self, *, reverse: bool) -> Iterator[tuple[K, V]]:
+        return self._store.each_item(self._start, self._stop, reverse=reverse)
+
+    def keys(self) -> _Keys[K]:
+        """The keys, in their order."""
+        return _Keys(self)
+
+    def values(self) -> _Values[V]:
+        """The values, in the order of their keys."""
+        return _Values(self)
+
+    def items(self) -> _Items[K, V]:
+        """The keys with their values, in the order of the keys."""
+        return _Items(self)
+
+    def range(
+        self, start: K | tuple[Any, ...] | None = None, stop: K | tuple[Any, ...] | None = None
+    ) -> TableView[K, V]:
+        """The rows whose keys are `start` or greater, and less than `stop`. None: there is no limit.
+
+        If the keys are tuples, a limit may have only their first items: `range(("ann", 2026), ("bob",))`.
+        """
+        return self._within(self._keys.bound(start), self._keys.bound(stop))
+
+    def prefix(self, prefix: str | tuple[Any, ...]) -> TableView[K, V]:
+        """The rows whose keys begin with this text, or with these items if the keys are tuples: `prefix(("ann",))`."""
+        return self._within(*self._keys.range_of(prefix))
+
+    def _within(self, start: Any, stop: Any) -> TableView[K, V]:
+        starts, stops = (
+            [each for each in pair if each is not None] for pair in ((self._start, start), (self._stop, stop))
+        )
+        return TableView[K, V]._of(self._store, max(starts, default=None), min(stops, default=None))
+
+    def page(self, limit: int, *, after: K | None = None, reverse: bool = False) -> dict[K, V]:
+        """The first `limit` rows, as a dictionary that a query can return. It is empty after the last page.
+
+        after: the last key of the previous page, which need not exist any more.
+        reverse: begin with the greatest key.
+        """
+        if type(limit) is not int or limit < 1:
+            raise ValueError(f"the limit of a page is 1 or more, not {limit!r}")
+        last = None if after is None else self._keys.checked(after)
+        keys = reversed(self._within(None, last)) if reverse else iter(self._within(last, None))
+        following = (key for key in keys if key != last)
+        return {key: self._store.get(key) for key in islice(following, min(limit, self._store.rows.count))}
+
+
+class Table(TableView[K, V], MutableMapping[K, V]):
+    """A mutable mapping in the order of its keys, for an attribute of a `Transactional` class::
+
+        class Ledger(Transactional):
+            accounts: Table[str, Account]
+
+    Each item is stored as one row, so a call costs only as much as the rows that it uses. A command changes records in place:
+    `self.accounts["ann"].cents += 5`. A query gets copies.
+
+    Keys are `str`, `int`, `UUID`, or tuples of them. A key of another type raises TypeError, also in a read. Values are
+    dataclasses, structs, pydantic models or plain values. A loop over a table may delete keys, but not add any.
+    """
+
+    __slots__ = ()
+    __totora_not_plain__: ClassVar[str] = "derive the class from Transactional, or use a dict"
+    """The remedy if this type is used in a plain class."""
+
+    def __getitem__(self, key: K) -> V:
+        value: V = self._store.get(key)
+        return value
+
+    def __setitem__(self, key: K, value: V) -> None:
+        self._store.put(key, value)
+
+    def __delitem__(self, key: K) -> None:
+        self._store.remove(key)
+
+    def __len__(self) -> int:
+        return self._store.rows.count
+
+    def clear(self) -> None:
+        """Delete all rows."""
+        self._store.clear()
+
+
+class _Keys(KeysView[K]):
+    def __init__(self, view: TableView[K, Any]) -> None:
+        super().__init__(view)
+        self._view: Final = view
+
+    def __reversed__(self) -> Iterator[K]:
+        return reversed(self._view)
+
+
+class _Values(ValuesView[V]):
+    def __init__(self, view: TableView[Any, V]) -> None:
+        super().__init__(view)
+        self._view: Final = view
+
+    def __iter__(self) -> Iterator[V]:
+        return map(itemgetter(1), self._view._items(reverse=False))
+
+    def __reversed__(self) -> Iterator[V]:
+        return map(itemgetter(1), self._view._items(reverse=True))
+
+
+class _Items(ItemsView[K, V]):
+    def __init__(self, view: TableView[K, V]) -> None:
+        super().__init__(view)
+        self._view: Final = view
+
+    def __iter__(self) -> Iterator[tuple[K, V]]:
+        return self._view._items(reverse=False)
+
+    def __reversed__(self) -> Iterator[tuple[K, V]]:
+        return self._view._items(reverse=True)

@@ -1,0 +1,163 @@
+"""`Transaction`: one command, query, migration or constructor of transactional objects (docs/design/transactions.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, Final, Protocol, TypeVar
+
+from ..errors import ConfigurationError, InvalidRequest
+from .containers.rows import Rows
+from .own import Group
+
+R = TypeVar("R")
+
+
+class RowStore(Protocol):
+    """The rows of one attribute (`tables.store.Store`).
+
+    mutable: the classes of rows that can be changed in place.
+    """
+
+    rows: Rows
+
+    @property
+    def mutable(self) -> frozenset[type]: ...
+
+    def name_of(self, key: Any) -> str: ...
+
+    def encode(self, key: Any, value: Any) -> bytes: ...
+
+
+class Transaction:
+    """Everything that one call has changed so far, so that it takes effect completely or not at all.
+
+    The call works on decoded copies of rows. When it returns, all of them are encoded and checked, and only then is the first one
+    stored. Any other change must do one of two things before it touches the state: add its reverse to `undo`, or wait in
+    `effects`. Otherwise a failed command would leave a part of its changes. Neither kind of function may fail.
+
+    group: the state machine whose objects the call may use. None: they have none, as in a unit test.
+    writes: False for a query, whose copies are discarded.
+    is_atomic: False while members still run the class as a plain one. Then a failed command keeps its changes, as it does there.
+    is_constructor: the call may also set attributes that are not part of the state.
+    is_running: whether the call is being executed. A callback that it has scheduled inherits `CURRENT`, and must ignore it.
+    loaded: the decoded value of each row that the call has read or assigned, so that it gets the same object each time.
+    key_undo: the reverses of the keys that were added and removed since the rows were last stored.
+    """
+
+    __slots__ = (
+        "_failure",
+        "effects",
+        "group",
+        "is_atomic",
+        "is_constructor",
+        "is_running",
+        "key_undo",
+        "loaded",
+        "undo",
+        "writes",
+    )
+
+    def __init__(self, group: Group | None, writes: bool = True, is_atomic: bool = True) -> None:
+        self.group, self.writes, self.is_atomic = group, writes, is_atomic
+        self.is_running = self.is_constructor = False
+        self.loaded: dict[tuple[RowStore, Any], Any] = {}
+        self.key_undo: list[Callable[[], object]] = []
+        self.undo: list[Callable[[], object]] = []
+        self.effects: dict[object, Callable[[], object]] = {}
+        self._failure: tuple[str, BaseException] | None = None
+
+    def run(self, function: Callable[..., R], values: tuple[Any, ...] = (), *, is_last: bool = True) -> R:
+        """Call the function and store its rows. If that fails, undo the whole transaction.
+
+        is_last: False: more calls follow. Then `undo` must be able to restore the stored rows.
+        """
+        token = CURRENT.set(self)
+        self.is_running = True
+        try:
+            result = function(*values)
+            self.is_running = False
+            if self.writes:
+                self._store_rows()
+        except BaseException:
+            self.is_running = False
+            self._fail()
+            raise
+        else:
+            if is_last:
+                for effect in self.effects.values():
+                    effect()
+            return result
+        finally:
+            self.loaded.clear()
+            CURRENT.reset(token)
+
+    def call(self, name: str, function: Callable[[], R]) -> R:
+        """Run a command within this one. If it fails, so does this one, because its changes cannot be undone separately."""
+        try:
+            return function()
+        except BaseException as error:
+            if self.is_atomic and self._failure is None:
+                self._failure = name, error
+            raise
+
+    def _store_rows(self) -> None:
+        if self._failure is not None:
+            name, error = self._failure
+            raise ConfigurationError(
+                f"{name}.direct raised {type(error).__name__}, and its caller continued. A part of a command cannot be undone, "
+                "so all of it fails: check before the call instead of catching the error"
+            ) from error
+        encoded: list[tuple[Rows, Any, bytes]] = []
+        places: dict[int, tuple[RowStore, Any]] = {}
+        for place, value in self.loaded.items():
+            store, key = place
+            if type(value) in store.mutable and (first := places.setdefault(id(value), place)) is not place:
+                raise InvalidRequest(
+                    f"{store.name_of(key)} cannot be stored: it is the same object as {first[0].name_of(first[1])}, "
+                    "and rows share no objects: store the key of that row, or a copy"
+                )
+            encoded.append((store.rows, key, store.encode(key, value)))
+        for rows, key, row in encoded:
+            rows.put(key, row)
+        self.key_undo.clear()
+
+    def _fail(self) -> None:
+        if not self.is_atomic:
+            with suppress(InvalidRequest):
+                self._store_rows()
+                for effect in self.effects.values():
+                    effect()
+                return
+        for undo in reversed(self.undo + self.key_undo):
+            undo()
+
+
+CURRENT: Final[ContextVar[Transaction | None]] = ContextVar("transaction", default=None)
+
+
+def current() -> Transaction | None:
+    """The transaction that this thread is executing; None: there is none."""
+    transaction = CURRENT.get()
+    return transaction if transaction is not None and transaction.is_running else None
+
+
+def writing(what: str) -> Transaction | None:
+    """Like `current`, before a change. Raises ConfigurationError in a query."""
+    transaction = current()
+    if transaction is not None and not transaction.writes:
+        raise ConfigurationError(f"a query cannot change the state, as {what} does: use @command")
+    return transaction
+
+
+def restore_on_failure(owner: object, *names: str) -> None:
+    """If the current transaction fails, give these attributes the values that they have now."""
+    if (transaction := current()) is not None:
+        before = [(name, getattr(owner, name)) for name in names]
+
+        def restore() -> None:
+            for name, value in before:
+                setattr(owner, name, value)
+
+        transaction.undo.append(restore)

@@ -1,0 +1,212 @@
+"""`Transactional`: replicated objects whose commands take effect completely or not at all (docs/design/transactions.md)."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
+
+from ..core.rules import Rule
+from ..errors import ConfigurationError
+from ..schema.evolution import require_version
+from .encoding.state import Attribute, state_of
+from .migrations import migrations_of, table_of
+from .replicated import Call, Replicated
+from .running import running_here
+from .tables.attribute import RowAttribute, row_attributes
+from .tables.column import Column
+from .tables.store import ONLY_KEY, STORES, is_in_use, stores_of
+from .tables.table import Table
+from .transaction import Transaction, current
+
+R = TypeVar("R")
+
+_NOTHING: Final[Mapping[str, Any]] = {}
+
+_HOOKS: Final = {
+    "prepare": "keep an index in another Table",
+    "forget": "give the attributes their initial values in the class",
+    "pass_time": "use a timer, as in Context(self).after(...)",
+    "next_deadline": "use a timer, as in Context(self).after(...)",
+    "use_version": "read self.program_version in commands",
+}
+"""The methods of plain classes that would run outside of a transaction, each with its alternative."""
+
+
+class Transactional(Replicated):
+    """Base class of replicated objects whose commands are transactions::
+
+        class Ledger(Transactional):
+            accounts: Table[str, Account]
+
+            @command
+            def transfer(self, source: str, target: str, cents: int) -> None:
+                self.accounts[source].cents -= cents
+                self.accounts[target].cents += cents  # If this raises, nothing has happened.
+
+    A command takes effect completely or not at all, with its timers, events and jobs. A query gets copies, so it cannot change
+    the state. A value that would not be read back as it is fails the command that wrote it.
+
+    The state is the set of annotated attributes. It is kept as encoded rows: one for each item of a `Table`, and one for each
+    other attribute. A call decodes the rows that it uses, so put whatever grows into a `Table`.
+
+    Only the state and the arguments may decide what a command does: no clock, no random numbers, no order of a set.
+    `Context(self)` has a time, IDs and random numbers that are the same on all replicas, and timers.
+
+    If the class derived from `Replicated` before, declare the version of your program that converts it:
+    `class Ledger(Transactional, converted=2)`. Until all members run that version, a failed command keeps its changes, as it does
+    on the members with the former class. `name`, `renamed` and `removed` are as in `Replicated`.
+    """
+
+    __totora_attribute__: ClassVar[type[Attribute]] = RowAttribute
+    __totora_transactional__ = True
+
+    def __init_subclass__(
+        cls,
+        *,
+        renamed: Mapping[str, str] = _NOTHING,
+        removed: Mapping[str, int] = _NOTHING,
+        converted: int = 0,
+    ) -> None:
+        super().__init_subclass__(renamed=renamed, removed=removed)
+        if converted:
+            require_version(converted, "converted=")
+            cls.__totora_converted__ = converted
+        for name, remedy in _HOOKS.items():
+            if getattr(cls, name) is not getattr(Transactional, name):
+                raise ConfigurationError(
+                    f"{cls.__name__} is transactional, so it cannot have {name}(): {remedy}"
+                )
+        if cls.__init__ is not Transactional.__init__:
+            setattr(cls, "__init__", _as_transaction(cls.__init__, is_constructor=True))  # noqa: B010
+        for name in migrations_of(cls):
+            setattr(cls, name, _as_transaction(getattr(cls, name)))
+
+    def forget(self) -> None:
+        """Reset the state to its initial value."""
+        kind, members = type(self), vars(self)
+        attributes = state_of(kind).attributes
+        if STORES not in members:
+            _add_stores(self, row_attributes(attributes))
+        for name, attribute in attributes.items():
+            if isinstance(attribute, RowAttribute):
+                attribute.reset(stores_of(self)[name])
+            else:
+                members[name] = attribute.begin()
+        self.__totora__.waiters.wake()
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Copy and compare the values instead of the rows, whose bytes may differ between equal objects."""
+        members = {
+            name: each for name, each in vars(self).items() if name != STORES and not isinstance(each, Call)
+        }
+        return members | {name: _value_of(self, name) for name in stores_of(self)}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
+        attributes = row_attributes(state_of(type(self)).attributes)
+        _add_stores(self, attributes)
+        for name, store in stores_of(self).items():
+            for key, value in {ONLY_KEY: state[name]}.items() if store.keys is None else state[name].items():
+                store.rows.put(key, store.encode(key, value))
+
+    def __totora_direct__(self, name: str, changes: bool, method: Callable[[], R]) -> R:
+        outer, running = current(), running_here()
+        if changes and (not outer.writes if outer else running is not None and running.moment is None):
+            raise ConfigurationError(f"a query cannot change the state, so it cannot call the command {name}")
+        if outer is None:
+            if changes and running is None and is_in_use(self.__totora__):
+                raise ConfigurationError(
+                    f"{name}.direct would change only the state in this process: call {name} without .direct"
+                )
+        elif not changes:
+            return method()
+        elif outer.is_atomic or not is_atomic(self):
+            return outer.call(name, method)
+        # Within a plain command, or one that members still execute as such, this one succeeds or fails by itself.
+        return transaction_of(self, changes).run(method)
+
+    if not TYPE_CHECKING:  # Type checkers would accept any name.
+
+        def __setattr__(self, name: str, value: object) -> None:
+            store = stores_of(self).get(name)
+            if store is None:
+                _require_outside_of_calls(self, name)
+                super().__setattr__(name, value)
+            elif store.keys is None:
+                store.put(ONLY_KEY, value)
+            else:
+                raise ConfigurationError(
+                    f"{type(self).__name__}.{name} is a table, which cannot be replaced: use its clear() and update()"
+                )
+
+        def __delattr__(self, name: str) -> None:
+            if name in stores_of(self):
+                raise ConfigurationError(
+                    f"{type(self).__name__}.{name} is part of the state, so it cannot be deleted"
+                )
+            _require_outside_of_calls(self, name)
+            super().__delattr__(name)
+
+
+def is_atomic(replica: Transactional) -> bool:
+    """Whether all members execute the commands of this object as transactions, at the current entry."""
+    running = running_here()
+    return running is None or (
+        running.rules >= Rule.TRANSACTIONS and replica.__totora__.version >= replica.__totora_converted__
+    )
+
+
+def transaction_of(replica: Transactional, writes: bool) -> Transaction:
+    """A new transaction for a command or a query of this object."""
+    return Transaction(replica.__totora__.group, writes, not writes or is_atomic(replica))
+
+
+def _value_of(replica: Transactional, name: str) -> object:
+    value = getattr(replica, name)
+    return dict(value.items()) if isinstance(value, Table) else value
+
+
+def _add_stores(replica: Transactional, attributes: list[RowAttribute]) -> None:
+    kind, members = type(replica), vars(replica)
+    stores = {each.name: each.new_store(replica.__totora__) for each in attributes}
+    for name in migrations_of(kind):
+        table = table_of(getattr(kind, name))
+        if table is not None and (table not in stores or stores[table].keys is None):
+            raise ConfigurationError(
+                f"the migration {kind.__name__}.{name} names {table!r}, which is no Table of the class"
+            )
+    for name, store in stores.items():
+        if store.keys is not None:
+            members[name] = Table[Any, Any]._of(store)
+            continue
+        members.pop(name, None)
+        if type(vars(kind).get(name)) is not Column:
+            setattr(kind, name, Column(kind, name))
+    members[STORES] = stores
+
+
+def _require_outside_of_calls(replica: Transactional, name: str) -> None:
+    """Raises ConfigurationError if a command or a query changes an attribute that is not stored."""
+    transaction = current()
+    if transaction is None or transaction.is_constructor:
+        return
+    if not inspect.isdatadescriptor(inspect.getattr_static(type(replica), name, None)):
+        raise ConfigurationError(
+            f"{type(replica).__name__}.{name} is not part of the state, so a restart would lose it: annotate it in the class"
+        )
+
+
+def _as_transaction(function: Callable[..., R], *, is_constructor: bool = False) -> Callable[..., R]:
+    """Wrap a method so that its changes in place are stored, although no node has called it."""
+
+    @wraps(function)
+    def run(replica: Transactional, /, *args: Any, **kwargs: Any) -> R:
+        if current() is not None:
+            return function(replica, *args, **kwargs)
+        transaction = Transaction(None if is_constructor else replica.__totora__.group)
+        transaction.is_constructor = is_constructor
+        return transaction.run(partial(function, replica, *args, **kwargs))
+
+    return run
