@@ -20,13 +20,14 @@ class Moment:
     """The batch whose commands are being executed, from which they get their time and random numbers.
 
     age_ns: the age of the log.
-    draws: counts the random numbers so far.
+    draws: counts the random numbers so far. renewals: counts the commands that have only renewed leases.
     """
 
-    __slots__ = ("age_ns", "batch", "draws")
+    __slots__ = ("age_ns", "batch", "draws", "renewals")
 
     def __init__(self, batch: Batch, age_ns: int, draws: int = 0) -> None:
         self.batch, self.age_ns, self.draws = batch, age_ns, draws
+        self.renewals = 0
 
     @property
     def is_unit_test(self) -> bool:
@@ -97,6 +98,13 @@ def require_moment(what: str) -> Moment:
             f"{what} works only within a command or a migration: only there do all replicas have the same time and state"
         )
     return running.moment
+
+
+def count_renewal() -> None:
+    """Report that the current command only renews leases, so that it causes no checkpoint."""
+    running = running_here()
+    if running is not None and running.moment is not None:
+        running.moment.renewals += 1
 
 
 def running_here() -> Running | None:

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 from ..containers.deadlines import Deadlines
 from ..replicated import Replicated, command
+from ..running import count_renewal
 from ..steps import Steps, in_steps
 
 LEASES = "leases"
@@ -94,6 +95,7 @@ class Leases(Replicated):
     @in_steps
     def keep(self, leases: list[int]) -> Steps[list[int]]:
         """Renew leases. Returns those that had already ended."""
+        count_renewal()
         over: list[int] = []
         for lease in leases:
             if lease in self.ttls:

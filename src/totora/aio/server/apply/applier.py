@@ -41,7 +41,7 @@ from ....machines.stored_calls import name_of_command
 from ....machines.timers import TIMERS, skip_timer
 from ....ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, Timer
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
-from ....types import LogIndex
+from ....types import FAR_NS, LogIndex
 from ....wire.results import encode_with_digests
 from ...api.backend import Deliver
 from ...api.execution import Execution
@@ -150,7 +150,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     while another thread restores the state (`suspend`). Otherwise a caller could get, or a file could keep, a state
     that no prefix of the log has.
 
-    command_index: the last command that it has executed. changed_index: the last entry that may have changed the state.
+    command_index: the last command that it has executed.
+    changed_index: the last entry that may have changed the state, other than by renewing leases.
     replayed_index: the last command or migration that it has executed although it is older than this start.
     restored_index: the entry after which it has begun.
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
@@ -186,6 +187,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.digests = Digests()
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
         self.batch_count = 0
+        self._quiet_until_ns = 0
+        """Nothing expires before this age, if the last commands were renewals. Otherwise 0."""
         self.chunk: Sequence[Batch] = ()
         # Committed batches that are loaded but not started. A restore clears them, because the snapshot may
         # contain them already.
@@ -266,7 +269,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._suspended:
             return
         self._first_index, self._outcomes = index + 1, []
-        self.command_index = self.changed_index = self.replayed_index = 0
+        self.command_index = self.changed_index = self.replayed_index = self._quiet_until_ns = 0
         self.restored_index, self._is_in_batch, self._run.moment = index, False, None
         self.is_unusable = False
         self.digests.restart()
@@ -537,8 +540,12 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _end_batch(self, outcomes: list[object]) -> None:
         first_index = self._first_index
         self._first_index, self._outcomes = first_index + len(outcomes), []
-        self.command_index = self.changed_index = self._first_index - 1
+        self.command_index = self._first_index - 1
         self.batch_count += 1
+        if self._run.moment is not None and self._run.moment.renewals == len(outcomes):
+            self._end_renewals()
+        else:
+            self.changed_index, self._quiet_until_ns = self.command_index, 0
         self._is_in_batch, self._run.moment = False, None
         try:
             results, digests = encode_with_digests(
@@ -557,6 +564,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.calls.reached(self._first_index - 1)
         if self.calls.parked:
             self.calls.parked.changed()
+
+    def _end_renewals(self) -> None:
+        """A batch of renewals counts as a change only if something may have expired before it."""
+        if self.time.age_ns >= self._quiet_until_ns:
+            self.changed_index = self.command_index
+        deadline_ns = self.time.next_deadline()
+        self._quiet_until_ns = FAR_NS if deadline_ns is None else deadline_ns
 
     def _refill(self) -> bool:
         start = self._first_index
