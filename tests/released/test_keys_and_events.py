@@ -116,7 +116,7 @@ def test_retry_matches_across_the_upgrade_and_for_other_hash_seeds(evaluate, old
     )
     assert (retried, replayed, by_old_client) == (first, count, new)
     assert "reused" not in first + new
-    assert evaluate("[*retries('new')]", seed=2)[:2] == new[:2]
+    assert evaluate("[*retries('new')]", seed=2) == new
 
 
 def test_only_a_restore_by_the_release_drops_its_events(evaluate, old, address, tmp_path):

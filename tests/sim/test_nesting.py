@@ -12,6 +12,7 @@ from totora import CommandFailed, Context, Events, InvalidRequest, Node, Replica
 from totora.core.rules import Rule
 from totora.core.version_numbers import library_of
 from totora.machines import Objects
+from totora.objects import Dict, Queue, Set
 from totora.schema.depth import DEPTH_MAX
 from totora.schema.models import encode
 from totora.sim import Cluster
@@ -148,3 +149,26 @@ def test_data_of_earlier_rules_has_no_limit(monkeypatch):
         Objects([Documents()]).restore(cluster.machine(1).snapshot())
         with pytest.raises(InvalidRequest):
             documents.emit.wait(DEPTH_MAX + 20)
+
+
+def test_new_values_of_ready_made_objects_have_the_limit():
+    def program():
+        return [Dict(Any, "dict"), Set(Any, "set"), Queue(Any, "queue"), Dict(bytes, "bytes")]
+
+    with Cluster(1, machine=lambda: Objects(program())) as cluster:
+        values, members, jobs, blobs = map(cluster.start().attach, program())
+        deeper = nested(DEPTH_MAX + 1)
+        for call, before, after in [
+            (values.put, ["a"], []),
+            (values.put_if, ["b"], [0]),
+            (values.swap, ["c", None], []),
+            (members.add, [], []),
+            (jobs.put, [], []),
+        ]:
+            with pytest.raises(InvalidRequest, match="more than 200 levels"):
+                call.wait(*before, deeper, *after)
+            assert call.using(key=repr(call)).wait(*before, nested(DEPTH_MAX), *after)
+        assert blobs.put.wait("a", encode(deeper)), "bytes are not decoded"
+        values.machine.put.wait("stored", encode(deeper), 0)
+        assert values.get.wait("stored") == deeper
+        assert values.swap.wait("stored", deeper, 1)

@@ -81,7 +81,7 @@ def require_match(call, key, first, retry, other):
         call.using(key=key).wait(*other)
 
 
-@pytest.mark.parametrize("name", ["own"])
+@pytest.mark.parametrize("name", ["own", "put", "put_if", "swap old", "swap new", "add", "remove", "job"])
 def test_order_of_sets_and_dictionaries_does_not_matter(name):
     cluster, (calls, values, members, jobs) = started()
     call, arguments = {
