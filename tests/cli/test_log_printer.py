@@ -52,7 +52,7 @@ def test_last_error_message_does_not_block(monkeypatch):
         monkeypatch.undo()
         assert os.path.samestat(os.fstat(write_end), os.stat(os.devnull))
         os.close(read_end)
-        printer._thread.join(HANG_S)
+        printer._join()
 
 
 def test_console_handler_of_the_service_is_replaced(monkeypatch, capfd):

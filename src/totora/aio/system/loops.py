@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
+from .native_threads import uses_gevent
+
 
 def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
-    """A new event loop; that of uvloop if it is wanted and installed."""
-    if use_uvloop:
+    """A new event loop; that of uvloop if it is wanted and installed. It would block the greenlets of gevent."""
+    if use_uvloop and not uses_gevent():
         try:
             import uvloop
         except ImportError:

@@ -5,12 +5,13 @@ An event loop needs one: asyncio allows one running loop in each thread, and all
 
 from __future__ import annotations
 
+import queue
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import closing
 from importlib import import_module
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 _local: Final = threading.local()
 
@@ -28,6 +29,24 @@ def uses_gevent() -> bool:
     """Whether gevent has patched this process."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and any(map(monkey.is_module_patched, ("threading", "socket")))
+
+
+def unpatched(module: str, name: str) -> Any:
+    """A function or class of the standard library, as it was before the patches of gevent."""
+    monkey = sys.modules.get("gevent.monkey")
+    return getattr(import_module(module), name) if monkey is None else monkey.get_original(module, name)
+
+
+def new_queue() -> queue.SimpleQueue[Any]:
+    """A queue whose `get` blocks the thread, and which any thread may fill."""
+    made: queue.SimpleQueue[Any] = unpatched("queue", "SimpleQueue")()
+    return made
+
+
+def new_lock() -> threading.Lock:
+    """A lock that blocks the thread. Its holder must not wait for a greenlet."""
+    made: threading.Lock = unpatched("threading", "Lock")()
+    return made
 
 
 class Signal(Protocol):
@@ -75,8 +94,8 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
         thread = threading.Thread(target=run, name=name, daemon=True)
         thread.start()
         return thread.join
-    gevent, original = import_module("gevent"), import_module("gevent.monkey").get_original
-    running = original("_thread", "allocate_lock")()
+    gevent = import_module("gevent")
+    running = new_lock()
     running.acquire()
 
     def run_with_hub() -> None:
@@ -88,5 +107,9 @@ def start_thread(run: Callable[[], None], name: str) -> Callable[[], object]:
         finally:
             running.release()
 
-    original("_thread", "start_new_thread")(run_with_hub, ())
-    return lambda: gevent.get_hub().threadpool.apply(running.acquire)
+    def join() -> None:
+        with running:
+            pass
+
+    unpatched("_thread", "start_new_thread")(run_with_hub, ())
+    return lambda: gevent.get_hub().threadpool.apply(join)

@@ -11,12 +11,12 @@ import functools
 import ipaddress
 import os
 import socket
-import threading
 from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
 from typing import Any, Final, TypeAlias, TypeVar
 
 from ...types import Address
+from .native_threads import new_lock, start_thread, unpatched
 
 T = TypeVar("T")
 
@@ -27,7 +27,7 @@ AddrInfo: TypeAlias = tuple[int, int, int, str, Any]
 """One result of `socket.getaddrinfo`: family, type, protocol, canonical name, socket address."""
 
 _pending: dict[Hashable, Future[Any]] = {}
-_lock = threading.Lock()
+_lock = new_lock()
 
 
 @functools.lru_cache(maxsize=1_024)
@@ -56,14 +56,16 @@ async def look_up(
     if host and not is_name(host):
         return socket.getaddrinfo(host, port, family, kind, 0, flags | socket.AI_NUMERICHOST)
     try:
-        return await _in_thread(socket.getaddrinfo, host or None, port, family, kind, 0, flags)
+        get: Callable[..., Sequence[AddrInfo]] = unpatched("socket", "getaddrinfo")
+        return await _in_thread(get, host or None, port, family, kind, 0, flags)
     except UnicodeError:
         raise OSError(f"{host!r} is not a host name") from None
 
 
 async def name_of(address: str) -> str:
     """The name of an IP address in the reverse DNS. Raises OSError."""
-    name, _ = await _in_thread(socket.getnameinfo, (address, 0), socket.NI_NAMEREQD)
+    get: Callable[..., tuple[str, str]] = unpatched("socket", "getnameinfo")
+    name, _ = await _in_thread(get, (address, 0), socket.NI_NAMEREQD)
     return name
 
 
@@ -76,7 +78,7 @@ async def _in_thread(function: Callable[..., T], *arguments: Hashable) -> T:
                 raise OSError(f"{LOOKUPS_MAX} other names are being looked up")
             answer = _pending[question] = Future()
             answer.set_running_or_notify_cancel()
-            threading.Thread(target=_ask, args=(question, answer), name="totora-lookup", daemon=True).start()
+            start_thread(functools.partial(_ask, question, answer), "totora-lookup")
     return await asyncio.wrap_future(answer)
 
 
@@ -99,7 +101,7 @@ def _ask(question: tuple[Callable[..., Any], tuple[Hashable, ...]], answer: Futu
 def _forget() -> None:
     """A forked child does not have the threads, so their requests would never end."""
     global _lock
-    _lock = threading.Lock()
+    _lock = new_lock()
     _pending.clear()
 
 

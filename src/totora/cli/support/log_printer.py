@@ -6,13 +6,13 @@ import logging
 import os
 import select
 import sys
-import threading
 import time
 from contextlib import suppress
 from queue import SimpleQueue
 from typing import Any, Final, TextIO
 
 from ...aio.system.log_messages import message_of
+from ...aio.system.native_threads import new_lock, new_queue, start_thread
 from ...types import NodeId
 from .exits import discard
 from .text import to_json
@@ -35,11 +35,13 @@ class LogPrinter(logging.Handler):
         super().__init__()
         self._id = id
         self._as_json = as_json
-        self._lines: SimpleQueue[tuple[TextIO, str] | None] = SimpleQueue()
+        self._lines: SimpleQueue[tuple[TextIO, str] | None] = new_queue()
         self._dropped = 0
         self._replaced: list[logging.StreamHandler[TextIO]] = []
-        self._thread = threading.Thread(target=self._print_lines, name="totora-log", daemon=True)
-        self._thread.start()
+        self._printing = new_lock()
+        """Held until the last line is printed."""
+        self._printing.acquire()
+        self._join = start_thread(self._print_lines, "totora-log")
 
     def __enter__(self) -> None:
         for handler in list(logging.root.handlers):
@@ -86,8 +88,7 @@ class LogPrinter(logging.Handler):
         """Print the remaining lines. If the reader does not take them, discard all output, so that the process can end."""
         self._report_dropped()
         self._lines.put(None)
-        self._thread.join(CLOSE_S)
-        if self._thread.is_alive():
+        if not self._printing.acquire(timeout=CLOSE_S):
             discard(sys.stdout)
             discard(sys.stderr)
 
@@ -107,10 +108,13 @@ class LogPrinter(logging.Handler):
             self._lines.put((sys.stderr, f"{clock}.{int(now_s % 1 * 1000):03d} {sentence}"))
 
     def _print_lines(self) -> None:
-        for stream, line in iter(self._lines.get, None):
-            data = f"{line}\n".encode(stream.encoding, "backslashreplace")
-            with suppress(OSError):  # The reader has gone, or the disk is full.
-                _write(stream.fileno(), data)
+        try:
+            for stream, line in iter(self._lines.get, None):
+                data = f"{line}\n".encode(stream.encoding, "backslashreplace")
+                with suppress(OSError):  # The reader has gone, or the disk is full.
+                    _write(stream.fileno(), data)
+        finally:
+            self._printing.release()
 
 
 def _write(descriptor: int, data: bytes) -> None:
