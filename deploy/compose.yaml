@@ -3,7 +3,7 @@
 x-node: &node
   build: {context: .., dockerfile: deploy/Dockerfile}
   restart: on-failure
-  stop_grace_period: 30s
+  stop_grace_period: 90s  # --grace of totora run, and 30 s for the node
   entrypoint: [totora, serve, --discover, "nodes:7000", --expect, "3", --data, /data/raft, --http, "0.0.0.0:8080", --insecure-plaintext]
 
 services:

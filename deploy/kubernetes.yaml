@@ -36,7 +36,7 @@ spec:
     metadata:
       labels: {app: raft}
     spec:
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 90  # --grace of totora run, and 30 s for the node
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000}
       affinity:
         podAntiAffinity:

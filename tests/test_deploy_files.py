@@ -18,6 +18,7 @@ from support.ports import free_addresses
 from tests.pages import ROOT
 from totora import Node
 from totora.cli.commands.node import serve
+from totora.cli.commands.run import run
 from totora.monitoring import Monitor
 from totora.monitoring.exposition import to_text
 
@@ -68,6 +69,21 @@ def test_compose_file_starts_a_cluster() -> None:
         assert "image" not in node, "parallel builds of one tag can fail"
         assert given["expect"] == len(file["services"])
         assert f"{name}.{given['discover'][0][0]}" in node["networks"]["default"]["aliases"]
+
+
+@pytest.mark.parametrize(
+    ("name", "setting"),
+    [
+        ("kubernetes.yaml", "terminationGracePeriodSeconds: "),
+        ("compose.yaml", "stop_grace_period: "),
+        ("web.service", "TimeoutStopSec="),
+        ("Dockerfile", "--stop-timeout "),
+    ],
+)
+def test_grace_period_leaves_time_for_the_server_and_the_node(name: str, setting: str) -> None:
+    (grace,) = (option for option in run.params if option.name == "grace_s")
+    (seconds,) = re.findall(rf"{setting}(\d+)", (DEPLOY / name).read_text())
+    assert int(seconds) - 30 == grace.default
 
 
 def test_systemd_unit_matches_docs() -> None:
