@@ -19,7 +19,6 @@ from tests.cli.in_process import invoke
 from tests.cli.shell import TOTORA, Ended, environment
 from tests.pages import ROOT, block
 from tests.programs import Program
-from totora.cli.support.supervisor import FORWARDED
 
 pytestmark = pytest.mark.ci
 
@@ -85,9 +84,14 @@ def adding(n):
 @contextmanager
 def running(*words, **variables):
     with (
-        open("out", "wb") as out,
+        open("out", "ab") as out,
         subprocess.Popen(
-            [*TOTORA, *words], env=environment(**variables), stdout=out, stderr=out, start_new_session=True
+            [*TOTORA, *words],
+            env=environment(**variables),
+            stdin=subprocess.DEVNULL,
+            stdout=out,
+            stderr=out,
+            start_new_session=True,
         ) as process,
     ):
         try:
@@ -106,16 +110,9 @@ def printed(text, count=1):
     return eventually_in_thread(f"{text!r} is printed", found)[0]
 
 
-def ready(process, count=1):
-    """Wait for the first line of the server. It may appear before totora handles the signals for the server."""
-
-    def forwards_signals():
-        caught = Path(f"/proc/{process.pid}/status").read_text().split("SigCgt:")[1].split()[0]
-        return int(caught, 16) >> (FORWARDED[-1] - 1) & 1
-
-    line = printed("ready ", count)
-    eventually_in_thread("totora forwards signals", forwards_signals)
-    return line
+def ready(count=1):
+    """Wait for the first line of the server."""
+    return printed("ready ", count)
 
 
 def wait_for_end(pid):
@@ -131,7 +128,7 @@ def is_running(pid):
 
 def test_signals_reach_the_server_once_and_it_ends_first(node):
     with running(*node, "--", sys.executable, "-c", SERVER) as process:
-        worker = ready(process).split()[1]
+        worker = ready().split()[1]
         os.killpg(process.pid, signal.SIGINT)  # As Ctrl-C does.
         assert printed("SIGINT") == "SIGINT 1 None"
         for count, number in enumerate((signal.SIGHUP, signal.SIGUSR1, signal.SIGTERM), 2):
@@ -148,7 +145,7 @@ def test_signals_reach_the_server_once_and_it_ends_first(node):
 def test_server_that_ignores_sigterm_is_killed(node, number, code):
     script = "trap '' TERM; echo ready $$; exec sleep 600"
     with running(*node, "--grace", "0.01", "--", "sh", "-c", script) as process:
-        server = ready(process).split()[1]
+        server = ready().split()[1]
         process.send_signal(number)
         assert process.wait(HANG_S) == code
         wait_for_end(server)
@@ -180,7 +177,7 @@ def test_arguments_of_the_service_configure_the_node():
     words = "run", "state:service", "--id", "1", "--data", "data", "--etcd", etcd
     script = "echo ready $TOTORA_NODES $TOTORA_DEV_NODES; exec sleep 600"
     with running(*words, "--", "sh", "-c", script, TOTORA_NODES="x", TOTORA_DEV_NODES="x") as process:
-        assert ready(process) == f"ready {nodes}"
+        assert ready() == f"ready {nodes}"
         with urllib.request.urlopen(f"http://{etcd}/version", timeout=HANG_S) as response:
             assert "etcdserver" in json.load(response)
         process.terminate()
@@ -278,7 +275,7 @@ def test_dev_reloads_and_resets_only_data_that_does_not_fit():
 
     server = SERVER.replace(", signal.SIGTERM}", "}").replace("== signal.SIGTERM", "== signal.SIGINT")
     with running("run", "state:service", "--dev", "--", sys.executable, "-c", server) as process:
-        ready(process)
+        ready()
         process.send_signal(signal.SIGHUP)
         assert printed("SIGHUP") == "SIGHUP 1 None"
         edit(STATE + "(")
@@ -288,7 +285,7 @@ def test_dev_reloads_and_resets_only_data_that_does_not_fit():
         assert printed("SIGHUP", 2) == "SIGHUP 11 None"
         edit(STATE.replace("value", "renamed"))
         printed("the state is empty now")
-        ready(process, 2)
+        ready(2)
         os.killpg(process.pid, signal.SIGINT)
         assert process.wait(HANG_S) == 7
     assert printed("SIGINT") == "SIGINT 1 None"
@@ -301,3 +298,86 @@ def test_only_dev_warns_about_a_clock_in_a_command(node):
     assert ended.out == "1\n"
     assert "state.py:12: Total.add calls time.time(), " in ended.err
     assert "time.time" not in totora(*node, *adding(1)).err
+
+
+FIRST_READ = """
+import os
+from state import service, total
+print("ready", os.environ["TOTORA_NODES"], total.add.wait(0), flush=True)
+os.execvp("sleep", ["sleep", "600"])
+"""
+
+
+def test_cluster_starts_from_nothing_and_grows():
+    one, two, three = (f"{id}={host}:{port}" for id, (host, port) in free_addresses(3).items())
+    Path("state.py").write_text(STATE.replace("=6, election_max_s=8", "=1, election_max_s=2"))
+
+    def host(id, *options):
+        words = "run", "state:service", "--id", id, "--data", id, *options
+        return running(*words, "--", sys.executable, "-c", FIRST_READ)
+
+    with (
+        host("1", "--nodes", f"{one},{two}") as first,
+        host("3", "--join", "--nodes", three) as third,
+    ):
+        assert "1 of 2 voters" in printed("node 1 waits: ")
+        assert "no member yet" in printed("node 3 waits: ")
+        for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):  # They are meant for the server.
+            first.send_signal(number)
+        assert not Path(f"/proc/{first.pid}/task/{first.pid}/children").read_text()
+        with host("2", "--nodes", f"{one},{two}") as second:
+            assert ready(1) == ready(2) == f"ready {one},{two} 0"
+            added = totora("members", "add", *three.split("="), TOTORA_NODES=f"{one},{two}")
+            assert added.code == 0, added
+            assert ready(3) == f"ready {one},{two},{three} 0"
+            for process in (first, second, third):
+                process.terminate()
+            assert [process.wait(HANG_S) for process in (first, second, third)] == [0, 0, 0]
+
+
+def test_waiting_host_ends_on_sigterm(node):
+    with running(*node, "--join", "--", "touch", "started") as process:
+        printed("the command starts when")
+        process.terminate()
+        assert process.wait(HANG_S) == 0
+    assert not Path("started").exists()
+
+
+PATCHED = """
+from gevent import monkey
+monkey.{}
+import os, threading
+sync = os.fdatasync
+
+def checked_sync(descriptor):
+    print("sync in", "the event loop" if threading.get_native_id() == os.getpid() else "a thread", flush=True)
+    sync(descriptor)
+
+os.fdatasync = checked_sync
+"""
+
+
+@pytest.mark.parametrize(
+    ("patch", "options"),
+    [
+        ("patch_all()", ()),
+        ("patch_all()", ("--dev",)),
+        ("patch_all(thread=False)", ("--json",)),
+        ("patch_all(subprocess=False)", ()),
+        ("patch_all(select=False, signal=False)", ()),
+        ("patch_queue()", ()),
+    ],
+)
+def test_module_may_apply_the_patches_of_gevent(patch, options):
+    Path("state.py").write_text(PATCHED.format(patch) + STATE)
+    if "--dev" not in options:
+        address = free_address().replace("127.0.0.1", "localhost")
+        options += "--id", "1", "--data", "data", "--nodes", f"1={address}"
+    with running("run", "state:service", *options, "--", sys.executable, "-c", FIRST_READ) as process:
+        ready()
+        printed("leader")
+        process.terminate()
+        assert process.wait(HANG_S) == 0
+    output = Path("out").read_text()
+    assert ("sync in a thread" in output, "sync in the event loop" in output) == (True, False)
+    assert "Traceback" not in output

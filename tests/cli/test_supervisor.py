@@ -1,166 +1,302 @@
-"""Tests that all processes of a command under `totora lock` and `totora elect` end: after signals, a lost lock, or SIGKILL."""
+"""How the processes of a command end: by themselves, after signals, after a lost lock, and if a supervising process dies."""
 
 from __future__ import annotations
 
 import os
 import signal
-import socket
-import subprocess
-import sys
-import threading
-from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+import time
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from signal import SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2
 
 import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
-from tests.cli.shell import running_cluster, started
+from tests.cli.shell import environment, running_cluster, started, totora
+from tests.programs import Program
 from totora.cli.support import supervisor
 
-JOB = """
-trap '' HUP
-sleep 600 &
-(setsid sleep 600 & echo $! >{out}.3)
-echo $! >{out}.2
-echo $$ >{out}.1
-wait
-"""
-"""A script that starts a program, and another one in a separate session, whose parent ends at once."""
+WRAPPER = """
+import asyncio, os, signal, sys
+import click
+from totora.cli.support import children, supervisor
+from totora.cli.support.exits import Failed, Interrupted
 
+kind, grace, last_grace, change, *command = sys.argv[1:]
+os.setsid()
+for number in supervisor.FORWARDED:
+    signal.signal(number, signal.SIG_DFL)
+if change:
+    with open("changed.py", "w") as file, open(supervisor.__file__) as source:
+        file.write(source.read().replace("    main()", f"    {change}; main()"))
+    supervisor.__file__ = "changed.py"
+    exec(change, vars(supervisor))
 
-def pids(out: Path) -> list[int]:
-    """Return the IDs of the job's three processes, once they run."""
-
-    def found() -> list[int] | None:
-        files = [out.with_name(f"{out.name}.{number}") for number in (1, 2, 3)]
-        texts = [file.read_text() for file in files if file.exists()]
-        return [int(text) for text in texts] if len(texts) == 3 and all(texts) else None
-
-    return eventually_in_thread("the job runs", found)
-
-
-def is_running(pid: int) -> bool:
+async def main():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGALRM, asyncio.current_task().cancel)
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+        if kind == "job":
+            return await children.run_job(command, {}, float(grace), float(last_grace))
+        return await children.run_server(command, {}, float(grace))
+    except asyncio.CancelledError:
+        return "cancelled"
+    except Interrupted as error:
+        return f"interrupted {error.number}"
+    except Failed as error:
+        return error
+
+with click.Context(click.Command("wrapper"), info_name="wrapper"):
+    print(asyncio.run(main()))
+"""
+"""Runs a command as totora does, without a cluster. SIGALRM cancels it, as the loss of a lock or a node does."""
+
+WITHOUT_SUBREAPER = "adopt_orphans = lambda: False"
+"""As on macOS."""
+
+DAEMONS = "sleep 600 & echo $! >>pids; (setsid sleep 600 & echo $! >>pids); echo $$ >>pids"
+"""Starts a program, and another one in a separate session, whose parent ends at once."""
+
+READY = "echo $PPID >ready"
+
+LONG_S = 600
+"""A grace period that no test waits for."""
+
+
+@pytest.fixture(autouse=True)
+def _folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("pids", "log", "ready", "out", "errors"):
+        Path(name).touch()
+
+
+def words_in(name):
+    return Path(name).read_text().split()
+
+
+def wait_for(name, count=1):
+    eventually_in_thread(f"{name} has {count} words", lambda: len(words_in(name)) >= count)
+    return words_in(name)
+
+
+def state_of(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
-        return False
+        return "Z"
 
 
-def expect_gone(running: list[int]) -> None:
-    eventually_in_thread("all have ended", lambda: not any(map(is_running, running)))
+def running():
+    return [int(pid) for pid in words_in("pids") if state_of(pid) != "Z"]
 
 
 @contextmanager
-def supervised(
-    *command: str, grace_s: float = 5.0
-) -> Generator[tuple[subprocess.Popen[bytes], socket.socket]]:
-    ours, theirs = socket.socketpair()
-    with ours, theirs:
-        words = [
-            sys.executable,
-            "-I",
-            "-S",
-            supervisor.__file__,
-            str(theirs.fileno()),
-            str(grace_s),
-            "keep",
-            "hup",
-            *command,
-        ]
-        with subprocess.Popen(words, pass_fds=(theirs.fileno(),)) as process:
-            theirs.close()
-            try:
-                yield process, ours
-            finally:
-                ours.close()
-                process.wait(HANG_S)
-
-
-def test_exit_code_is_forwarded() -> None:
-    for command, code in (("exit 7", 7), ("kill -9 $$", 137)):
-        with supervised("sh", "-c", command) as (process, _):
-            assert process.wait(HANG_S) == code
-
-
-def test_exec_failure_is_reported() -> None:
-    with supervised("nobody-has-this") as (process, control):
-        assert process.wait(HANG_S) == 126
-        assert control.recv(100) == b"No such file or directory"
-
-
-@pytest.mark.parametrize("message", [b"stop 5\n", b""], ids=["told to", "totora died"])
-def test_descendants_are_terminated(message: bytes, tmp_path: Path) -> None:
-    out = tmp_path / "out"
-    with supervised("sh", "-c", JOB.format(out=out)) as (process, control):
-        running = pids(out)
-        control.sendall(message)
-        if not message:
-            control.close()
-        assert process.wait(HANG_S) == 143
-        expect_gone(running)
-
-
-def test_unresponsive_process_is_killed(tmp_path: Path) -> None:
-    out = tmp_path / "out"
-    with supervised("sh", "-c", f"trap '' TERM; echo $$ >{out}; while :; do sleep 600; done") as (
-        process,
-        control,
+def wrapped(kind, *command, grace_s=LONG_S, last_grace_s=LONG_S, change=""):
+    words = ["-c", WRAPPER, kind, str(grace_s), str(last_grace_s), change, *command]
+    with (
+        open("out", "w") as out,
+        open("errors", "w") as errors,
+        Program(words, environment(), stdout=out, stderr=errors, cwd=Path.cwd()) as wrapper,
     ):
-        eventually_in_thread("it runs", lambda: out.exists() and out.read_text())
-        control.sendall(b"stop 0.01\n")
-        assert process.wait(HANG_S) == 143
-        expect_gone([int(out.read_text())])
+        try:
+            yield wrapper
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(wrapper.pid, SIGKILL)
+            supervisor.send(running(), SIGKILL)
 
 
-@pytest.fixture
-def _default_signals() -> Iterator[None]:
-    """Programs must receive these signals even if the tests run under `nohup` or in the background of a shell."""
-    numbers = (signal.SIGHUP, signal.SIGQUIT)
-    before = [signal.signal(number, signal.SIG_DFL) for number in numbers]
-    yield
-    for number, handler in zip(numbers, before, strict=True):
-        signal.signal(number, handler)
+@contextmanager
+def script(kind, text, **options):
+    """Run a script, and wait until it is ready and its programs are executed. Yields the wrapper and the supervisor."""
+    with wrapped(kind, "sh", "-c", f"ulimit -c 0; {text}", **options) as wrapper:
+        (parent,) = wait_for("ready")
+        eventually_in_thread("all wait", lambda: all(state_of(pid) in "ST" for pid in running()))
+        yield wrapper, int(parent)
+
+
+def outcome(wrapper):
+    assert wrapper.wait(HANG_S) == 0, Path("errors").read_text()
+    return Path("out").read_text().strip()
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        (["sh", "-c", "exit 127"], "127"),
+        *(
+            (["sh", "-c", f"ulimit -c 0; kill -{n:d} $$"], str(128 + n))
+            for n in (SIGKILL, signal.SIGPIPE, signal.SIGXFSZ)
+        ),
+        (["./plain", "7"], "7"),
+        (["nobody-has-this"], "cannot run 'nobody-has-this': No such file or directory"),
+        ([""], "cannot run '': No such file or directory"),
+        (["./log"], "cannot run './log': Permission denied"),
+        (["./log/x"], "cannot run './log/x': Not a directory"),
+    ],
+)
+def test_exit_code_or_reason_is_reported(command, expected):
+    Path("plain").write_text("exit $1")
+    Path("plain").chmod(0o755)
+    with wrapped("job", *command) as wrapper:
+        assert outcome(wrapper) == expected
+
+
+@pytest.mark.parametrize(("kind", "left"), [("job", 2), ("server", 0)])
+def test_only_daemons_of_a_job_continue_if_it_ends_by_itself(kind, left):
+    with wrapped(kind, "sh", "-c", DAEMONS) as wrapper:
+        assert (outcome(wrapper), len(running())) == ("0", left)
+
+
+CAUSES = {
+    "SIGTERM": lambda wrapper, _: wrapper.send_signal(SIGTERM),
+    "SIGTERM to the group": lambda wrapper, _: os.killpg(wrapper.pid, SIGTERM),
+    "cancellation": lambda wrapper, _: wrapper.send_signal(signal.SIGALRM),
+    "death of the wrapper": lambda wrapper, _: wrapper.kill(),
+    "death of the supervisor": lambda _, parent: os.kill(parent, SIGKILL),
+}
+CLEANUPS = {
+    "in the trap": "sh cleanup; exit",
+    "in the background": "sh cleanup & exit",
+}
+
+
+@pytest.mark.parametrize("cleanup", CLEANUPS)
+@pytest.mark.parametrize("cause", CAUSES)
+@pytest.mark.parametrize("kind", ["job", "server"])
+def test_wrapper_waits_for_the_cleanup_and_leaves_nothing(kind, cause, cleanup):
+    Path("cleanup").write_text("echo $$ >>pids; sleep 0.2 && echo cleaned >>log")
+    text = f"{DAEMONS}; trap 'echo TERM >>log; {CLEANUPS[cleanup]}' TERM; {READY}; wait"
+    with script(kind, text) as (wrapper, parent):
+        CAUSES[cause](wrapper, parent)
+        wrapper.wait(HANG_S)
+        eventually_in_thread("the supervisor has ended", lambda: state_of(parent) == "Z")
+        assert (words_in("log"), running()) == (["TERM", "cleaned"], [])
+
+
+@pytest.mark.parametrize("cause", CAUSES)
+@pytest.mark.parametrize("kind", ["job", "server"])
+def test_processes_that_ignore_sigterm_are_killed(kind, cause):
+    text = f"trap '' TERM; {DAEMONS}; {READY}; wait"
+    with script(kind, text, grace_s=0.01, last_grace_s=0.01) as (wrapper, parent):
+        CAUSES[cause](wrapper, parent)
+        wrapper.wait(HANG_S)
+        eventually_in_thread("the supervisor has ended", lambda: state_of(parent) == "Z")
+        assert running() == []
+
+
+@pytest.mark.parametrize("number", [SIGTERM, SIGINT, SIGHUP, SIGQUIT])
+def test_further_signals_do_not_shorten_the_cleanup_of_a_job(number):
+    text = f"trap 'echo TERM >>log; cat >>log; exit' TERM; sleep 600 & echo $! >>pids; {READY}; wait"
+    with script("job", text) as (wrapper, _):
+        wrapper.send_signal(number)
+        wait_for("log")
+        for each in supervisor.ENDING:
+            wrapper.send_signal(each)
+        time.sleep(0.2)  # This gives a wrong signal the time to arrive.
+        wrapper.communicate(b"cleaned", HANG_S)
+        assert (outcome(wrapper), words_in("log")) == (f"interrupted {number}", ["TERM", "cleaned"])
+
+
+def test_lost_lock_shortens_the_grace_period_and_keeps_the_signal():
+    text = f"trap 'echo TERM >>log; sleep 600' TERM; {DAEMONS}; {READY}; wait"
+    with script("job", text, last_grace_s=0.01) as (wrapper, _):
+        wrapper.terminate()
+        wait_for("log")
+        wrapper.send_signal(signal.SIGALRM)
+        assert (outcome(wrapper), running()) == ("interrupted 15", [])
+
+
+@pytest.mark.parametrize("kind", ["job", "server"])
+def test_command_gets_each_signal_of_its_group_once_and_continues(kind):
+    numbers = SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGINT
+    traps = "; ".join(f"trap 'echo {number:d} >>log' {number:d}" for number in numbers)
+    text = f"{traps}; {READY}; until test -e end; do sleep 0.02 & wait; done; exit 7"
+    with script(kind, text, grace_s=0.01, last_grace_s=0.01) as (wrapper, _):
+        for count, number in enumerate(numbers, 1):
+            os.killpg(wrapper.pid, number)
+            wait_for("log", count)
+        time.sleep(0.2)  # This gives a wrong signal the time to arrive.
+        Path("end").touch()
+        assert (outcome(wrapper), words_in("log")) == ("7", [f"{number:d}" for number in numbers])
+
+
+@pytest.mark.parametrize("number", [SIGUSR1, SIGUSR2])
+def test_job_gets_other_signals_of_the_wrapper(number):
+    with script("job", f"{READY}; exec sleep 600") as (wrapper, _):
+        wrapper.send_signal(number)
+        assert outcome(wrapper) == str(128 + number)
+
+
+@pytest.mark.parametrize("prefix", ["", "exec setsid"], ids=["same group", "own group"])
+@pytest.mark.parametrize("kind", ["job", "server"])
+def test_command_that_dies_of_ctrl_c_leaves_nothing(kind, prefix):
+    Path("job").write_text(f"{DAEMONS}; {READY}; wait")
+    with script(kind, f"{prefix or 'exec'} sh job") as (wrapper, _):
+        os.killpg(wrapper.pid, SIGINT)
+        assert (outcome(wrapper), running()) == ("130", [])
+
+
+def test_cleanup_after_a_hangup_outlasts_the_first_process():
+    Path("job").write_text(f"trap 'sleep 0.2 && echo cleaned >>log; exit' HUP; {DAEMONS}; {READY}; wait")
+    with script("job", "sh job; exit") as (wrapper, _):
+        os.killpg(wrapper.pid, SIGHUP)
+        assert (outcome(wrapper), words_in("log"), running()) == ("129", ["cleaned"], [])
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"echo $$ >>pids; {READY}; kill -STOP $$",
+        f"{READY}; while :; do sleep 600 & kill $last; last=$!; done",
+    ],
+    ids=["suspended", "starts processes all the time"],
+)
+def test_sigterm_reaches_every_process(text):
+    with script("job", text) as (wrapper, _):
+        wrapper.terminate()
+        assert outcome(wrapper) == "interrupted 15"
+
+
+def test_supervisor_is_not_named_like_the_wrapper():
+    """A signal to all processes of one name would otherwise look like a signal to the group."""
+    with script("job", f"{READY}; exec sleep 600") as (_, parent):
+        for name in ("cmdline", "comm"):
+            assert Path(f"/proc/{parent}/{name}").read_bytes().strip(b"\0\n") == supervisor.TITLE
+
+
+def test_process_that_must_not_be_signalled_is_awaited():
+    """The system refuses signals to the first daemon, as if it ran under sudo."""
+    refuse = "lambda pid, number, kill=os.kill: open('.') if pid == int(open('pids').readline()) else kill(pid, number)"
+    change = f"PermissionError = IsADirectoryError; os.kill = {refuse}"
+    with script("job", f"{DAEMONS}; {READY}; wait", grace_s=0.01, change=change) as (wrapper, _):
+        protected = running()[0]
+        wrapper.terminate()
+        eventually_in_thread("it is reported", lambda: f"process {protected}: " in Path("errors").read_text())
+        eventually_in_thread("the others have ended", lambda: running() == [protected])
+        assert wrapper.poll() is None
+        os.kill(protected, SIGKILL)
+        assert outcome(wrapper) == "interrupted 15"
+
+
+def test_process_group_is_stopped_without_subreaper():
+    with script("job", f"sleep 600 & echo $! >>pids; {READY}; wait", change=WITHOUT_SUBREAPER) as (
+        wrapper,
+        _,
+    ):
+        wrapper.terminate()
+        assert (outcome(wrapper), running()) == ("interrupted 15", [])
 
 
 @pytest.mark.ci
-@pytest.mark.usefixtures("_default_signals")
-def test_killed_lock_leaves_nothing_running(tmp_path: Path) -> None:
-    out = tmp_path / "out"
+def test_lock_is_renewed_until_the_cleanup_has_ended(tmp_path):
+    text = f"trap 'echo TERM >>log; sleep 4; echo cleaned >>log; exit' TERM; {DAEMONS}; {READY}; wait"
     with running_cluster(tmp_path, 1, command="serve") as cluster:
-        for number in (signal.SIGKILL, signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
-            with started(
-                "lock",
-                number.name,
-                "--ttl",
-                "60",
-                "--",
-                "sh",
-                "-c",
-                JOB.format(out=out),
-                TOTORA_NODES=cluster.node_list,
-            ) as lock:
-                running = pids(out)
-                os.kill(lock.pid, number)
-                lock.wait(HANG_S)
-                expect_gone(running)
-            for number_ in (1, 2, 3):
-                out.with_name(f"out.{number_}").unlink()
-
-
-def test_returns_after_process_group_without_subreaper() -> None:
-    """As on macOS. A process that does not notice the end would wait for the whole grace time, here days."""
-    command = subprocess.Popen(
-        [sys.executable, "-c", "import time; time.sleep(3600)"], stdin=subprocess.DEVNULL, process_group=0
-    )
-    reaper = threading.Thread(target=command.wait)
-    reaper.start()
-    supervisor.stop_all(adopts=False, first=command.pid, grace_s=1e6)
-    reaper.join()
-    assert command.returncode == -signal.SIGTERM
-
-
-@pytest.mark.parametrize("number", [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGTERM, signal.SIGHUP])
-def test_command_has_default_signal_actions(number):
-    with supervised("sh", "-c", f"ulimit -c 0; kill -{number.value} $$") as (process, _):
-        assert process.wait(HANG_S) == 128 + number
+        nodes = "--nodes", cluster.node_list
+        text = f"cd {tmp_path}; {text}"
+        with started("lock", "x", *nodes, "--ttl", "3", "--", "sh", "-c", text) as first:
+            wait_for("ready")
+            first.terminate()
+            wait_for("log")
+            first.terminate()
+            second = totora("lock", "x", *nodes, "--", "cat", tmp_path / "log")
+            assert (first.wait(HANG_S), second.lines, running()) == (143, ["TERM", "cleaned"], [])

@@ -20,17 +20,20 @@ class Readiness:
 
     A node stays ready during an election, and while it cannot reach the others. After a start, it becomes ready once a leader has
     answered and the node has caught up. It is not ready while its state is being verified, or differs from a majority.
+
+    ask_s: how long the leader may take to answer.
     """
 
-    def __init__(self, node: Node[Any, Any, Any, Any]) -> None:
+    def __init__(self, node: Node[Any, Any, Any, Any], ask_s: float = ASK_S) -> None:
         self._node = node
+        self._ask_s = ask_s
         self._index: LogIndex | None = None
         """The commit index in the last answer."""
 
     async def check(self) -> str | None:
         """Ask the leader. Returns the reason why the node is not ready; None: it is ready."""
         try:
-            self._index = await self._node.read_index(timeout_s=ASK_S)
+            self._index = await self._node.read_index(timeout_s=self._ask_s)
         except NodeStopped as error:
             return str(error)
         except RaftError as error:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 import click
 
@@ -18,9 +17,10 @@ from ...errors import LeaseLost, NotYet, RaftError
 from ...objects.batteries import Batteries
 from ...objects.holding import Held
 from ...objects.once import PERIOD_MAX_S, Once, Run, format_period
-from ..support.children import supervised
+from ..support.children import run_job
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
+from ..support.inherited import inherited
 from ..support.options import Period, Seconds
 from ..support.running import new_client, run, why_failed
 from ..support.text import escape
@@ -40,7 +40,8 @@ _LOCK: Final = """Wait for the lock NAME, run COMMAND while holding it, and exit
 totora lock database -- ./migrate.sh --all
 
 COMMAND and all processes that it started are stopped if the lock is lost, because the cluster was unreachable for the time
---ttl, and if this command is stopped or killed.
+--ttl, and if this command is stopped or killed. After SIGTERM they have 5 s to clean up, and the lock is held until all have
+ended. Ctrl-C goes to COMMAND, which may continue.
 
 The variable TOTORA_TOKEN contains a fencing token, a number that is higher for each new holder. Systems that COMMAND writes
 to can use it to reject writes of former holders.
@@ -131,7 +132,7 @@ def lock(
             except LeaseLost:
                 raise Failed(f"the lock {name!r} was lost: the command was stopped") from None
 
-    raise SystemExit(run(holding, "in order"))
+    _exit_with(holding)
 
 
 @click.command(help=_ELECT)
@@ -163,7 +164,7 @@ def elect(options: ClusterOptions, name: str, command: tuple[str, ...], ttl: flo
                 except LeaseLost:
                     _print(f"lost {name!r}: the command was stopped")
 
-    raise SystemExit(run(competing, "in order"))
+    _exit_with(competing)
 
 
 @click.command(help=_ONCE)
@@ -235,7 +236,7 @@ def once(
             _print(f"{name!r} has already succeeded in this period")
         return 0
 
-    raise SystemExit(run(running, "in order"))
+    _exit_with(running)
 
 
 class _JobFailed(Exception):
@@ -272,12 +273,13 @@ def _print(what: str) -> None:
 async def _run(command: Sequence[str], held: Held, **variables: str) -> int:
     """Run the command and return its exit code as a shell does. If this is cancelled, all processes of the command end first.
 
-    Raises Failed.
+    Raises Failed, Interrupted.
     """
-    lost_grace_s = held.ttl_ns / 1e9 / 10
-    environ = {**os.environ, **variables, "TOTORA_TOKEN": str(held.token)}
-    async with supervised(command, environ, lost_grace_s, keep_orphans=True) as child:
-        try:
-            return await child.wait()
-        finally:
-            child.stop(GRACE_S if held.is_held else lost_grace_s)
+    return await run_job(
+        command, {**variables, "TOTORA_TOKEN": str(held.token)}, GRACE_S, held.ttl_ns / 1e9 / 10
+    )
+
+
+def _exit_with(what: Callable[[], Coroutine[Any, Any, int]]) -> NoReturn:
+    inherited()  # Before `run` handles signals.
+    raise SystemExit(run(what, "in order"))

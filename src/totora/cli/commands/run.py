@@ -21,10 +21,12 @@ from ...types import Address, NodeId, format_address
 from ..support import running
 from ..support.children import run_server
 from ..support.exits import Failed
+from ..support.inherited import inherited
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal
 from ..support.options import Seconds
 from ..support.reloader import DevDirectory, run_with_reloads
+from ..support.server_start import addresses_for_clients, until_ready
 from ..support.user_code import import_named
 from .node import DISCOVERY_AND_JSON_HELP, run_node
 
@@ -34,7 +36,8 @@ _HELP: Final = """Run a node for the Service MODULE:NAME, and after -- a command
 totora run shop.state:service --dev -- python manage.py runserver
 totora run shop.state:service --id 1 --data data -- gunicorn shop.wsgi
 
-COMMAND starts after the node and ends before it. It gets the nodes and certificates in TOTORA_* variables, and the signals
+COMMAND starts when the node is a member of a cluster with a leader, and has caught up. Until then, the log says what it
+waits for. COMMAND ends before the node. It gets all members and the certificates in TOTORA_* variables, and the signals
 TERM, INT, HUP, QUIT, USR1 and USR2. Its exit code is that of totora run. If the node fails, COMMAND is stopped.
 
 Options override the arguments of the Service, which override variables. This also applies in COMMAND.
@@ -45,6 +48,7 @@ _CLUSTER_OPTIONS: Final = ("node_id", "discover", "join", *ClusterConfig.__struc
 
 def _load(context: click.Context, parameter: click.Parameter, name: str) -> Service | None:
     """Import the service and set the variables, before click reads them. None: a child process imports it."""
+    inherited()  # Before the module can change anything.
     if not context.params["dev"]:
         os.environ.pop(DEV_NODES, None)
         service = _import_service(name)
@@ -85,7 +89,7 @@ def _import_service(name: str) -> Service:
     metavar="SECONDS",
     default=60.0,
     show_default=True,
-    help="How long COMMAND may take to end before it is killed.",
+    help="How long COMMAND may take to end after SIGTERM before it is killed.",
 )
 @node_options
 @etcd_options
@@ -106,16 +110,17 @@ def run(service: Service | None, command: Sequence[str], dev: bool, grace_s: flo
 async def _run_command(
     service: Service, command: Sequence[str], grace_s: float, options: NodeOptions, node: Node[Any]
 ) -> int:
-    """Run the command as a client of the cluster."""
-    id, listed = options.members()
-    members = {each.id: (each.host, each.port) for each in node.membership().members}
-    nodes = listed if isinstance(listed, dict) else members or {id: listed.own_address()}
+    """Run the command as a client of the cluster, as soon as the cluster can answer it."""
+    await until_ready(node)
+    _, listed = options.members()
+    nodes = addresses_for_clients(node.membership(), listed if isinstance(listed, dict) else {})
     config = ClusterConfig(nodes, insecure_plaintext=options.security.insecure_plaintext)
     if options.security.files is not None:
         cert, key, ca = (str(file.absolute()) for file in options.security.files)
         config = msgspec.structs.replace(config, tls_cert=cert, tls_key=key, tls_ca=ca)
-    environ = {**os.environ, **_variables(config), REPLACED_ARGUMENTS: repr(service.config)}
-    return await run_server(command, environ, grace_s)
+    return await run_server(
+        command, {**_variables(config), REPLACED_ARGUMENTS: repr(service.config)}, grace_s
+    )
 
 
 def _variables(config: ClusterConfig) -> dict[str, str]:

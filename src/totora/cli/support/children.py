@@ -3,129 +3,291 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import os
 import signal
 import socket
+import subprocess
 import sys
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+import time
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
+import click
+
+from ...aio.system.native_threads import new_queue, start_thread, unpatched
 from . import supervisor
-from .exits import Failed
+from .exits import Failed, Interrupted
+from .inherited import inherited
 
 T = TypeVar("T")
 
+_supervisors: Final[set[int]] = set()
+"""The process IDs of the supervisors that run now."""
+
 
 @dataclass(frozen=True, slots=True)
+class Outcome:
+    """How a command has ended.
+
+    code: the exit code of its first process, as a shell gives it.
+    stop_signal: the signal because of which it was stopped; 0: there was none.
+    was_killed: whether one of its processes needed SIGKILL.
+    """
+
+    code: int
+    stop_signal: int
+    was_killed: bool
+
+
 class Child:
-    """A running command. process: its supervisor, which ends with it."""
+    """A running command. It is over when its supervisor says so, or else when none of its processes is left."""
 
-    name: str
-    process: asyncio.subprocess.Process
-    control: socket.socket
+    def __init__(self, name: str, control: socket.socket, grace_s: float) -> None:
+        self._name = name
+        self._control = control
+        self._grace_s = grace_s
+        self._deadline = math.inf
+        self._got_sigterm = False
+        self._first: int | None = None
+        self._outcome: Outcome | None = None
+        self._failure: str | None = None
+        self._over = asyncio.Event()
 
-    def send_signal(self, number: int) -> None:
-        """Send a signal to the first process of the command."""
+    @property
+    def is_over(self) -> bool:
+        return self._over.is_set()
+
+    def report_signal(self, number: int) -> None:
+        """Pass on that this process has got a signal. A signal handler may call this."""
+        self._got_sigterm |= number == signal.SIGTERM
         self._send(f"signal {number}")
 
     def stop(self, grace_s: float) -> None:
-        """Send SIGTERM to all processes of the command, and SIGKILL after this time."""
+        """Stop the command within this time. A second call can only shorten the time."""
+        self._deadline = min(self._deadline, time.monotonic() + grace_s)
         self._send(f"stop {grace_s}")
 
-    async def wait(self) -> int:
-        """Return the exit code as a shell does. Raises Failed if the command could not be started."""
-        code = await self.process.wait()
-        with suppress(OSError):
-            if why := self.control.recv(1_024):
-                raise Failed(f"cannot run {self.name!r}: {why.decode()}")
-        return code if code >= 0 else 128 - code
+    async def wait(self) -> Outcome:
+        """Wait until the command is over. Raises Failed if it could not be started, or has lost its supervisor."""
+        await self._over.wait()
+        if self._failure is not None:
+            raise Failed(f"cannot run {self._name!r}: {self._failure}")
+        if self._outcome is None:
+            raise Failed(f"{self._name!r} was stopped, because the process that supervised it has died")
+        return self._outcome
 
     def _send(self, line: str) -> None:
         with suppress(OSError):  # The command has ended.
-            self.control.send(f"{line}\n".encode())
+            self._control.send(f"{line}\n".encode())
+
+    async def follow(self, process: subprocess.Popen[bytes], others: set[int] | None) -> None:
+        """Read the reports of the supervisor until it ends, and take over if it dies.
+
+        others: the processes that this one had before. None: the system cannot list them.
+        """
+        loop, rest = asyncio.get_running_loop(), b""
+        try:
+            with suppress(ConnectionError):
+                while data := await loop.sock_recv(self._control, 4_096):
+                    *lines, rest = (rest + data).split(b"\n")
+                    for line in lines:
+                        self._on_report(*line.decode().split(" ", 1))
+            process.wait()  # It closes the socket only by ending.
+            if self._outcome is None and self._failure is None:
+                await self._stop_orphans(others)
+        finally:
+            self._over.set()
+
+    def _on_report(self, kind: str, value: str) -> None:
+        if kind == "started":
+            self._first = int(value)
+        elif kind == "failed":
+            self._failure = value
+        elif kind == "refused":
+            self._warn_of_refusal(int(value))
+        else:
+            code, stop_signal, was_killed = map(int, value.split())
+            if (
+                self._got_sigterm and self._deadline < math.inf
+            ):  # The supervisor may have ended before the report.
+                stop_signal = stop_signal or signal.SIGTERM
+            self._outcome = Outcome(code, stop_signal, bool(was_killed))
+
+    def _warn_of_refusal(self, pid: int) -> None:
+        command = click.get_current_context().command_path
+        with suppress(OSError):  # The terminal may be gone.
+            click.echo(f"{command}: no permission to stop process {pid}: waiting until it ends", err=True)
+
+    async def _stop_orphans(self, others: set[int] | None) -> None:
+        """Stop the processes of the command, which this process has adopted."""
+
+        def find() -> list[int]:
+            if others is not None:
+                return supervisor.descendants(others | _supervisors)
+            return [] if self._first is None else supervisor.group_of(self._first)
+
+        self.stop(self._grace_s)
+        supervisor.terminate(find)
+        refused: set[int] = set()
+        while left := find():
+            if time.monotonic() >= self._deadline:
+                for pid in set(supervisor.send(left, signal.SIGKILL)) - refused:
+                    refused.add(pid)
+                    self._warn_of_refusal(abs(pid))
+            await asyncio.sleep(supervisor.POLL_INTERVAL_S)
+            _collect(left)
+
+
+def _collect(pids: Iterable[int]) -> None:
+    """Remove those of the processes that are children and have ended."""
+    for pid in pids:
+        with suppress(ChildProcessError):
+            os.waitpid(pid, os.WNOHANG)
 
 
 @asynccontextmanager
 async def supervised(
     command: Sequence[str],
-    environ: Mapping[str, str],
+    variables: Mapping[str, str],
+    kind: Literal["job", "server"],
     grace_s: float,
     *,
-    keep_orphans: bool = False,
-    new_session: bool = False,
+    last_grace_s: float | None = None,
+    gets_signals: bool = True,
 ) -> AsyncGenerator[Child]:
-    """Start a command. It is stopped at the end of the block, or if this process dies.
+    """Start a command. It is stopped at the end of the block, which waits for that even if it is cancelled.
 
-    grace_s: the time between SIGTERM and SIGKILL then.
-    keep_orphans: if the command ends by itself, the processes that it has started continue.
-    new_session: it gets no signals from the terminal.
+    variables: are added to its environment.
+    kind: the processes that a job has started continue if it ends by itself. Those of a server are stopped.
+    grace_s: the time between SIGTERM and SIGKILL.
+    last_grace_s: that time if this process dies. Default: `grace_s`.
+    gets_signals: False: it gets neither the signals of this process nor those of the terminal.
     """
     ours, theirs = socket.socketpair()
-    with ours:
-        with theirs:
-            process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-I", "-S", supervisor.__file__, str(theirs.fileno()), str(grace_s)),
-                "keep" if keep_orphans else "stop",
-                # The children of uvloop do not inherit ignored signals.
-                "nohup" if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else "hup",
-                *command,
-                env=dict(environ),
-                pass_fds=(theirs.fileno(),),
-                start_new_session=new_session,
-            )
+    with ours, theirs, ExitStack() as stack:
         ours.setblocking(False)
-        child = Child(command[0], process, ours)
+        child = Child(command[0], ours, grace_s)
+        if gets_signals:
+            stack.enter_context(handling_signals(supervisor.FORWARDED, child.report_signal))
+        others = set(supervisor.descendants()) if supervisor.adopt_orphans() else None
+        words = kind, str(grace_s), str(grace_s if last_grace_s is None else last_grace_s)
+        process = _start_supervisor(theirs.fileno(), words, command, variables, new_session=not gets_signals)
+        theirs.close()
+        _supervisors.add(process.pid)
+        following = asyncio.create_task(child.follow(process, others))
         try:
             yield child
         finally:
             child.stop(grace_s)
-            await process.wait()
+            try:
+                await _despite_cancellation(following)
+            finally:
+                _supervisors.remove(process.pid)
 
 
-async def run_server(command: Sequence[str], environ: Mapping[str, str], grace_s: float) -> int:
-    """Run a command that gets the signals of this process, and return its exit code. Cancelling sends SIGTERM.
+def _start_supervisor(
+    control: int,
+    words: Sequence[str],
+    command: Sequence[str],
+    variables: Mapping[str, str],
+    *,
+    new_session: bool,
+) -> subprocess.Popen[bytes]:
+    """Event loops are not used for this, because they differ in the descriptors and signals that they pass on."""
+    start = inherited()
+    limits = ",".join(f"{which}:{soft}:{hard}" for which, (soft, hard) in start.changed_limits().items())
+    ignored, blocked = (
+        ",".join(f"{each:d}" for each in numbers) for numbers in (start.ignored, start.blocked)
+    )
+    script = sys.executable, "-I", "-S", supervisor.__file__
+    results = new_queue()
 
-    Only its first process gets them, because servers let their workers finish in their own ways.
-    Raises Failed if it cannot be started, or does not end within `grace_s` after SIGTERM or SIGINT.
-    """
-    received: set[int] = set()
-
-    def forward(number: int) -> None:
-        child.send_signal(number)
-        received.add(number)
-        is_stop = number in (signal.SIGTERM, signal.SIGINT)
-        if is_stop and deadline.when() is None and child.process.returncode is None:
-            deadline.reschedule(asyncio.get_running_loop().time() + grace_s)
-
-    async with supervised(command, environ, grace_s) as child:
+    def spawn() -> None:
+        # The supervisor inherits the mask, so that no signal ends it while its interpreter starts.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, supervisor.FORWARDED)
         try:
-            async with asyncio.timeout(None) as deadline:
-                with _handling_signals(forward):
-                    code = await child.wait()
-        except TimeoutError:
-            raise Failed(
-                f"{child.name!r} did not end within {grace_s:g} s (--grace), and was killed"
-            ) from None
-        except asyncio.CancelledError:
-            child.send_signal(signal.SIGTERM)
-            with suppress(TimeoutError):
-                await asyncio.wait_for(child.process.wait(), grace_s)
-            raise
+            process = subprocess.Popen(
+                [*script, str(control), *words, ignored, blocked, limits, *command],
+                env=start.environment(variables),
+                pass_fds=(control, *start.open_descriptors()),
+                cwd=start.changed_directory(),
+                umask=start.umask,
+                start_new_session=new_session,
+            )
+        except Exception as error:
+            results.put(error)
+        else:
+            results.put(process)
         finally:
-            child.stop(0)
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    if os.close is not unpatched("os", "close") and subprocess.Popen is unpatched("subprocess", "Popen"):
+        # In this thread, gevent would defer the closing of a pipe for which the standard Popen waits.
+        start_thread(spawn, "totora-spawn")
+    else:
+        spawn()
+    result: subprocess.Popen[bytes] | Exception = results.get()
+    if isinstance(result, Exception):
+        raise result
+    return result
+
+
+async def _despite_cancellation(task: asyncio.Task[None]) -> None:
+    """Wait until the task has ended. A cancellation is raised only then."""
+    cancelled: asyncio.CancelledError | None = None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:
+            cancelled = error
+    task.result()
+    if cancelled is not None:
+        raise cancelled
+
+
+async def run_job(
+    command: Sequence[str], variables: Mapping[str, str], grace_s: float, last_grace_s: float
+) -> int:
+    """Run a command under a lock, and return its exit code.
+
+    grace_s: the time between SIGTERM and SIGKILL after a signal to this process.
+    last_grace_s: that time if this is cancelled because the lock was lost, or if this process dies.
+
+    Raises Failed, and Interrupted if a signal has stopped the command.
+    """
+    async with supervised(command, variables, "job", grace_s, last_grace_s=last_grace_s) as child:
+        try:
+            outcome = await child.wait()
+        except asyncio.CancelledError:
+            child.stop(last_grace_s)
+            outcome = await child.wait()
+            if not outcome.stop_signal:  # Otherwise `elect` must end, and not take part in the next election.
+                raise
+    if outcome.stop_signal:
+        raise Interrupted(outcome.stop_signal)
+    return outcome.code
+
+
+async def run_server(command: Sequence[str], variables: Mapping[str, str], grace_s: float) -> int:
+    """Run a command whose first process gets the signals of this process, and return its exit code.
+
+    Cancelling sends SIGTERM. Raises Failed if it cannot be started, or does not end within `grace_s` after a signal.
+    """
+    async with supervised(command, variables, "server", grace_s) as child:
+        outcome = await child.wait()
+    if outcome.stop_signal and outcome.was_killed:
+        raise Failed(f"{command[0]!r} did not end within {grace_s:g} s (--grace), and was killed")
     # SIGTERM is how service managers stop a server, so it is a success.
-    return 0 if signal.SIGTERM in received and code == 128 + signal.SIGTERM else code
+    return 0 if outcome.stop_signal == signal.SIGTERM == outcome.code - 128 else outcome.code
 
 
 @contextmanager
-def _handling_signals(handle: Callable[[int], None]) -> Generator[None]:
-    """Unlike `loop.add_signal_handler`, this restores the former handlers."""
-    loop = asyncio.get_running_loop()
-    before = {
-        each: signal.signal(each, lambda number, _: loop.call_soon_threadsafe(handle, number))
-        for each in supervisor.FORWARDED
-    }
+def handling_signals(numbers: Iterable[int], handle: Callable[[int], None]) -> Generator[None]:
+    """Unlike `loop.add_signal_handler`, this restores the former handlers, and does not wait until the loop is free."""
+    before = {each: signal.signal(each, lambda number, _: handle(number)) for each in numbers}
     try:
         yield
     finally:

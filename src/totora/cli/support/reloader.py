@@ -94,7 +94,7 @@ async def run_with_reloads(command: Sequence[str], grace_s: float) -> int:
             code = await reloader.restart()
             while code is None:
                 # Clients refuse another cluster than their first one, so a reset also restarts the command.
-                server = [run_server(command, os.environ, grace_s)] if command else []
+                server = [run_server(command, {}, grace_s)] if command else []
                 code = await first_of(*server, reloader.reload_until_reset())
             return code
 
@@ -119,16 +119,16 @@ class _Reloader:
         directory.set_status("starting")
         before = _versions_of(self._versions)
         command = [sys.executable, "-P", "-m", "totora.cli", *sys.argv[1:]]
-        environ = {**os.environ, DIRECTORY: str(directory.path)}
+        variables = {DIRECTORY: str(directory.path)}
         # Ctrl-C must not stop the node before the server.
         node = await self._process.enter_async_context(
-            supervised(command, environ, NODE_GRACE_S, new_session=True)
+            supervised(command, variables, "server", NODE_GRACE_S, gets_signals=False)
         )
-        while node.process.returncode is None and directory.status() != "started":  # noqa: ASYNC110
+        while not node.is_over and directory.status() != "started":  # noqa: ASYNC110
             await asyncio.sleep(POLL_S / 10)
         self._versions = _versions_of(directory.sources()) | before
-        self._node = node if node.process.returncode is None else None
-        return node.process.returncode
+        self._node = None if node.is_over else node
+        return (await node.wait()).code if node.is_over else None
 
     async def reload_until_reset(self) -> None:
         """Restart the node after each change. Returns when it had to start with an empty state.
@@ -150,8 +150,8 @@ class _Reloader:
             for file, version in _versions_of(self._versions).items():
                 if version != self._versions[file]:
                     return file
-            if self._node is not None and self._node.process.returncode is not None:
-                raise Failed(f"the node has ended with the exit code {await self._node.wait()}")
+            if self._node is not None and self._node.is_over:
+                raise Failed(f"the node has ended with the exit code {(await self._node.wait()).code}")
 
     async def _reset(self) -> bool:
         """Start without the temporary data. It is kept if that fails too."""

@@ -1,148 +1,415 @@
 """Runs a command for `totora lock`, `elect`, `once` or `run`, and stops all its processes when totora asks for it or dies.
 
-python supervisor.py CONTROL GRACE keep|stop hup|nohup COMMAND...
+python supervisor.py CONTROL job|server GRACE LAST_GRACE IGNORED BLOCKED LIMITS COMMAND...
 
-CONTROL is the number of an open socket, on which lines arrive:
+GRACE is the time between SIGTERM and SIGKILL, and LAST_GRACE is that time after the death of totora. IGNORED and BLOCKED
+are the numbers of signals, and LIMITS is `RESOURCE:SOFT:HARD`, all separated by commas. The command starts with them.
 
-    signal NUMBER    the first process of the command gets this signal
-    stop SECONDS     all its processes get SIGTERM, and after that time SIGKILL
+CONTROL is the number of an open socket. totora sends these lines, and closes it only by dying:
 
-If the socket is closed, totora has died, which counts as `stop GRACE`. Otherwise this process ends with the
-command, and with its exit code. The third argument says what happens to the processes that remain then.
-With `nohup`, the command starts with SIGHUP ignored.
+    signal NUMBER    totora has got this signal
+    stop SECONDS     stop the command within this time
 
-This file is run as a script and must not import totora, so that it starts quickly.
+It receives these:
+
+    started PID                  the ID of the first process
+    failed REASON                the command cannot be executed
+    refused PID                  this process must not be signalled, so it has to end by itself
+    ended CODE SIGNAL KILLED     the exit code, the signal that has stopped the command or 0, and 1 after SIGKILL
+
+This file is run as a script and must not import totora, so that it starts quickly. See docs/design/wrappers.md.
 """
 
 from __future__ import annotations
 
+import errno
 import os
+import resource
+import select
 import signal
-import socket
 import sys
-import threading
 import time
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
-POLL_INTERVAL_S = 0.02
+POLL_INTERVAL_S = 0.05
 PR_SET_CHILD_SUBREAPER = 36
+TITLE = b"supervisor.py"
 
 FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 
-IGNORED_BY_PYTHON = (signal.SIGPIPE, signal.SIGXFSZ)
-"""The command gets the default action for these signals, as in a shell."""
+ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+"""The signals that ask a process to end."""
+
+REPORT_S = 5.0
+"""A signal went to the whole process group if totora reports it within this time after this process got it."""
+
+REPEAT_S = 0.2
+"""The system merges pending signals, so totora may report two where this process got one. This is their longest distance."""
+
+LISTINGS_MAX = 100
+"""How often to look for new processes while suspending all of them."""
+
+COERCED_LOCALES = (b"C.UTF-8", b"C.utf8", b"UTF-8")
+
+# Positions in /proc/PID/stat, after the name.
+PARENT, GROUP, IGNORED, ARGUMENTS = 1, 2, 30, 45
+
+
+def original_environment() -> dict[bytes, bytes]:
+    """Return the variables of this process without the LC_CTYPE that Python sets in the C locale (PEP 538)."""
+    environ = {name: value for name, value in os.environb.items() if name}  # execve refuses an empty name.
+    if environ.get(b"LC_CTYPE") in COERCED_LOCALES:
+        try:
+            with open("/proc/self/environ", "rb") as file:
+                given = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
+        except OSError:
+            if not sys.flags.utf8_mode or b"PYTHONUTF8" in environ:  # The C locale enables this mode too.
+                return environ
+            given = []
+        if given:
+            environ[b"LC_CTYPE"] = given[0].partition(b"=")[2]
+        else:
+            del environ[b"LC_CTYPE"]
+    return environ
 
 
 def adopt_orphans() -> bool:
     """Become the parent of all descendants whose own parent ends. Returns False if the system does not support this."""
-    if sys.platform != "linux":
+    if sys.platform != "linux" or not _status("self"):
         return False
     import ctypes
 
     return bool(ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0)
 
 
-def descendants() -> list[int]:
-    """Return all running processes that this process has started directly or indirectly."""
+def _status(pid: int | str) -> list[bytes]:
+    """Return the fields of a process. Empty: it has ended, or the system has no /proc."""
+    try:
+        with open(f"/proc/{pid}/stat", "rb") as file:
+            return file.read().rpartition(b")")[2].split()
+    except OSError:
+        return []
+
+
+def descendants(excluded: Collection[int] = ()) -> list[int]:
+    """Return the processes that this one has started directly or indirectly, parents first.
+
+    excluded: children that do not count, and neither do their descendants.
+    """
     children: dict[int, list[int]] = {}
     for name in os.listdir("/proc"):
-        if name.isdigit():
-            try:
-                with open(f"/proc/{name}/stat", "rb") as file:
-                    state, parent = file.read().rpartition(b")")[2].split()[:2]
-            except OSError:
-                continue  # The process has ended in the meantime.
-            if state != b"Z":
-                children.setdefault(int(parent), []).append(int(name))
-    found = children.get(os.getpid(), [])
+        if name.isdigit() and (status := _status(name)):
+            children.setdefault(int(status[PARENT]), []).append(int(name))
+    found = [pid for pid in children.pop(os.getpid(), ()) if pid not in excluded]
     for pid in found:
-        found.extend(children.get(pid, ()))
+        found.extend(children.pop(pid, ()))
     return found
 
 
-def stop_all(adopts: bool, first: int, grace_s: float) -> None:
-    """End all processes of the command: first with SIGTERM, and after `grace_s` with SIGKILL.
+def group_of(first: int) -> list[int]:
+    """Return what `os.kill` needs to reach a command on a system without `descendants`. Empty: it has ended.
 
-    adopts: whether `descendants` finds all of them. If not, the process group of the first process is ended. At a terminal,
-    only the first process is ended: it has no group of its own, because it could not read from the terminal then.
+    At a terminal, that is only the first process: with a group of its own, it could not read from there.
     """
-    deadline = time.monotonic() + grace_s
-    signalled: set[int] = set()
-    while True:
-        left = descendants() if adopts else [first if os.isatty(0) else -first]
-        if not left:
-            return
-        is_late = time.monotonic() >= deadline
-        for pid in left:
-            # Signal 0 only checks whether the process, or its group, still exists.
-            number = signal.SIGKILL if is_late else 0 if pid in signalled else signal.SIGTERM
-            signalled.add(pid)
-            try:
-                os.kill(pid, number)
-            except ProcessLookupError:
-                if not adopts:
-                    return
-        time.sleep(POLL_INTERVAL_S)
-
-
-def forward_signals(control: socket.socket, first: int, received: set[int]) -> str | None:
-    """Forward signals until the command must stop. Returns the seconds for that; None: totora has died.
-
-    received: the signals that this process got. They went to the whole process group, as Ctrl-C does, and
-        are not repeated, because many servers end at once after a second one.
-    """
-    for line in control.makefile():
-        request, value = line.split()
-        if request == "stop":
-            return value
+    for target in (-first, first):
         with suppress(ProcessLookupError):
-            if int(value) not in received or os.getpgid(first) != os.getpgrp():
-                os.kill(first, int(value))
-        received.discard(int(value))
-    return None
+            with suppress(PermissionError):
+                os.kill(target, 0)
+            return [target]
+    return []
+
+
+def send(pids: Iterable[int], number: int) -> list[int]:
+    """Send a signal to each process that still exists. Returns those that must not be signalled, as under sudo."""
+    refused: list[int] = []
+    for pid in pids:
+        try:
+            os.kill(pid, number)
+        except ProcessLookupError:
+            pass
+        except PermissionError:
+            refused.append(pid)
+    return refused
+
+
+def terminate(find: Callable[[], Iterable[int]]) -> None:
+    """Send SIGTERM once to all processes that `find` returns.
+
+    They are suspended first. So none can start a process that the signal misses, and what they start for their cleanup
+    does not get it.
+    """
+    found: dict[int, None] = {}
+    for _ in range(LISTINGS_MAX):
+        new = [pid for pid in find() if pid not in found]
+        found.update(dict.fromkeys(new))
+        if send(new, signal.SIGSTOP) == new:
+            break
+    for pid in reversed(found):  # A parent that continued first would notice its suspended children.
+        send([pid], signal.SIGTERM)
+        send([pid], signal.SIGCONT)
+
+
+class Supervisor:
+    """Decides what a signal means for the command, and when the command is over.
+
+    A signal to the whole process group, such as that of Ctrl-C, has reached the command too. It is not repeated,
+    because a second one ends many programs in their cleanup.
+    """
+
+    def __init__(self, control: int, kind: str, grace_s: float, ignored: Collection[int]) -> None:
+        self._control = control
+        self._is_server = kind == "server"
+        self._grace_s = grace_s
+        self._ignored = ignored
+        self._adopts = adopt_orphans()
+        self._first = 0
+        self._code: int | None = None
+        """The exit code of the first process."""
+        self._received: dict[int, float] = {}
+        """When this process has last got each signal."""
+        self._unreported: set[int] = set()
+        """The signals that this process has got, and that totora has not reported yet."""
+        self._stop_signal = 0
+        self._deadline: float | None = None
+        self._before_stop: set[int] | None = None
+        """The processes of a server when it was asked to end. Later ones belong to its cleanup."""
+        self._is_terminated = self._is_killed = False
+        self._refused: set[int] = set()
+
+    def start(self, execute: Callable[[], None]) -> None:
+        """Call `execute` in a new process. All signals must be blocked."""
+        for number in (*FORWARDED, signal.SIGCHLD):
+            signal.signal(
+                number, signal.SIG_IGN
+            )  # This discards pending ones, which the command has not got.
+            signal.signal(number, self._on_signal)
+        try:
+            self._first = os.fork()
+            if not self._first:
+                if not self._adopts and not os.isatty(0):
+                    os.setpgid(0, 0)
+                self._report(f"started {os.getpid()}")
+                execute()
+        except OSError as error:
+            self._report(f"failed {error.strerror}")
+            os._exit(1)
+
+    def run(self, last_grace_s: float) -> None:
+        """Return when the command is over."""
+        woken, wake = os.pipe()
+        os.set_blocking(wake, False)
+        signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, (*FORWARDED, signal.SIGCHLD))
+        watched, rest = [woken, self._control], b""
+        while not self._is_over():
+            if self._deadline is not None and time.monotonic() >= self._deadline:
+                self._kill()
+            ready = _readable(watched, None if self._deadline is None else POLL_INTERVAL_S)
+            if woken in ready:
+                os.read(woken, 4_096)
+            if self._control in ready:
+                data = b""
+                with suppress(ConnectionError):
+                    data = os.read(self._control, 4_096)
+                *lines, rest = (rest + data).split(b"\n")
+                for request, value in map(bytes.split, lines):
+                    if request == b"signal":
+                        self._on_reported(int(value))
+                    else:
+                        self._stop(float(value))
+                if not data:
+                    watched.remove(self._control)
+                    self._terminate(last_grace_s)
+        self._report(f"ended {self._code} {self._stop_signal} {self._is_killed:d}")
+
+    def _report(self, line: str) -> None:
+        with suppress(OSError):  # totora has died.
+            os.write(self._control, f"{line}\n".encode())
+
+    # -- signals
+
+    def _on_signal(self, number: int, _: object) -> None:
+        self._received[number] = time.monotonic()
+        self._unreported.add(number)
+
+    def _went_to_group(self, number: int) -> bool:
+        """Whether this process has also got the signal that totora reports."""
+        if number not in self._received:
+            return False
+        age_s = time.monotonic() - self._received[number]
+        if number in self._unreported:
+            self._unreported.remove(number)
+            return age_s < REPORT_S
+        # A mistake would stop a job. A server would only get the signal once more.
+        return age_s < REPEAT_S and number in ENDING and not self._is_server
+
+    def _on_reported(self, number: int) -> None:
+        to_group = self._went_to_group(number)
+        is_stop = number == signal.SIGTERM or (number == signal.SIGINT and not to_group)
+        if self._is_server:
+            if is_stop:
+                self._stop_signal = max(self._stop_signal, number)
+                self._begin_stop(self._grace_s)
+                if number in self._ignored:  # A shell starts its background jobs with SIGINT ignored.
+                    number = signal.SIGTERM
+            self._forward(number, to_group=to_group)
+        elif is_stop or (number in ENDING and not to_group and number not in self._ignored):
+            self._stop_signal = self._stop_signal or number
+            self._terminate(self._grace_s, number if to_group else None)
+        else:
+            self._forward(number, to_group=to_group)
+
+    def _forward(self, number: int, *, to_group: bool) -> None:
+        if self._code is None:
+            with suppress(ProcessLookupError):  # macOS does not find a process that has just ended.
+                group = os.getpgid(self._first)
+                if not to_group or group != os.getpgrp():
+                    is_whole = to_group and group == self._first and not self._is_server
+                    send([-group if is_whole else self._first], number)
+
+    # -- stopping
+
+    def _processes(self) -> list[int]:
+        return descendants() if self._adopts else group_of(self._first)
+
+    def _stop(self, grace_s: float) -> None:
+        """Only the first process of a server gets SIGTERM, because servers end their workers in their own ways."""
+        if not self._is_server:
+            self._terminate(grace_s)
+            return
+        is_new = self._deadline is None
+        self._begin_stop(grace_s)
+        if is_new:
+            self._forward(signal.SIGTERM, to_group=False)
+
+    def _begin_stop(self, grace_s: float) -> None:
+        deadline = time.monotonic() + grace_s
+        if self._deadline is None and self._is_server and self._code is None:
+            self._before_stop = set(self._processes())
+        self._deadline = deadline if self._deadline is None else min(self._deadline, deadline)
+
+    def _terminate(self, grace_s: float, sent: int | None = None) -> None:
+        """Send SIGTERM to the processes, unless that was done, and SIGKILL after this time at the latest.
+
+        sent: a signal that went to the process group. Processes that have got it are already ending.
+        """
+        before = self._before_stop
+        self._begin_stop(grace_s)
+        if self._is_terminated:
+            return
+        self._is_terminated = True
+
+        def needs_signal(pid: int) -> bool:
+            return (before is None or pid in before) and not (sent and self._has_got(pid, sent))
+
+        terminate(lambda: filter(needs_signal, self._processes()))
+        if sent:
+            send(self._processes(), signal.SIGCONT)  # A suspended process does not handle it.
+
+    def _has_got(self, pid: int, number: int) -> bool:
+        if not (status := _status(pid)):
+            return not self._adopts and pid > 0
+        return int(status[GROUP]) == os.getpgrp() and not int(status[IGNORED]) >> (number - 1) & 1
+
+    def _kill(self) -> None:
+        self._is_killed = True
+        for pid in set(send(self._processes(), signal.SIGKILL)) - self._refused:
+            self._refused.add(pid)
+            self._report(f"refused {abs(pid)}")
+
+    def _is_over(self) -> bool:
+        """Collect the children that have ended. Without a child, a process that adopts orphans has no descendant."""
+        has_children = True
+        try:
+            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+                if ended[0] == self._first and self._code is None:
+                    code = os.waitstatus_to_exitcode(ended[1])
+                    self._on_exit(code if code >= 0 else 128 - code)
+        except ChildProcessError:
+            has_children = False
+        if self._code is None:
+            return False
+        return self._deadline is None or not (has_children if self._adopts else self._processes())
+
+    def _on_exit(self, code: int) -> None:
+        """The first process has ended. The others continue only if it was a job that ended by itself."""
+        self._code = code
+        if self._went_to_group(signal.SIGTERM):  # The report of totora may be too late.
+            self._stop_signal = self._stop_signal or signal.SIGTERM
+            self._terminate(self._grace_s, signal.SIGTERM)
+        elif code - 128 in ENDING and code - 128 in self._received:
+            self._terminate(self._grace_s, code - 128)
+        elif self._is_server:
+            was_sent = self._stop_signal == signal.SIGTERM and signal.SIGTERM in self._received
+            self._terminate(self._grace_s, signal.SIGTERM if was_sent else None)
+
+
+def _readable(descriptors: list[int], timeout_s: float | None) -> list[int]:
+    """`select.select` refuses descriptors above 1,023."""
+    poll = select.poll()
+    for descriptor in descriptors:
+        poll.register(descriptor, select.POLLIN)
+    return [descriptor for descriptor, _ in poll.poll(None if timeout_s is None else timeout_s * 1_000)]
+
+
+def _execute(command: list[str], environ: dict[bytes, bytes]) -> None:
+    """Replace this process as execvp(3) does. Unlike `os.execvp`, it runs a script without `#!`. Raises OSError."""
+    name, code = command[0], errno.ENOENT
+    for directory in [""] if "/" in name else os.get_exec_path() if name else []:
+        path = os.path.join(directory, name)
+        try:
+            os.execve(path, command, environ)
+        except OSError as error:
+            if error.errno == errno.ENOEXEC:
+                os.execve("/bin/sh", ["/bin/sh", path, *command[1:]], environ)
+            if error.errno == errno.EACCES:
+                code = errno.EACCES
+            elif error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ESTALE) or "/" in name:
+                raise
+    raise OSError(code, os.strerror(code))
+
+
+def _replace_title() -> None:
+    """Change the name and the arguments that Linux shows for this process.
+
+    Otherwise a signal to all processes that are named like totora or Python would count as one to the process group.
+    """
+    if len(bounds := _status("self")[ARGUMENTS : ARGUMENTS + 2]) == 2:
+        import ctypes
+
+        start, end = map(int, bounds)
+        if start and end - start > len(TITLE):
+            ctypes.memmove(start, TITLE.ljust(end - start, b"\0"), end - start)
+        with suppress(OSError), open("/proc/self/comm", "wb", buffering=0) as file:
+            file.write(TITLE)
+
+
+def _numbers(text: str, separator: str = ",") -> list[int]:
+    return [int(each) for each in text.split(separator) if each]
 
 
 def main() -> None:
-    control = socket.socket(fileno=int(sys.argv[1]))
-    control.set_inheritable(False)
-    grace, orphans, hangup, *command = sys.argv[2:]
-    received: set[int] = set()
-    for each in FORWARDED:
-        signal.signal(each, lambda number, _: received.add(number))
-    adopts = adopt_orphans()
-    on_hangup = signal.getsignal(signal.SIGHUP)
-    if hangup == "nohup":
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    received.clear()  # The command has not got these.
-    try:
-        if adopts or os.isatty(0):
-            first = os.posix_spawnp(command[0], command, os.environ, setsigdef=IGNORED_BY_PYTHON)
-        else:
-            first = os.posix_spawnp(command[0], command, os.environ, setsigdef=IGNORED_BY_PYTHON, setpgroup=0)
-    except OSError as error:
-        control.sendall(str(error.strerror).encode())
-        sys.exit(126)
-    signal.signal(signal.SIGHUP, on_hangup)
+    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    control, kind, grace, last_grace, ignored, blocked, limits, *command = sys.argv[1:]
+    os.set_inheritable(int(control), False)
+    environ = original_environment()
 
-    def wait() -> None:
-        """Wait for all children, including adopted ones, until the command itself has ended."""
-        while True:
-            try:
-                pid, status = os.wait()
-            except ChildProcessError:
-                return  # `stop_all` has ended the last process. The main thread exits next.
-            if pid == first and not stopping.is_set():
-                if orphans == "stop":
-                    stop_all(adopts, first, float(grace))
-                code = os.waitstatus_to_exitcode(status)
-                os._exit(code if code >= 0 else 128 - code)
+    def execute() -> None:
+        for limit in filter(None, limits.split(",")):
+            which, soft, hard = _numbers(limit, ":")
+            with suppress(OSError, ValueError):  # A hard limit that was lowered cannot be raised again.
+                resource.setrlimit(which, (soft, hard))
+        for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
+            signal.signal(number, signal.SIG_IGN if number in _numbers(ignored) else signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, _numbers(blocked))
+        _execute(command, environ)
 
-    stopping = threading.Event()
-    threading.Thread(target=wait, daemon=True).start()
-    requested = forward_signals(control, first, received)
-    stopping.set()
-    stop_all(adopts, first, float(requested or grace))
-    os._exit(128 + signal.SIGTERM)
+    supervisor = Supervisor(int(control), kind, float(grace), _numbers(ignored))
+    _replace_title()
+    supervisor.start(execute)
+    supervisor.run(float(last_grace))
+    os._exit(0)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,94 @@
+"""What this process has inherited from its caller. Commands get this, and not what totora or a service has changed since."""
+
+from __future__ import annotations
+
+import os
+import resource
+import signal
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from typing import Final
+
+from .supervisor import original_environment
+
+PREFIX: Final = b"TOTORA_"
+
+RESET: Final = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGCHLD)
+"""Commands get the default action for these signals. Python ignores the first two from its start, and keeps no record of
+their former action. A program that ignores SIGCHLD cannot wait for its children."""
+
+DESCRIPTORS_MAX: Final = 1_024
+"""How many descriptors are tried on a system that does not list them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Inherited:
+    """The state of this process at its start.
+
+    directory: None: it was deleted.
+    limits: the soft and the hard limit of each resource.
+    """
+
+    environ: Mapping[bytes, bytes]
+    descriptors: tuple[int, ...]
+    directory: str | None
+    umask: int
+    limits: Mapping[int, tuple[int, int]]
+    ignored: tuple[int, ...]
+    blocked: tuple[int, ...]
+
+    def environment(self, variables: Mapping[str, str]) -> dict[bytes, bytes]:
+        """The variables for a command: the inherited ones, those of totora as they are now, and these."""
+        now = os.environb
+        environ = {
+            name: value for name, value in self.environ.items() if not name.startswith(PREFIX) or name in now
+        }
+        environ.update((name, value) for name, value in now.items() if name.startswith(PREFIX))
+        return environ | {os.fsencode(name): os.fsencode(value) for name, value in variables.items()}
+
+    def open_descriptors(self) -> list[int]:
+        """The inherited descriptors. If one was closed, its number may belong to a file of the node now."""
+        return list(filter(_is_inheritable, self.descriptors))
+
+    def changed_directory(self) -> str | None:
+        """The inherited directory if this process has left it. A process may be in one that it cannot enter."""
+        return None if self.directory == _directory() else self.directory
+
+    def changed_limits(self) -> dict[int, tuple[int, int]]:
+        return {which: limit for which, limit in self.limits.items() if limit != resource.getrlimit(which)}
+
+
+@cache
+def inherited() -> Inherited:
+    """The state at the first call. Make it before signals are handled, limits raised or the user's code imported."""
+    umask = os.umask(0o077)
+    os.umask(umask)
+    try:
+        candidates = list(map(int, os.listdir("/dev/fd")))
+    except OSError:
+        candidates = list(range(DESCRIPTORS_MAX))
+    resources = {value for name, value in vars(resource).items() if name.startswith("RLIMIT_")}
+    ignored = (each for each in signal.valid_signals() if signal.getsignal(each) == signal.SIG_IGN)
+    return Inherited(
+        environ=original_environment(),
+        descriptors=tuple(each for each in candidates if each > 2 and _is_inheritable(each)),
+        directory=_directory(),
+        umask=umask,
+        limits={which: resource.getrlimit(which) for which in resources},
+        ignored=tuple(each for each in ignored if each not in RESET),
+        blocked=tuple(signal.pthread_sigmask(signal.SIG_BLOCK, ())),
+    )
+
+
+def _is_inheritable(descriptor: int) -> bool:
+    with suppress(OSError):
+        return os.get_inheritable(descriptor)
+    return False
+
+
+def _directory() -> str | None:
+    with suppress(OSError):
+        return os.getcwd()
+    return None

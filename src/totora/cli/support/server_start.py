@@ -1,0 +1,63 @@
+"""When the command of `totora run` may start, and which nodes it gets."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from ...aio.node import Node
+from ...aio.system.log_messages import log_event
+from ...config import checked_nodes
+from ...errors import ConfigurationError
+from ...monitoring.health import Readiness
+from ...types import Address, Membership, NodeId
+from .children import handling_signals
+
+ASK_S: Final = 2.0
+"""How long the leader may take to answer."""
+
+RETRY_S: Final = 0.1
+
+SILENT_S: Final = 1.0
+"""A shorter wait is a normal start, and is not logged."""
+
+REPEAT_S: Final = 5.0
+"""The shortest time between two lines about the wait. A reason that stays the same is logged once."""
+
+
+async def until_ready(node: Node[Any]) -> None:
+    """Wait until the cluster can answer a client of this node, and log the reason meanwhile."""
+    readiness, logged, next_line_s = Readiness(node, ASK_S), None, time.monotonic() + SILENT_S
+    # These signals ask a server to reload or to reopen its logs. At a terminal, SIGHUP means that the user has left.
+    for_server = [signal.SIGUSR1, signal.SIGUSR2, *([] if any(map(os.isatty, range(3))) else [signal.SIGHUP])]
+    with handling_signals(for_server, lambda _: None):
+        while (problem := await readiness.check()) is not None:
+            status = node.status()
+            if status.quarantined and status.leader is not None:
+                return  # That lasts until a repair, and clients use the other members meanwhile.
+            why = f"{status.why or problem}; the command starts when this node is ready"
+            if why != logged and time.monotonic() >= next_line_s:
+                log_event(logging.INFO, "waiting", {"node": status.id, "why": why})
+                logged, next_line_s = why, time.monotonic() + REPEAT_S
+            await asyncio.sleep(RETRY_S)
+
+
+def addresses_for_clients(membership: Membership, listed: Mapping[NodeId, Address]) -> dict[NodeId, Address]:
+    """All members, and the listed nodes that may become members.
+
+    A listed address has priority, because it is the one at which this host reaches the member. A node whose address
+    another one has taken is left out.
+    """
+    members = {each.id: (each.host, each.port) for each in membership.members}
+    listed_members = {id: address for id, address in listed.items() if id in members}
+    nodes: dict[NodeId, Address] = {}
+    for id, address in (*listed_members.items(), *members.items(), *listed.items()):
+        with suppress(ConfigurationError):
+            nodes = checked_nodes({id: address} | nodes)
+    return nodes
