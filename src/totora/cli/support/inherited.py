@@ -39,14 +39,14 @@ class Inherited:
     ignored: tuple[int, ...]
     blocked: tuple[int, ...]
 
-    def environment(self, variables: Mapping[str, str]) -> dict[bytes, bytes]:
+    def environment(self, variables: Mapping[str, str]) -> dict[str, str]:
         """The variables for a command: the inherited ones, those of totora as they are now, and these."""
         now = os.environb
         environ = {
             name: value for name, value in self.environ.items() if not name.startswith(PREFIX) or name in now
         }
         environ.update((name, value) for name, value in now.items() if name.startswith(PREFIX))
-        return environ | {os.fsencode(name): os.fsencode(value) for name, value in variables.items()}
+        return {os.fsdecode(name): os.fsdecode(value) for name, value in environ.items()} | dict(variables)
 
     def open_descriptors(self) -> list[int]:
         """The inherited descriptors. If one was closed, its number may belong to a file of the node now."""
