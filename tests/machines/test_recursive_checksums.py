@@ -1,15 +1,20 @@
 """The checksums of a recursive type do not depend on how it is divided into classes."""
 
 import sys
+from dataclasses import dataclass
 from itertools import pairwise, product
 from types import ModuleType
 
+import msgspec
 import pytest
 
 from tests.machines.holders import holder
+from totora import ConfigurationError, evolved
 from totora.aio.server.apply.notes import differing_names, pack
+from totora.machines import Objects
 from totora.machines.snapshots.capture import Capture
 from totora.machines.snapshots.checksums import differing
+from totora.machines.snapshots.footer import check_restored
 
 DIVISIONS = ["AA", "ABB", "ABA", "ABCB", "ABCC", "ABCDEE"]
 """The classes of the levels of a thread. The last one is that of an earlier level."""
@@ -97,3 +102,20 @@ def test_all_levels_are_compared_with_the_earlier_release(thread, division):
         mine = thread(division, level)
         assert differing(theirs, mine.checksums) == ["Forum.posts"]
         assert differing_names(mine.noted_checksums, note) == ["Forum.posts", "~Forum.posts"]
+
+
+def test_removal_of_the_recursive_field_agrees_with_a_footer_of_the_earlier_release(thread):
+    @evolved(removed={"replies": 2})
+    @dataclass
+    class Post:
+        text: str
+
+        def __post_init__(self): ...
+
+    first_part, *_ = Objects(list(thread("AA").objects.values())).capture().parts()
+    footer = msgspec.msgpack.encode(("Forum", "=" + msgspec.json.encode((1, RELEASED["AA"])).decode(), None))
+    objects = {"Forum": holder("Forum", posts=(list[Post], [Post("0")]))}
+    assert check_restored(objects, footer, 2, first_part) == []
+    objects["Forum"].posts.append(Post("1"))
+    with pytest.raises(ConfigurationError, match=r"stored values of Forum\.posts when"):
+        check_restored(objects, footer, 2, first_part)

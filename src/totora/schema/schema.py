@@ -128,6 +128,18 @@ class Schema(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         """The versions of the program that removed fields."""
         return [version for record in self.records for _, version in record.removed]
 
+    @property
+    def is_recursive(self) -> bool:
+        """Whether one of the records may contain itself."""
+        left = {
+            index: {each for field in record.fields for each in _records_in(field.kind)}
+            for index, record in enumerate(self.records)
+        }
+        while leaves := [index for index, inner in left.items() if inner.isdisjoint(left)]:
+            for index in leaves:
+                del left[index]
+        return bool(left)
+
     def at(self, version: int) -> Schema:
         """This type without the additions of later versions of the program."""
         if max(self.versions) <= version:
@@ -189,6 +201,14 @@ _ENCODE: Final = msgspec.json.Encoder().encode
 def members_of(kind: Kind) -> tuple[Kind, ...]:
     """The members of a union. For any other type, only the type itself."""
     return kind.of if isinstance(kind, Compound) and kind.kind == "union" else (kind,)
+
+
+def _records_in(kind: Kind) -> Iterator[int]:
+    if isinstance(kind, int):
+        yield kind
+    elif isinstance(kind, Compound):
+        for inner in kind.of:
+            yield from _records_in(inner)
 
 
 def _versions_in(kind: Kind) -> Iterator[int]:

@@ -19,6 +19,7 @@ from ..own import is_ready_made
 from ..replicated import Replicated
 from .capture import Capture
 from .checksums import differing
+from .stored_types import formerly_recursive
 
 _PREFIX: Final = "="
 """The footer is stored like `corrections`, so that earlier releases ignore it."""
@@ -47,8 +48,12 @@ def changed_since(objects: Mapping[str, Replicated], last_part: bytes) -> list[s
         return []
 
 
-def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program: int) -> list[str]:
+def check_restored(
+    objects: Mapping[str, Replicated], last_part: bytes, program: int, first_part: bytes | None = None
+) -> list[str]:
     """The attributes and fields that a restore has changed.
+
+    first_part: has the schemas of the snapshot.
 
     Raises ConfigurationError instead if another program has saved them, because only an edit may be refused.
     """
@@ -59,6 +64,10 @@ def check_restored(objects: Mapping[str, Replicated], last_part: bytes, program:
     runs_code = any(_runs_code(type(each)) for each in objects.values())
     if writer == program:
         return changed_since(objects, last_part) if runs_code else []
+    if first_part is not None:
+        # Release 0.3.0 has added the values below a recursive field, which is now removed, to the other fields.
+        prefixes = tuple(label + end for label in formerly_recursive(first_part, objects) for end in ".[")
+        saved = {name: checksum for name, checksum in saved.items() if not name.startswith(prefixes)}
     if not runs_code:
         objects, saved = _with_hashed_records(objects, saved)
     if not (writer and objects):

@@ -108,6 +108,17 @@ def may_refuse(parts: Iterable[bytes], own: Catalog, assumed: Catalog) -> bool:
     return version < own.baseline or not own.includes(former)
 
 
+def formerly_recursive(first_part: bytes, objects: Mapping[str, Replicated]) -> Iterator[str]:
+    """The attributes whose type is recursive in the schemas of a snapshot, but not in this program."""
+    _, text, _ = PART.decode(first_part)
+    former = _catalog_in(text)[0].objects if text.startswith(_PREFIX) else {}
+    for name in former.keys() & objects.keys():
+        own = state_of(type(objects[name])).stored
+        for stored, schema in former[name].attributes.items():
+            if schema.is_recursive and stored in own and not own[stored].schema.is_recursive:
+                yield f"{name}.{stored}"
+
+
 def _is_discarded(
     replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog, own: Catalog
 ) -> bool:
@@ -129,13 +140,17 @@ def _accepts(now: Schema, former: Schema) -> bool:
     return SchemaComparison(former, now, Use.STATE).conflict is None
 
 
+def _catalog_in(text: str) -> tuple[Catalog, int]:
+    version, _, encoded = text.removeprefix(_PREFIX).partition(" ")
+    return Catalog.decode(base64.b64decode(encoded)) or Catalog(), int(version)
+
+
 def _compatible_catalog(text: str, own: Catalog) -> tuple[Catalog, int]:
     """The catalog and the version of a snapshot. Raises ConfigurationError if its commands or values conflict."""
-    version, _, encoded = text.removeprefix(_PREFIX).partition(" ")
-    former = Catalog.decode(base64.b64decode(encoded)) or Catalog()
-    for conflict in Upgrade(former, own, int(version)).snapshot_conflicts():
+    former, version = _catalog_in(text)
+    for conflict in Upgrade(former, own, version).snapshot_conflicts():
         raise ConfigurationError(f"the snapshot holds data of another type: {conflict}")
-    return former, int(version)
+    return former, version
 
 
 def _unchanged(former: Catalog, objects: Mapping[str, Replicated]) -> Iterator[tuple[str, str]]:

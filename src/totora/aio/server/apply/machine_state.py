@@ -114,17 +114,20 @@ class MachineState:
         return parts
 
     def _restore_machine(self, machine: SnapshotMachine[Any, Any, Any, Any], parts: Iterator[bytes]) -> None:
-        self.size_bytes, last = 0, deque[bytes](maxlen=1)
+        self.size_bytes, first, last = 0, list[bytes](), deque[bytes](maxlen=1)
 
         def count(part: bytes) -> bytes:
             self.size_bytes += len(part)
+            if not last:
+                first.append(part)
             last.append(part)
             return part
 
         with marked():
             machine.restore(map(count, parts))
         if self._signature.has_objects and last:
-            self.not_restored = check_restored(cast("Objects", machine).objects, last[0], self._program)
+            objects = cast("Objects", machine).objects
+            self.not_restored = check_restored(objects, last[0], self._program, first[0])
 
     def restores_exactly(self, read: Callable[[], Iterator[bytes]]) -> bool:
         """Restore a custom state machine before its start, and return whether it saves the same parts again."""
