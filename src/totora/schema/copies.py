@@ -81,7 +81,7 @@ def _copy_of_subclass(value: Any) -> Any:
     """Uses only methods of the base class, as the encoder does. Those of the subclass may have other parameters, or effects."""
     kind: Any = type(value)
     base: Any = next(each for each in _BASES if issubclass(kind, each))
-    items = _copy(list(base.items(value) if issubclass(base, dict) else base.__iter__(value)))
+    items = _copy(list(base.items(value) if issubclass(kind, dict) else base.__iter__(value)))
     duplicate = base.__new__(kind, items)
     if base is OrderedDict:
         for key, inner in items:
