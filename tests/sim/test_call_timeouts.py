@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from tests import probe
 from totora import Client, Replicated, Settings, command, query
 from totora.errors import OutcomeUnknown
 from totora.machines.objects import Objects
@@ -83,7 +84,7 @@ def test_node_stops_waiting_for_a_client_that_has_left():
     async def scenario(world, importer):
         calls = backlog(importer, 3_600, 400)
         await world.sleep(0.5)
-        waiting = world.hosts[1].running._started().applier.calls
+        waiting = probe.applier(world.hosts[1].running).calls
         assert waiting.count
         world.network.cut("client", "host-1")
         world.network.reset("client", "host-1")

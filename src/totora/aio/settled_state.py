@@ -22,7 +22,9 @@ async def between_commands(node: Node[Any, Any, Any, Any], read: Callable[[Objec
     result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
     def call() -> None:
-        if not result.done():
+        if applier.applied_index < applier.former_index:  # A repair has set the state back meanwhile.
+            applier.at(applier.former_index, call)
+        elif not result.done():
             try:
                 result.set_result(read(cast("Objects", applier.machine)))
             except Exception as error:

@@ -83,8 +83,18 @@ class CheckpointFiles(SnapshotFiles):
         for checkpoint in self.found():
             is_in_log = log.term_at(checkpoint.last_included_index) == checkpoint.last_included_term
             if is_in_log and self.check(checkpoint, damaged) is not None:
-                label, *_ = islice(self.parts(checkpoint), 1)
-                yield Labelled(checkpoint, msgspec.msgpack.decode(label, type=Label))
+                yield Labelled(checkpoint, self._label_of(checkpoint))
+
+    def overtaken_label(self, base_index: LogIndex, damaged: Callable[[StorageError], None]) -> Label | None:
+        """The label of the newest intact checkpoint before the log. The snapshots continue its state, so it still applies."""
+        for checkpoint in self.found():
+            if checkpoint.last_included_index < base_index and self.check(checkpoint, damaged) is not None:
+                return self._label_of(checkpoint)
+        return None
+
+    def _label_of(self, checkpoint: Snapshot) -> Label:
+        label, *_ = islice(self.parts(checkpoint), 1)
+        return msgspec.msgpack.decode(label, type=Label)
 
     def keep_only(self, keep: Collection[Snapshot]) -> None:
         """Remove all other checkpoints, durably."""

@@ -53,7 +53,7 @@ BUGS: Final = (
         "identity_renamed_without_a_directory_sync",
         "The name of a file is durable after its directory is synced.",
         "etcd#6368",
-        [(identity._write, "disk.sync_dir()", "pass")],
+        [(identity.write_checked, "disk.sync_dir()", "pass")],
         tests=["test_disk_error_in_first_start_is_reported"],
         unlikely="The first segment is created directly afterwards, and its sync includes this one.",
     ),

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial, wraps
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -59,12 +59,21 @@ def schedule(
     return faults
 
 
+class Divergences(Protocol):
+    """A workload whose replicas can differ, and which knows what must follow."""
+
+    def diverge(self, host: Host) -> None: ...
+
+    async def check_backup(self, host: Host, rng: random.Random) -> None: ...
+
+
 class Injector:
     """Injects the faults of one run into one simulated world.
 
     injected: the number of faults that took place, by kind. lost: nodes that can never return, at most a minority.
     copies: the latest data directory that each of the faults `restore` and `recover` has made. None: nothing
         would check them, so these faults do not happen.
+    divergences: None: the workload expects equal replicas, so the fault `diverge` does not happen.
     may_age_log: whether the time in the log may jump ahead. Keys and leases of a state machine would expire early.
     """
 
@@ -74,6 +83,7 @@ class Injector:
         self.lost: set[NodeId] = set()
         self.copies: dict[str, DataCopy] | None = None
         self.stopped = self.may_age_log = False
+        self.divergences: Divergences | None = None
         self._cuts: Counter[Direction] = Counter()
         self._holds: Counter[Direction] = Counter()
         self._undo: dict[int, Undo] = {}

@@ -154,6 +154,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     changed_index: the last entry that may have changed the state, other than by renewing leases.
     replayed_index: the last command or migration that it has executed although it is older than this start.
     restored_index: the entry after which it has begun.
+    former_index: the highest index that it had before a restore. No caller sees an older state, even with a stale read.
     chunk: the batches that were loaded last. upcoming: those that it has not begun.
     machine, signature, program, takes_snapshots, time, state: those of `local`.
     refusal: why calls are refused; None: they are not.
@@ -186,7 +187,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.migrator: Final = Migrator(local, around.log, self._report_replay)
         self.digests = Digests()
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
-        self.batch_count = 0
+        self.batch_count = self.former_index = 0
         self._quiet_until_ns = 0
         """Nothing expires before this age, if the last commands were renewals. Otherwise 0."""
         self.chunk: Sequence[Batch] = ()
@@ -258,7 +259,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def suspend(self) -> None:
         """Execute and answer nothing until `restored`, because another thread uses the state machine."""
         self._suspended += 1
-        self.calls.drop_results()
+        self.former_index = max(self.former_index, self.applied_index)
+        self.calls.state_replaced(self.former_index)
         self.upcoming.clear()
         self._unfinished = self.queries.runner.unfinished = None
         self._payloads = iter(())
@@ -643,6 +645,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self, index: LogIndex, query: QueryT_contra, deadline_ns: int, respond: Callable[[Any], None]
     ) -> None:
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
+        index = max(index, self.former_index)
         if self.refusal is not None:
             respond(Unavailable(self.refusal))
         elif index <= self.applied_index and not self._suspended and not self._is_held:

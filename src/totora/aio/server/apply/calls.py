@@ -264,9 +264,16 @@ class Calls:
     def hold(self) -> None:
         self.is_held = True
 
-    def drop_results(self) -> None:
-        """The state is replaced, so the results that are held do not count, and any query may have an answer."""
+    def state_replaced(self, former_index: LogIndex) -> None:
+        """The results that are held do not count any more, and any query may have an answer.
+
+        The new state may be older. So all queries wait until it has reached `former_index`, the index of the old one.
+        """
         self.parked.wake_all()
+        while self.ready:
+            query = self.ready.popleft()
+            query.index = max(query.index, former_index)
+            heappush(self._queries, query)
         for call in self._ranges:
             call.held = None
 

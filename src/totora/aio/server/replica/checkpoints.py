@@ -90,7 +90,7 @@ class Checkpoints:
         self._pinned: dict[Snapshot, int] = {}
         self._requests = deque[_Request]()
         self._changed_ns = FAR_NS
-        self._batches = 0
+        self._batches = self._retry_ns = 0
         self._version = program_of(context.applier.time.version)
         self._is_waiting = False
         self._warning_limit = RateLimiter(WARN_EVERY_NS)
@@ -173,7 +173,7 @@ class Checkpoints:
     def _is_due(self) -> bool:
         applier, now = self._applier, self._context.clock.now_ns()
         if self._label != self._saved_label:
-            return self.is_enabled
+            return self.is_enabled and now >= self._retry_ns
         is_changed = self.is_enabled and applier.changed_index > max(self.index, self._lossy_index)
         self._changed_ns = min(self._changed_ns, now) if is_changed else FAR_NS
         return self.has_changes and (
@@ -225,7 +225,10 @@ class Checkpoints:
             if job.is_incomplete and not job.is_inexact and job.failure is None:
                 self.save_again()  # The label is written first, and has promised too much.
             elif not job.is_cancelled:
-                self._saved_label = label
+                if job.failure is None:
+                    self._saved_label = label
+                else:
+                    self._retry_ns = context.clock.now_ns() + self.interval_ns
                 self._own_label = self._own_label if job.snapshot is None else label
                 self._taken(index, job)
             done(job)

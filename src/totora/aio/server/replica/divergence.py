@@ -20,12 +20,13 @@ from ....core.rules import Rule
 from ....errors import ConfigurationError, RaftError, RepairFailed, ReplayMismatch
 from ....types import LogIndex, NodeId, RepairStatus
 from ...user_code.program import LIBRARY_ONLY
+from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .comparing import Comparer, Finding
 from .context import Context
+from .opening import Opened
 from .repair import Repair
 from .reports import Reports
-from .restoring import Origin
 from .verdict import decide
 
 RETRY_NS: Final = 60_000_000_000
@@ -92,18 +93,22 @@ class Auditor:
     function to the same reports (`verdict`). If each node trusted the leader's note instead, one wrong leader would put
     all correct nodes out of service.
 
-    origin: where its state came from at the start.
+    audit: makes its judgement durable.
     """
 
     def __init__(
         self,
         context: Context,
         checkpoints: Checkpoints,
-        origin: Origin,
+        opened: Opened,
         send: Callable[[NodeId, Message], object],
     ) -> None:
         self._context, self._applier = context, context.applier
         self._checkpoints = checkpoints
+        self.audit = AuditKeeper(context, checkpoints, opened, self._announce)
+        # The entry at which the node was outvoted, until the first attempt to record that has ended.
+        self._unannounced_index: LogIndex | None = None
+        origin = opened.origin
         last_program = None if origin.label is None else origin.label.program
         self._has_gone_back = origin.skipped is not None
         """A later program has saved a state since this one ran, so this one counts as changed."""
@@ -114,7 +119,7 @@ class Auditor:
         self.comparer = Comparer(
             context, checkpoints, self._found, lambda: self.repair.source is not None, is_changed=is_changed
         )
-        self.repair = Repair(context, checkpoints, self._repaired)
+        self.repair = Repair(context, checkpoints, self.audit, self._repaired)
         self._reports = Reports(context, checkpoints, self.repair, send)
         self._check: _Check | None = None
         self._mismatch = (
@@ -140,19 +145,29 @@ class Auditor:
     # -- what the node may do
 
     @property
+    def _is_outvoted(self) -> bool:
+        return self._checkpoints.quarantine is not None
+
+    @property
     def quarantine(self) -> str | None:
-        """Why the node answers no calls. None: it does."""
-        if self._checkpoints.quarantine is None:
-            return None
+        """Why the node answers no calls. None: it does, or they wait because a restart would still forget the quarantine."""
+        return self._explain_quarantine() if self._is_outvoted and self.audit.is_durable else None
+
+    def _explain_quarantine(self) -> str:
         id = self._context.raft.id
         remedy = f"run `totora repair --id {id}`" if self._has_checkpoints else "restart it"
         return f"node {id} differs from a majority: {self._checkpoints.quarantine}: remove the cause, and {remedy}"
 
     @property
     def diverged(self) -> str | None:
+        """A sentence about the known difference, for the operator. None: there is none, or it is still being recorded."""
+        return self.difference if self._unannounced_index is None else None
+
+    @property
+    def difference(self) -> str | None:
         """A sentence about the known difference. None: there is none."""
-        if self.quarantine is not None:
-            return self.quarantine
+        if self._is_outvoted:
+            return self._explain_quarantine()
         if self._mismatch is not None:
             return f"the replay of the log differs from what was acknowledged: {self._mismatch.difference}"
         if self._undecided:
@@ -167,7 +182,12 @@ class Auditor:
     @property
     def is_verifying(self) -> bool:
         """Whether calls wait."""
-        return self._check is not None or self.is_contradicted or self.awaits_skipped
+        return (
+            self._check is not None
+            or self.is_contradicted
+            or self.awaits_skipped
+            or not self.audit.is_durable
+        )
 
     @property
     def is_wrong(self) -> bool:
@@ -230,7 +250,7 @@ class Auditor:
         elif self._checkpoints.is_disputed:
             # The state differed from the notes before, so they cannot judge a replay. The node keeps its state and its vote.
             self._applier.replayed_index = 0
-        elif not self._is_unchanged and self._applier.takes_snapshots and self.quarantine is None:
+        elif not self._is_unchanged and self._applier.takes_snapshots and not self._is_outvoted:
             self._hold_calls(self._doubt)
 
     def _hold_calls(self, doubt: _Doubt | None) -> None:
@@ -271,11 +291,11 @@ class Auditor:
     def _ask_next(self, doubt: _Doubt) -> None:
         if (source := self._reports.best_source(without=doubt.asked)) is not None:
             doubt.asked.append(source)
-            self.repair.start(source, was_served=False, may_be_right=True)
+            self.repair.start(source, was_served=False, may_be_right=True, kept_index=doubt.restored_index)
 
     def contradicted(self, index: LogIndex, difference: str, *, is_fatal: bool) -> None:
         """The replay up to `index` had another outcome than the original execution."""
-        if self._mismatch is not None or self.quarantine is not None:
+        if self._mismatch is not None or self._is_outvoted:
             return
         if index <= self._accepted_index:
             self._check, self._recheck_index = None, max(self._recheck_index, index)
@@ -325,6 +345,7 @@ class Auditor:
                 self._context.fail(ReplayMismatch(mismatch.difference, self._context.raft.log.last_index))
             else:
                 mismatch.deadline_ns, self._checkpoints.mismatch = None, mismatch.difference
+                self.audit.write()
                 self._gate_calls()
 
     # -- comparisons
@@ -357,7 +378,7 @@ class Auditor:
             self._decide()
 
     def _confirmed(self, finding: Finding) -> None:
-        if finding.may_differ and self._mismatch is None and self.quarantine is None:
+        if finding.may_differ and self._mismatch is None and not self._is_outvoted:
             self._hold_calls(self._doubt or _Doubt(self._applier.restored_index))
         if self._check is None or self._check.doubt or finding.note.mark_index < self._check.index:
             return
@@ -372,7 +393,7 @@ class Auditor:
         return StateReport(
             views=tuple(views[index] for index in sorted(views)),
             difference=self._difference,
-            is_quarantined=self.quarantine is not None,
+            is_quarantined=self._is_outvoted,
             is_trusted=self._check is None and self._mismatch is None,
             can_supply=can_save and not self.is_wrong and self.repair.source is None,
             unconfirmed_index=self.unconfirmed_index,
@@ -408,12 +429,22 @@ class Auditor:
             self.contradicted(verdict.index, difference, is_fatal=False)
         elif verdict.kind == "outvoted":
             self._checkpoints.quarantine, self._check = difference, None
-            self._context.log("error", "diverged", index=verdict.index, why=self.diverged)
+            self._unannounced_index = verdict.index
+            self.audit.write()
+            if self.audit.is_durable:
+                self._announce()
             self._gate_calls()
             self._checkpoints.tick()
         elif verdict.kind == "undecided" and not self._undecided:
             self._undecided, reports.disputed_index = difference, verdict.index
             self._context.clock.call_at(self._after(1), lambda: self._context.guard(self._log_undecided))
+
+    def _announce(self) -> None:
+        """An attempt to write the audit file has ended. After a failure the operator is told, but calls still wait."""
+        index, self._unannounced_index = self._unannounced_index, None
+        if index is not None and self._is_outvoted:
+            self._context.log("error", "diverged", index=index, why=self.diverged)
+        self._gate_calls()
 
     def _review_dispute(self) -> None:
         """No views differ. That alone settles nothing, because a restart drops the views of a member."""
@@ -432,12 +463,14 @@ class Auditor:
 
     def _log_undecided(self) -> None:
         """Called after a while, because the deciding report usually follows at once."""
-        if self._undecided and self.quarantine is None:
+        if self._undecided and not self._is_outvoted:
             self._checkpoints.is_disputed |= self._applier.takes_snapshots and not self.comparer.is_replayed
+            self.audit.write()
             self._context.log("error", "diverged", index=self._reports.disputed_index, why=self.diverged)
 
     def tick(self) -> None:
         repair = self.repair
+        self.audit.write()
         self.review_check()
         if repair.wanted_index and repair.source is not None and not self._reports.can_supply(repair.source):
             repair.give_up(f"node {repair.source} cannot be reached, or cannot supply its state")
@@ -461,7 +494,7 @@ class Auditor:
             )
         if self._request is not None or self.repair.source is not None:
             raise RepairFailed("another repair is in progress")
-        if source is None and self.quarantine is None:
+        if source is None and not self._is_outvoted:
             raise RepairFailed(
                 "it does not differ from a majority: name the member whose state it should take"
             )
@@ -491,17 +524,14 @@ class Auditor:
         self.end_request(outcome)
 
     def _reset(self) -> None:
-        context, doubt = self._context, self._doubt
-        self._check = self._mismatch = self._state_view = None
+        self._check = self._mismatch = self._unannounced_index = self._state_view = None
         self._retry_ns = self._recheck_index = 0
         self._difference = self._undecided = self._unranked = ""
         self._reports.views.clear()
         self.comparer.reset()
         self._gate_calls()
         self._reports.ask_all(self._report())
-        for snapshot in list(context.raft.state.snapshots):  # The core takes a new one for its followers.
-            if doubt is None or snapshot.last_included_index > doubt.restored_index:
-                context.engine.snapshot_lost(snapshot)
+        self.audit.repaired()
 
     def end_request(self, outcome: RepairStatus | RaftError) -> None:
         """Answer the operator who waits for a repair, if there is one."""

@@ -21,6 +21,7 @@ from ....core.versions import known_here, require_known
 from ....errors import ConfigurationError
 from ....ports import Ports
 from ....schema.entry_types import NodeTypes
+from ....storage.audit import AuditFile
 from ....storage.checkpoints import CheckpointFiles
 from ....storage.identity import open_directory, require_same_list
 from ....storage.memory import MemoryDisk, MemoryStore
@@ -31,7 +32,7 @@ from ....types import Address, NodeId, format_address
 from ....wire.entries import EntryCodec
 from ...system.worker import on_worker
 from ..earlier_releases import require_decodable
-from .restoring import Origin, Restore, Restorer
+from .restoring import Origin, Restore, Restorer, with_audit
 
 
 @dataclass(slots=True)
@@ -52,6 +53,7 @@ class Opened:
     close: Callable[[], None]
     snapshots: SnapshotFiles
     checkpoints: CheckpointFiles
+    audit: AuditFile
     types: NodeTypes
     take_fingerprint: Callable[[bytes], None]
     record_removal: Callable[[], None]
@@ -130,6 +132,7 @@ def open_store(
         entries.stored = directory.identity.catalog
         snapshots.open()
         checkpoints.open()
+        audit = AuditFile(ports.disk)
         warnings = [str(damage) for damage in (*snapshots.damaged, *checkpoints.damaged)]
         kept = snapshots.newest(lambda damage: warnings.append(str(damage)))
         store = WriteAheadLog(
@@ -154,6 +157,13 @@ def open_store(
         if restore is not None:
             restorer = Restorer(restore, recovered.snapshot, snapshots, checkpoints)
             origin = restorer.restore_newest(usable, entries.stored)
+            if origin.label is None:
+                label = checkpoints.overtaken_label(
+                    recovered.base_index, lambda damage: warnings.append(str(damage))
+                )
+                origin = origin._replace(label=label)
+            if restore.has_snapshots:
+                origin = with_audit(origin, audit.stored, recovered, snapshots.found(), checkpoints.found())
         if (newest := origin.skipped or origin.checkpoint) is not None:  # It contains only committed entries.
             recovered.commit_index = max(recovered.commit_index, newest.last_included_index)
             recovered.summary.settle(recovered.commit_index)
@@ -176,6 +186,7 @@ def open_store(
         close,
         snapshots,
         checkpoints,
+        audit,
         directory.node_types,
         directory.take_fingerprint,
         directory.record_removal,
@@ -197,6 +208,7 @@ def _open_volatile(ports: Ports, configuration: Configuration, entries: EntryCod
         store.close,
         SnapshotFiles(MemoryDisk()),
         CheckpointFiles(MemoryDisk()),
+        AuditFile(MemoryDisk()),
         NodeTypes(entries.types.fingerprint, entries.types, takes_fingerprint=True),
         lambda fingerprint: None,
         lambda: None,

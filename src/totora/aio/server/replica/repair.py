@@ -14,10 +14,12 @@ from ....core.summary import Snapshot
 from ....errors import ConfigurationError, RaftError, RepairFailed
 from ....machines.objects import Objects
 from ....machines.snapshots.footer import changed_by_prepare
+from ....storage.audit import Download
 from ....storage.checkpoints import CheckpointFiles, Label, state_of
 from ....storage.snapshots import SnapshotWriter
 from ....types import LogIndex, NodeId, RepairStatus
 from ..apply.applier import AnyApplier
+from .audit_keeper import AuditKeeper
 from .checkpoints import Checkpoints
 from .context import Context
 from .restoring import index_of
@@ -58,10 +60,15 @@ class Repair:
     """
 
     def __init__(
-        self, context: Context, checkpoints: Checkpoints, done: Callable[[RepairStatus | RaftError], None]
+        self,
+        context: Context,
+        checkpoints: Checkpoints,
+        audit: AuditKeeper,
+        done: Callable[[RepairStatus | RaftError], None],
     ) -> None:
         self._context, self._applier = context, context.applier
-        self._checkpoints = checkpoints
+        self._checkpoints, self._audit = checkpoints, audit
+        self._kept_index: LogIndex = 0
         self._done = done
         self._copies = CheckpointFiles(checkpoints.files.disk, "replaced")
         self._copy: Snapshot | None = None
@@ -73,7 +80,13 @@ class Repair:
         self.offers = deque[Snapshot](maxlen=OFFERS_MAX)
 
     def start(
-        self, source: NodeId, *, was_served: bool, may_stop: bool = False, may_be_right: bool = False
+        self,
+        source: NodeId,
+        *,
+        was_served: bool,
+        may_stop: bool = False,
+        may_be_right: bool = False,
+        kept_index: LogIndex = 0,
     ) -> None:
         """Begin a repair.
 
@@ -81,8 +94,9 @@ class Repair:
             the replay is in doubt, and the node can still go back to an earlier program.
         may_be_right: no difference is known, so the copy must succeed too.
         may_stop: the node must not continue with the present state, so an error of the restore stops it.
+        kept_index: the state is not in doubt up to this entry, so the snapshots up to it stay in use.
         """
-        self.source, self._may_stop = source, may_stop
+        self.source, self._may_stop, self._kept_index = source, may_stop, kept_index
         self._former = () if was_served else self._checkpoints.former
         self._applier.at(0, partial(self._save_copy, is_required=was_served or may_be_right))
 
@@ -119,6 +133,10 @@ class Repair:
                 self.offers.append(checkpoint)
             self._context.engine.snapshots.fetch(peer, checkpoint)
 
+    def record_download(self, checkpoint: Snapshot) -> None:
+        """Runs on the keeper before the file gets its name, because a start would use it from then on."""
+        self._audit.record_download(Download(checkpoint, self._kept_index))
+
     def downloaded(self, checkpoint: Snapshot) -> None:
         """The file is verified and durable."""
         context, index = self._context, checkpoint.last_included_index
@@ -151,6 +169,7 @@ class Repair:
             self._applier.state.restore(state_of(files.parts(checkpoint)))
             if (difference := restore_difference(self._applier)) is not None:
                 raise ConfigurationError(difference)
+            self._audit.record_repair(Download(checkpoint, self._kept_index))
         except Exception as error:
             files.keep_only(set(files.found()) - {checkpoint})
             if fallback is None:

@@ -39,7 +39,7 @@ class Replica:
         self.context, self._applier = context, context.applier
         self._opened = opened
         self.checkpoints = Checkpoints(context, opened)
-        self.auditor = Auditor(context, self.checkpoints, opened.origin, send)
+        self.auditor = Auditor(context, self.checkpoints, opened, send)
         self.checkpoints.may_save = self.auditor.may_save
         self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
         self._timer: Timer | None = None
@@ -54,6 +54,8 @@ class Replica:
         """
         context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
         self.restored()
+        context.guard(self.auditor.audit.discard_rejected)
+        self.auditor.audit.write()
         self._arm()
         if self.auditor.quarantine is not None:
             context.log("error", "diverged", index=self._applier.applied_index, why=self.auditor.quarantine)

@@ -7,8 +7,12 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from ....core.log import Recovered
 from ....core.summary import Snapshot
 from ....schema.catalog import Catalog
+from ....storage.audit import Audit
 from ....storage.checkpoints import CheckpointFiles, Label, Labelled, state_of
 from ....storage.snapshots import SnapshotFiles
 from ....types import LogIndex
@@ -51,6 +55,7 @@ class Origin(NamedTuple):
     replay: nothing is restored yet, because this must lead to the checkpoint.
     outdated_index: of the snapshot, if this program may be unable to restore it; otherwise 0.
     skipped: a newer checkpoint of another program, which this one cannot restore. The replay must agree with it.
+    rejected: see `Audit`.
     """
 
     checkpoint: Snapshot | None = None
@@ -59,10 +64,39 @@ class Origin(NamedTuple):
     replay: Replay | None = None
     outdated_index: LogIndex = 0
     skipped: Snapshot | None = None
+    rejected: tuple[Snapshot, ...] = ()
 
 
 def index_of(saved: Snapshot | None) -> LogIndex:
     return 0 if saved is None else saved.last_included_index
+
+
+def with_audit(
+    origin: Origin, audit: Audit, recovered: Recovered, snapshots: list[Snapshot], checkpoints: list[Snapshot]
+) -> Origin:
+    """Add what the node has found out since its checkpoint. snapshots, checkpoints: the files in the directory."""
+    rejected = audit.rejected
+    if audit.download is not None and audit.download.checkpoint in checkpoints:
+        rejected += audit.download.rejects(snapshots)
+    origin = origin._replace(rejected=tuple(each for each in snapshots if each in rejected))
+    quarantine = audit.quarantine
+    if origin.checkpoint is None and recovered.snapshot in rejected:
+        quarantine = (
+            quarantine or "its checkpoint is lost, and its snapshot has the state from before a repair"
+        )
+    if not (snapshots or checkpoints):  # The whole log is executed and compared again.
+        audit = Audit(program=audit.program)
+    is_alone = len(recovered.summary.configuration.members) == 1  # No member could repair it.
+    if is_alone or not (quarantine or audit.mismatch or audit.is_disputed):
+        return origin
+    label = origin.label or Label(audit.program)
+    label = replace(
+        label,
+        quarantine=label.quarantine or quarantine,
+        mismatch=label.mismatch or audit.mismatch,
+        is_disputed=label.is_disputed or audit.is_disputed,
+    )
+    return origin._replace(label=label)
 
 
 @contextmanager

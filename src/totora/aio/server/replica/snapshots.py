@@ -109,6 +109,8 @@ class Snapshots:
             return
         self._taking = None
         self._log("info", "snapshotted", index=snapshot.last_included_index, size_bytes=snapshot.size_bytes)
+        if self._replica is not None:
+            self._replica.auditor.audit.snapshotted(snapshot)
         self._guard(self._engine.snapshotted, snapshot)
         self._prune()
 
@@ -129,7 +131,10 @@ class Snapshots:
             self._guard(self._engine.snapshot_lost, call.snapshot)
             done(None, None)
 
-        if self._replica is not None and self._replica.checkpoints.is_outdated(call.snapshot):
+        if self._replica is not None and (
+            self._replica.checkpoints.is_outdated(call.snapshot)
+            or call.snapshot in self._replica.auditor.audit.rejected
+        ):
             self._replica.context.clock.call_soon(replace)
         else:
             self._read(call.snapshot, call.offset, call.size_bytes, done)
@@ -150,7 +155,7 @@ class Snapshots:
 
         replica = self._replica
         if replica is not None and replica.auditor.is_wrong:
-            refusal = SnapshotFailed(str(replica.auditor.diverged))
+            refusal = SnapshotFailed(str(replica.auditor.difference))
             replica.context.clock.call_soon(partial(done, None, refusal))
         elif replica is not None and replica.checkpoints.is_pinned(snapshot):
             read = partial(
@@ -233,7 +238,13 @@ class Snapshots:
         self._worker.submit(keep, done)
 
     def keep_snapshot(self, snapshot: Snapshot) -> None:
+        repair = None if self._replica is None else self._replica.auditor.repair
+        if repair is not None and snapshot not in repair.offers:
+            repair = None
+
         def keep() -> LogSummary:
+            if repair is not None:
+                repair.record_download(snapshot)
             incoming, self._incoming = self._incoming, None
             assert incoming is not None, "a file ends after it began"
             return incoming.finish()
@@ -241,9 +252,9 @@ class Snapshots:
         def done(summary: LogSummary | None, error: BaseException | None) -> None:
             if error is not None:
                 self._corrupt(snapshot, error)
-            elif self._replica is not None and snapshot in self._replica.auditor.repair.offers:
+            elif repair is not None:
                 self._engine.snapshots.finish()
-                self._guard(self._replica.auditor.repair.downloaded, snapshot)
+                self._guard(repair.downloaded, snapshot)
             else:
                 self._guard(self._engine.snapshots.snapshot_kept, snapshot, summary)
 

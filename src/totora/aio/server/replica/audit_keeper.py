@@ -1,0 +1,116 @@
+"""`AuditKeeper`: makes a quarantine, a reported difference and the rejection of snapshots durable (`storage.audit`)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ....core.summary import Snapshot
+from ....storage.audit import Download
+from ...system.rate_limit import RateLimiter
+from .checkpoints import Checkpoints
+from .context import Context
+from .opening import Opened
+from .restoring import index_of
+
+WARN_EVERY_NS: Final = 60_000_000_000
+
+
+class AuditKeeper:
+    """Keeps the audit file of one node equal to what its `Checkpoints` say about the state.
+
+    on_written: called after each write, also after one that has failed.
+    rejected: the snapshots that must reach no member and no backup.
+    """
+
+    def __init__(
+        self, context: Context, checkpoints: Checkpoints, opened: Opened, on_written: Callable[[], None]
+    ) -> None:
+        self._context, self._checkpoints, self._on_written = context, checkpoints, on_written
+        self._file, self._snapshots = opened.audit, opened.snapshots
+        self.rejected = opened.origin.rejected
+        self._durable = checkpoints.quarantine, checkpoints.mismatch
+        self._is_writing = False
+        self._warning_limit = RateLimiter(WARN_EVERY_NS)
+
+    @property
+    def _is_kept(self) -> bool:
+        """Without checkpoints a restart executes the log again, which is the only repair of such a state."""
+        return self._checkpoints.is_enabled and self._context.saver.loss is None
+
+    @property
+    def is_durable(self) -> bool:
+        """Whether a restart would know the present quarantine and mismatch."""
+        checkpoints, (quarantine, mismatch) = self._checkpoints, self._durable
+        is_known = checkpoints.quarantine in (None, quarantine) and checkpoints.mismatch in (None, mismatch)
+        return is_known or not self._is_kept
+
+    def write(self) -> None:
+        """Update the file if it is outdated. Call this regularly, because a write may fail."""
+        context, checkpoints, stored = self._context, self._checkpoints, self._file.stored
+        # A repair writes the file during its restore, and these values would undo that.
+        if self._is_writing or context.applier.is_restoring or not checkpoints.is_enabled:
+            return
+        quarantine, mismatch = (
+            (checkpoints.quarantine, checkpoints.mismatch) if self._is_kept else (None, None)
+        )
+        wanted = quarantine, mismatch, checkpoints.is_disputed and self._is_kept, self.rejected
+        is_current = wanted == (stored.quarantine, stored.mismatch, stored.is_disputed, stored.rejected)
+        if is_current and self.is_durable and not self._file.has_failed:
+            return
+
+        def written(error: BaseException | None) -> None:
+            self._is_writing = False
+            if error is None:
+                self._durable = quarantine, mismatch
+            elif self._warning_limit.allows("failed", context.clock.now_ns()):
+                context.log(
+                    "warning", "checkpoint_failed", index=context.applier.applied_index, cause=str(error)
+                )
+            if error is None and not self.is_durable:  # More was found during the write.
+                self.write()
+            else:
+                self._on_written()
+
+        self._is_writing = True
+        update = partial(
+            self._file.update,
+            program=context.program,
+            quarantine=quarantine,
+            mismatch=mismatch,
+            is_disputed=wanted[2],
+            rejected=self.rejected,
+        )
+        context.keeper.submit(update, lambda _, error: context.guard(written, error))
+
+    # -- repairs
+
+    def record_download(self, download: Download) -> None:
+        """Call this on the keeper before the checkpoint gets its name. Raises StorageError."""
+        self._file.update(download=download)
+
+    def record_repair(self, download: Download) -> None:
+        """Call this on the keeper when the checkpoint is restored, and `repaired` afterwards. Raises StorageError."""
+        found, earlier = self._snapshots.found(), self._file.stored.rejected
+        rejected = tuple(each for each in found if each in earlier or download.rejects([each]))
+        self._file.update(quarantine=None, mismatch=None, is_disputed=False, rejected=rejected, download=None)
+
+    def repaired(self) -> None:
+        self.rejected, self._durable = self._file.stored.rejected, (None, None)
+        self.discard_rejected()
+
+    def discard_rejected(self) -> None:
+        """The core offers them no more, and takes a new snapshot."""
+        for snapshot in list(self._context.raft.state.snapshots):
+            if snapshot in self.rejected:
+                self._context.engine.snapshot_lost(snapshot)
+
+    @property
+    def lacks_snapshot(self) -> bool:
+        """Whether the newest snapshot is a rejected one."""
+        return self._context.snapshot_index < max(map(index_of, self.rejected), default=0)
+
+    def snapshotted(self, snapshot: Snapshot) -> None:
+        """A new snapshot may be equal to a rejected one, which was right then."""
+        self.rejected = tuple(each for each in self.rejected if each != snapshot)

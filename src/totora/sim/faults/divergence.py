@@ -1,0 +1,108 @@
+"""Kinds of faults that make a replica differ or replace its state, with what an operator may do meanwhile."""
+
+from __future__ import annotations
+
+import random
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from ...core.state import SNAPSHOTS_KNOWN
+from ...errors import RaftError
+from ...types import NodeId
+from ..env.sampling import pick
+from ..world import Host
+from .injector import Divergences, Injector, Undo, fault, node_fault, request
+
+DETECTED_S: Final = 20.0
+"""How long an operator waits for a quarantine, and then for the end of a repair."""
+
+STEP_S: Final = 0.002
+"""An operator reacts within this time, so a crash can come before the files that follow a quarantine or a repair."""
+
+
+@node_fault("repair")
+def _repair(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
+    """A node takes the state of another member, although its own may be right. Its state goes back meanwhile."""
+    if host.machine is None or not host.raft.link_peers:
+        return None
+    _ask_repair(host, pick(rng, host.raft.link_peers).id)
+    return lambda: None
+
+
+def _ask_repair(host: Host, source: NodeId | None) -> None:
+    node = host.running
+
+    async def repair() -> None:
+        with suppress(RaftError):
+            await node.repair(source)
+
+    request(host, lambda: host.world.task(repair()))
+
+
+@fault("diverge", weight=2)
+def _diverge(injector: Injector, rng: random.Random) -> Undo | None:
+    """A command has another effect on one node (workload tally). Snapshots, restarts, a repair and a backup follow."""
+    host, divergences = injector.any_up(rng), injector.divergences
+    if divergences is None or host is None or not host.is_member:
+        return None
+    divergences.diverge(host)
+    injector.copies = None  # A new cluster might begin with a wrong state that nobody has noticed.
+    _ = injector.world.task(_operate(injector, divergences, host, rng))
+    return lambda: None
+
+
+async def _operate(injector: Injector, divergences: Divergences, host: Host, rng: random.Random) -> None:
+    world = injector.world
+
+    async def reaches(*, is_quarantined: bool) -> bool:
+        end_ns = world.loop.now_ns + round(DETECTED_S * 1e9)
+        while not injector.stopped and world.loop.now_ns < end_ns:
+            if host.up and host.running.has_diverged == is_quarantined:
+                return True
+            await world.sleep(STEP_S)
+        return False
+
+    if not await reaches(is_quarantined=True):
+        return
+    await _disturb(injector, host, rng)
+    for _ in range(int(rng.random() * (SNAPSHOTS_KNOWN + 2))):
+        await world.sleep(rng.random())
+        if host.up and not injector.stopped:
+            request(host, host.running.snapshot)
+    await _disturb(injector, host, rng)
+    await world.sleep(3 * rng.random())
+    if not await reaches(is_quarantined=True):
+        return
+    _ask_repair(host, None)
+    if rng.random() < 0.2:
+        host.lose_power_after(int(rng.random() * 40))
+        world.loop.call_later_ns(3_000_000_000, partial(_start_again, injector, host))
+    if await reaches(is_quarantined=False):
+        await _disturb(injector, host, rng)
+        await world.sleep(2 * rng.random())
+        await divergences.check_backup(host, rng)
+
+
+def _start_again(injector: Injector, host: Host) -> None:
+    host.cancel_power_loss()
+    injector.start(host)
+
+
+async def _disturb(injector: Injector, host: Host, rng: random.Random) -> None:
+    """Restart the node, fill its disk for a while, or do nothing."""
+    world, kind = injector.world, rng.random()
+    if injector.stopped or not host.up or kind < 0.3:
+        return
+    if kind < 0.5:
+        host.kill()
+    elif kind < 0.7:
+        host.lose_power()
+    elif kind < 0.85:
+        await host.stop()
+    elif not host.disk.is_limited:
+        host.fill_disk(0)
+        await world.sleep(2 * rng.random())
+        host.disk.capacity_bytes = None
+    await world.sleep(0.2 * rng.random())
+    injector.start(host)

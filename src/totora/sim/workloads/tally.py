@@ -1,0 +1,266 @@
+"""Clients of a counter whose replicas can diverge, and the checks of quarantines and repairs.
+
+The fault `diverge` lets one node record a numbered error in its state. The count itself stays right, so reads can be
+checked on every node, and the number shows where a wrong state goes: into answers, restarts or backups.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter, defaultdict
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, cast
+
+from ...aio.api.machine_api import codec_of
+from ...aio.remote.backup import back_up
+from ...aio.server.apply.local_machine import LocalMachine
+from ...errors import Compacted, NotYet, RaftError
+from ...machines.objects import Objects
+from ...machines.replicated import Replicated, command, query
+from ...objects.events import Events
+from ...storage.backup import BackupWriter, open_backup
+from ...storage.checkpoints import state_of
+from ...trace.history.operations import Operation
+from ...trace.spec.rules import Violation, require
+from ...types import Entry, NodeId
+from ..env.clock import S
+from ..env.disk import MemoryDisk
+from ..env.gate import Gate, spend_command_time
+from ..world import Host, World
+
+POLL_S: Final = 0.05
+TIMEOUT_S: Final = 5.0
+HISTORY: Final = 10_000
+
+REPORTED_S: Final = 30.0
+"""After the faults, a difference must be reported within this time."""
+
+REPAIRED_S: Final = 120.0
+"""After the faults, an operator must be able to make all replicas equal within this time."""
+
+
+class Tally(Replicated):
+    """A counter. error: returns the number of an error that this host makes now; 0: it makes none."""
+
+    count: int
+    errors: list[int]
+    counts = Events(int, history=HISTORY)
+
+    def __init__(self, error: Callable[[], int] = int) -> None:
+        self._error = error
+        super().__init__()
+
+    @command
+    def add(self, shows_errors: bool) -> tuple[int, int]:
+        """An error in the result is found by the checksums of results, and any other by those of the state."""
+        spend_command_time()
+        if error := self._error():
+            self.errors.append(error)
+        self.count += 1
+        self.counts.emit(self.count)
+        return self.count, len(self.errors) if shows_errors else 0
+
+    @query
+    def other_than(self, known: int) -> int:
+        """Waits while the count is `known`. So a count from the past is returned, and not waited out."""
+        if self.count == known:
+            raise NotYet("the count has not changed")
+        return self.count
+
+
+class TallyWorkload:
+    """Writers that together send about `rate_per_s` commands per second, and a waiting reader and a listener for each node."""
+
+    patience_s: float = 12.0
+    history: Sequence[Operation] = ()
+
+    def __init__(self, world: World, *, writers: int = 3, rate_per_s: float = 5.0) -> None:
+        self.world = world
+        self.counts: Counter[str] = Counter()
+        self._writers, self._pause_s = writers, writers / rate_per_s
+        self._known = self._until_ns = self._last_error = 0
+        self._heard = 0, 0  # The position and the value of the last event that any listener has got.
+        self._handles: dict[Gate, Tally] = {}
+        self._pending: dict[Gate | None, int] = {}
+        # The nodes that have had each error. A snapshot or a repair may spread one before it is detected.
+        self._holders: dict[int, set[NodeId]] = defaultdict(set)
+        # The errors that each node had when it was quarantined or repaired.
+        self._rejected: dict[NodeId, set[int]] = defaultdict(set)
+        self.entry_type: Any = self.machine().signature.command
+
+    def machine(self) -> Objects:
+        return Objects([Tally(lambda: self._pending.pop(Gate.inside(), 0))])
+
+    # -- clients
+
+    def begin(self, seconds: float) -> None:
+        world = self.world
+        self._until_ns = world.loop.now_ns + round(seconds * S)
+        clients = [self._writer(world.fork()) for _ in range(self._writers)]
+        clients += [
+            self._stay(host, each) for host in world.hosts.values() for each in (self._read, self._listen)
+        ]
+        self._tasks = [world.task(each) for each in (*clients, self._watch_nodes())]
+
+    async def _writer(self, rng: random.Random) -> None:
+        while self.world.loop.now_ns < self._until_ns:
+            if (host := self.world.any_member(rng)) is not None:
+                await self._inside(host, partial(self._add, shows_errors=rng.random() < 0.1))
+            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+
+    async def _stay(self, host: Host, call: Callable[[Tally], Coroutine[Any, Any, None]]) -> None:
+        while self.world.loop.now_ns < self._until_ns:
+            if host.is_member:
+                await self._inside(host, call)
+            await self.world.sleep(POLL_S)
+
+    async def _inside(self, host: Host, call: Callable[[Tally], Coroutine[Any, Any, None]]) -> None:
+        """Make a call in the process of a node, and wait for its end or for a crash."""
+        gate, node, outcome = host.gate, host.running, list[str]()
+
+        async def run() -> None:
+            try:
+                if gate not in self._handles:
+                    self._handles[gate] = Tally()
+                    Objects([self._handles[gate]]).bind(node)
+                await call(self._handles[gate])
+                outcome.append("ok")
+            except RaftError:
+                outcome.append("failed")
+
+        gate.enter(lambda: self.world.task(run()))
+        while not (outcome or gate.crashed):
+            await self.world.sleep(POLL_S)
+        self.counts.update(outcome)
+
+    async def _add(self, tally: Tally, *, shows_errors: bool) -> None:
+        known = self._known
+        count, _ = await tally.add(shows_errors)
+        assert count > known, f"a command follows those that were acknowledged before: {count} after {known}"
+        self._known = max(self._known, count)
+
+    async def _read(self, tally: Tally) -> None:
+        while self.world.loop.now_ns < self._until_ns:
+            known = self._known
+            count = await tally.other_than.using(timeout_s=TIMEOUT_S)(known)
+            assert count >= known, f"no query is answered from the past: {count} after {known}"
+            self._known = max(self._known, count)
+
+    async def _listen(self, tally: Tally) -> None:
+        position, last = self._heard
+        try:
+            async for event in tally.counts.listen(after=position):
+                assert event.value == last + 1, f"a listener gets each event once: {event} after {last}"
+                last = event.value
+                self._heard = max(self._heard, (event.position, last))
+        except Compacted as error:
+            if self._known - last < HISTORY // 2:
+                raise AssertionError(f"no query is answered from the past: {error}") from error
+
+    # -- for the faults
+
+    def diverge(self, host: Host) -> None:
+        """The next command has another effect on this node."""
+        self._last_error += 1
+        self._pending[host.gate] = self._last_error
+
+    async def check_backup(self, host: Host, rng: random.Random) -> None:
+        """Take a backup of this node, unless faults prevent that. It must contain no state that was rejected before."""
+        folder, rejected = MemoryDisk(), set(self._rejected[host.id])
+        try:
+            await back_up(
+                [host.address],
+                self.world.client_ports(rng),
+                partial(BackupWriter, folder, "backup"),
+                TIMEOUT_S,
+            )
+        except RaftError:
+            return
+        with open_backup(folder, "backup") as backup:
+            # The snapshot counts even if the checkpoint is right, because a restored node sends it to new members.
+            errors = [] if backup.details.snapshot is None else self._errors_in(backup.snapshot()[1])
+            if backup.details.checkpoint is not None:
+                errors += self._errors_in(state_of(backup.checkpoint()))
+        why = "gives a backup with a state that it has rejected"
+        require(not self._own(rejected.intersection(errors)), "Repaired Backup", host.id, why)
+
+    def _errors_in(self, pieces: Iterator[bytes]) -> list[int]:
+        objects = Objects([tally := Tally()])
+        LocalMachine(objects, codec_of(None, objects.signature), objects.signature).state.restore(pieces)
+        return tally.errors
+
+    # -- checks
+
+    def _own(self, errors: set[int]) -> set[int]:
+        """Those that never reached another node. A node may take the others over again."""
+        return {error for error in errors if len(self._holders[error]) == 1}
+
+    async def _watch_nodes(self) -> None:
+        while True:
+            for host in self.world.hosts.values():
+                self._check_node(host)
+            await self.world.sleep(POLL_S)
+
+    def _check_node(self, host: Host) -> None:
+        applier = host.running._applier if host.up and self._last_error else None
+        if applier is None or applier.is_restoring:
+            return
+        errors = set(_tally(host).errors)
+        for error in errors:
+            self._holders[error].add(host.id)
+        if not host.is_member or not host.raft.link_peers:
+            self._rejected[host.id].clear()  # No member could repair it.
+        elif host.running.has_diverged:
+            self._rejected[host.id] |= errors
+            may_differ = any(host.id in ids or len(ids) > 1 for ids in self._holders.values())
+            require(may_differ, "Quarantine", host.id, "is quarantined, although its state was always right")
+        elif not applier.calls.is_held:
+            why = "serves a state for which it was quarantined"
+            require(not self._own(errors & self._rejected[host.id]), "Quarantine", host.id, why)
+
+    async def repair_all(self, hosts: Sequence[Host], rng: random.Random) -> None:
+        """After the faults, do what an operator does until all replicas are equal. Raises Violation if that fails."""
+        world, began_ns = self.world, self.world.loop.now_ns
+        self._pending.clear()
+        for host in hosts:
+            self._check_node(host)
+        # Only a command makes the members compare their states again.
+        await hosts[0].running.propose(self.farewell(hosts[0].id), timeout_s=REPAIRED_S)
+        reported = False
+        while True:
+            serving = [host for host in hosts if not host.running.has_diverged]
+            if not serving:
+                return  # The members with the right state were removed.
+            source = min(serving, key=lambda host: len(_tally(host).errors))
+            wrong = [
+                host for host in hosts if host not in serving or _tally(host).errors != _tally(source).errors
+            ]
+            if not wrong:
+                break
+            reported |= any(host.running.status().diverged for host in hosts)
+            if (waited_s := (world.loop.now_ns - began_ns) / S) > (REPAIRED_S if reported else REPORTED_S):
+                what = "repaired" if reported else "reported"
+                raise Violation(
+                    "Equal Replicas", wrong[0].id, f"differs, and is not {what} after {waited_s:.0f} s"
+                )
+            if reported:
+                with suppress(RaftError):
+                    await wrong[0].running.repair(source.id)
+            await world.sleep(0.5)
+        for host in hosts:
+            if self._rejected[host.id]:
+                await self.check_backup(host, rng)
+
+    def farewell(self, id: NodeId) -> Any:
+        return Tally.add.messages[f"{Tally.__name__}.add"](False)
+
+    def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
+        for host in hosts:
+            assert _tally(host).count == len(log), f"each command is executed once: node {host.id}"
+        assert self._known <= len(log), "each acknowledged command is in the log"
+
+
+def _tally(host: Host) -> Tally:
+    return cast(Tally, cast(Objects, host.machine).objects[Tally.__name__])
