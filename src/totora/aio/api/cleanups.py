@@ -19,8 +19,11 @@ _holders: Final = WeakSet[asyncio.Task[Any]]()
 
 def register_holder() -> None:
     """The current task uses a lease. If it is cancelled, `finish_cleanups` waits for it."""
-    if (task := asyncio.current_task()) is not None:
+    if (task := asyncio.current_task()) is not None and task not in _holders:
         _holders.add(task)
+        task.add_done_callback(
+            _holders.discard
+        )  # A finalizer would ignore the exception of a signal handler.
 
 
 def start_cleanup(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

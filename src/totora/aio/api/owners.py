@@ -47,6 +47,8 @@ class Owner:
         # Only a task that has failed still has a stack. After `exception()`, asyncio would not log an error that nobody reads.
         self._has_failed = task.cancelled() or bool(task.get_stack(limit=1))
         self._has_returned = not self._has_failed
+        # Python would remove it in a finalizer, in any thread, where the exception of a signal handler is ignored.
+        _tasks.pop(task, None)
 
 
 class _Thread:
