@@ -1,5 +1,6 @@
 """Whether a retry with an idempotency key matches, and whether the key is recorded."""
 
+import builtins
 import itertools
 import json
 from dataclasses import dataclass
@@ -131,6 +132,30 @@ def test_key_of_an_error_with_a_lone_surrogate(rules, error, executions, monkeyp
                 calls.fail.using(key="k").wait(r'"\ud83d"')
         assert calls.take.wait(None) == executions + 1
         assert library_of(cluster.advance(1).machine(1).stored.version) >= rules * (executions == 1)
+
+
+class Failing(Replicated):
+    @command
+    def fail(self, name: str) -> None:
+        raise getattr(builtins, name)("why")
+
+
+@pytest.mark.parametrize("rules", [Rule.KEYED_STOP_ITERATION - 1, Rule.KEYED_STOP_ITERATION])
+def test_key_does_not_change_the_error(rules, monkeypatch):
+    monkeypatch.setattr("totora.core.versions.RULES", int(rules))
+
+    def error_of(call, name):
+        with pytest.raises(Exception, match=r"why|StopIteration") as raised:
+            call.wait(name)
+        return raised.type, type(getattr(raised.value, "error", None))
+
+    with Cluster(1, machine=Failing) as cluster:
+        fail = cluster.start().attach(Failing()).fail
+        for name in "StopIteration", "StopAsyncIteration", "RuntimeError", "KeyError", "TimeoutError":
+            expected = error_of(fail, name)
+            if name == "StopIteration" and rules < Rule.KEYED_STOP_ITERATION:
+                expected = RuntimeError, type(None)
+            assert [error_of(fail.using(key=name), name) for _ in range(2)] == [expected, expected], name
 
 
 def test_key_is_recorded_whatever_prevents_the_encoding_of_its_outcome(monkeypatch):

@@ -77,6 +77,8 @@ class Rule(IntEnum):
     """A retry with an idempotency key matches for each order of its sets and dictionaries."""
     RESTORED_EVENTS = 6
     """A restore from a backup keeps the events."""
+    KEYED_STOP_ITERATION = 6
+    """StopIteration of a command with an idempotency key is its outcome, and does not become RuntimeError."""
 
 
 RULES: Final[int] = max(Rule).value

@@ -7,8 +7,9 @@ from typing import Any, Final
 
 import msgspec
 
+from ..core.rules import Rule
 from ..core.version_numbers import includes, joined, library_of, library_version, program_of
-from ..errors import ConfigurationError, InvalidRequest, VersionTooNew
+from ..errors import CommandFailed, ConfigurationError, InvalidRequest, VersionTooNew
 from ..schema.depth import CALL_DEPTH_MAX
 from ..wire.entries import EntryCodec, EntryReader
 from .call_types import CallType, result_schema
@@ -72,7 +73,7 @@ class StoredCalls:
             message = self._codec_of(kind.message)[1].decode(call)
         except (KeyError, ValueError) as error:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from error
-        return self._steps(message)
+        return self._steps(message, is_timer=is_timer)
 
     def result_type(self, call: bytes) -> bytes:
         """The encoded schema of the result of a call. Empty: it is unknown, or belongs to totora."""
@@ -84,11 +85,15 @@ class StoredCalls:
             self._result_types[kind] = b"" if schema.kind == "any" else msgspec.msgpack.encode(schema)
         return self._result_types[kind]
 
-    def _steps(self, message: Any) -> Steps[Any]:
+    def _steps(self, message: Any, *, is_timer: bool) -> Steps[Any]:
         try:
             return self._start(message)
         except Unfinished as unfinished:
             steps = unfinished.steps
+        except StopIteration as error:  # A generator would raise RuntimeError in its place.
+            if is_timer or require_moment("a stored call").batch.rules < Rule.KEYED_STOP_ITERATION:
+                raise
+            return CommandFailed(0, error)
         return (yield from steps)
 
     def require_available(self, name: str) -> None:
