@@ -97,6 +97,13 @@ def sleeper(process):
     return eventually_in_thread("the command sleeps", find, every_s=0.05)[0]
 
 
+def wait_until_idle(process):
+    """`timeout` ends at once if it gets a signal before its call of fork has returned."""
+    eventually_in_thread(
+        "all processes wait", lambda: all(each[1] == "S" for each in session(process).values()), every_s=0.05
+    )
+
+
 def exit_code(process):
     code = process.wait(HANG_S)
     return code if code >= 0 else 128 - code
@@ -142,6 +149,7 @@ def terminal_session(wrapper):
     ):
         shell = Terminal(master, process)
         shell.wait_for("<has a terminal>")
+        wait_until_idle(process)
         shell.keys("\x1a")
         shell.wait_for("<was suspended>")
         job = os.tcgetpgrp(master)
@@ -166,6 +174,7 @@ def cleanup(wrapper):
     Path("log").write_text("")
     with called([*wrapper, "sh", "-c", script]) as process:
         pid = sleeper(process)
+        wait_until_idle(process)
         # Only `timeout` repeats a signal, so that it could hit the cleanup.
         (os.kill if "timeout" in wrapper[0] else os.killpg)(process.pid, signal.SIGTERM)
         process.wait(HANG_S)
