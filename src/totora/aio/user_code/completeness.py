@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dis
 import re
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import is_dataclass
@@ -28,6 +27,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
+from ...machines.bytecode import instructions
 from ...machines.encoding.state import Declaration, state_of
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Method, Replicated
@@ -203,7 +203,7 @@ def _has_no_data(value: Any) -> bool:
 def _may_store(code: CodeType, saved: set[str], outer: Sequence[str]) -> bool:
     """Whether code may assign anything but local variables, items and saved attributes. outer: its closure."""
     before = ""
-    for step in dis.get_instructions(code):
+    for step in instructions(code):
         is_setting = code.co_name == "__init__" and before == "self"
         if (
             step.opname in ("STORE_GLOBAL", "IMPORT_NAME")
@@ -221,5 +221,5 @@ def _uses_is(code: CodeType) -> bool:
     return any(
         (step.opname == "IS_OP" and before.opname != "LOAD_CONST")
         or (isinstance(step.argval, CodeType) and _uses_is(step.argval))
-        for before, step in pairwise(dis.get_instructions(code))
+        for before, step in pairwise(instructions(code))
     )

@@ -7,7 +7,6 @@ the version of Python. The source of the module counts instead, and that of the 
 
 from __future__ import annotations
 
-import dis
 import re
 import sys
 import zlib
@@ -23,6 +22,7 @@ from types import CodeType, FunctionType, MemberDescriptorType, ModuleType, None
 from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
+from ...machines.bytecode import instructions
 from ...machines.tables.column import declared_members
 from ...schema.models import is_model
 
@@ -243,7 +243,7 @@ def _imports_in(source: bytes, package: str) -> frozenset[str]:
 
 @lru_cache(maxsize=1_024)
 def _globals_in(code: CodeType) -> tuple[str, ...]:
-    own = (step.argval for step in dis.get_instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME"))
+    own = (step.argval for step in instructions(code) if step.opname in ("LOAD_GLOBAL", "LOAD_NAME"))
     return (
         *own,
         *(name for each in code.co_consts if isinstance(each, CodeType) for name in _globals_in(each)),

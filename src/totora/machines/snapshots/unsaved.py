@@ -27,6 +27,7 @@ from zlib import crc32
 import msgspec
 
 from ...errors import SnapshotFailed
+from ..bytecode import instructions
 from ..encoding.state import state_of
 from ..replicated import Call, Method, Replicated, methods_of
 from ..running import running_here
@@ -50,7 +51,7 @@ K = TypeVar("K")
 def _known(kind: type[Replicated]) -> frozenset[str]:
     """The names of attributes that are part of the state, or that `prepare()` sets."""
     prepares = [vars(base)["prepare"] for base in kind.__mro__ if "prepare" in vars(base)]
-    steps = [step for prepare in prepares for step in dis.get_instructions(prepare)]
+    steps = [step for prepare in prepares for step in instructions(prepare)]
     made = {step.argval for step in steps if step.opname == "STORE_ATTR"}
     return frozenset({"__totora__", *state_of(kind).attributes, *made})
 
@@ -65,7 +66,7 @@ def _used_by_commands(kind: type[Replicated]) -> dict[str, bool]:
     waiting: list[object] = [method for method in methods_of(kind) if method.changes]
     while waiting:
         code = _code_of(waiting.pop())
-        for step in dis.get_instructions(code) if code else ():
+        for step in instructions(code) if code else ():
             if step.opcode not in dis.hasname:
                 waiting.append(step.argval)  # A constant may be the code of an inner function.
             elif _is_access(step):

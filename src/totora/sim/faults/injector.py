@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
 
+from ...aio.system.running_loop import current_loop
 from ...errors import RaftError
 from ...types import NodeId
 from ..checks.new_cluster import DataCopy
@@ -278,7 +279,7 @@ def request(host: Host, send: Callable[[], asyncio.Future[Any]]) -> None:
     gate = host.gate
 
     def ask() -> None:
-        if asyncio._get_running_loop() is None:  # A script has resumed the process between two of its steps.
+        if current_loop() is None:  # A script has resumed the process between two of its steps.
             host.world.loop.call_soon(gate.enter, ask)
         else:
             send().add_done_callback(lambda done: done.cancelled() or done.exception())

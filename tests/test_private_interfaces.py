@@ -1,0 +1,116 @@
+"""Private names of other packages are used only where listed, and a change of one gives a clear error."""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import dis
+import sys
+from pathlib import Path
+
+import pydantic
+import pydantic_core
+import pytest
+
+import totora
+from totora.aio.user_code import interception
+from totora.machines import bytecode
+from totora.schema import models
+from totora.sim.env.clock import VirtualLoop
+from totora.wire import exceptions
+
+SOURCE = Path(totora.__file__).parent
+
+PERMITTED = {
+    "sys._getframe": ("aio/user_code/", "sim/determinism/"),  # The documentation of `sys` describes it.
+    "os._exit": ("",),  # So does that of `os`.
+    **{
+        f"asyncio.{name}": ("sim/env/clock.py",)
+        for name in ("_set_running_loop", "_enter_task", "_leave_task")
+    },
+}
+"""The files in which each name may be used."""
+
+
+def foreign_names(tree):
+    """What a module imports from other packages, and the attributes that it reads from these imports."""
+    imported = {}
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            imported |= {each.asname or each.name: each.name for each in node.names}
+        elif isinstance(node, ast.ImportFrom) and not node.level:
+            imported |= {each.asname or each.name: f"{node.module}.{each.name}" for each in node.names}
+    yield from imported.values()
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name) and node.value.id in imported:
+            yield f"{imported[node.value.id]}.{node.attr}"
+
+
+def test_source_imports_no_private_name():
+    found = {
+        (file, name)
+        for file in (path.relative_to(SOURCE).as_posix() for path in SOURCE.rglob("*.py"))
+        for name in foreign_names(ast.parse((SOURCE / file).read_text()))
+        if any(part.startswith("_") and not part.endswith("__") for part in name.split("."))
+        and not file.startswith(PERMITTED.get(name, ()))
+    }
+    assert found == set()
+
+
+@pytest.mark.parametrize("opname", sorted({opname for opname, _ in bytecode.EXPECTED}))
+def test_renamed_instruction_is_an_error(opname, monkeypatch):
+    """Otherwise code that stores something would count as harmless."""
+
+    def renamed(code):
+        return (each._replace(opname="NEW") if each.opname == opname else each for each in real(code))
+
+    real = dis.get_instructions
+    monkeypatch.setattr(dis, "get_instructions", renamed)
+    bytecode.require_known_instructions.cache_clear()
+    with pytest.raises(RuntimeError, match=f"has no {opname}: upgrade totora"):
+        bytecode.instructions(renamed.__code__)
+
+
+def test_only_one_module_reads_instructions():
+    assert [path.name for path in SOURCE.rglob("*.py") if "get_instructions" in path.read_text()] == [
+        "bytecode.py"
+    ]
+
+
+def test_simulator_names_a_changed_event_loop(monkeypatch):
+    monkeypatch.delattr(asyncio.BaseEventLoop, "_run_once")
+    with pytest.raises(RuntimeError, match="the simulator does not work with the event loop of Python"):
+        VirtualLoop()
+
+
+def test_types_are_not_changed_if_their_dictionaries_cannot_be_found(monkeypatch):
+    monkeypatch.setattr(interception.gc, "get_referents", lambda _: [{}])
+    with pytest.raises(RuntimeError, match="cannot watch datetime"):
+        list(interception._in_dates())
+
+
+@pytest.mark.parametrize("key", ["__dict__", "__pydantic_fields_set__"])
+def test_model_is_refused_if_pydantic_ignores_a_part_of_its_state(key, monkeypatch):
+    class Order(pydantic.BaseModel):
+        count: int
+
+    def set_state(self, state):
+        real(self, state | {key: type(state[key])()})
+
+    real = pydantic.BaseModel.__setstate__
+    monkeypatch.setattr(pydantic.BaseModel, "__setstate__", set_state)
+    models._can_restore.cache_clear()
+    try:
+        with pytest.raises(TypeError, match=f"cannot be restored with pydantic {pydantic.VERSION}"):
+            models.model_hints(Order)
+    finally:
+        models._can_restore.cache_clear()
+
+
+def test_stored_name_of_a_validation_error_does_not_depend_on_its_module(monkeypatch):
+    moved = type("ValidationError", (ValueError,), {"__module__": "pydantic_core._moved"})
+    stored = exceptions._name_of(pydantic_core.ValidationError)
+    monkeypatch.setattr(pydantic_core, "ValidationError", moved)
+    monkeypatch.delitem(sys.modules, "pydantic_core._pydantic_core")
+    assert exceptions._name_of(moved) == stored == "pydantic_core._pydantic_core:ValidationError"
+    assert exceptions._imported(stored) is moved
