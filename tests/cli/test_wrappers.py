@@ -170,12 +170,13 @@ def terminal_session(wrapper):
 
 def cleanup(wrapper):
     """What a script gets done after SIGTERM to its process group."""
-    script = "trap 'trap : TERM; sleep 0.3 && echo cleaned >>log; exit' TERM; sleep 600 & wait"
+    # `timeout` signals its child and then its group, so the first attempt may get the second signal.
+    script = "trap 'trap : TERM; sleep 0.3 || sleep 0.3 && echo cleaned >>log; exit' TERM; sleep 600 & wait"
     Path("log").write_text("")
     with called([*wrapper, "sh", "-c", script]) as process:
         pid = sleeper(process)
         wait_until_idle(process)
-        # Only `timeout` repeats a signal, so that it could hit the cleanup.
+        # `timeout` passes the signal on to the group by itself.
         (os.kill if "timeout" in wrapper[0] else os.killpg)(process.pid, signal.SIGTERM)
         process.wait(HANG_S)
         eventually_in_thread("all processes have ended", lambda: not session(process), every_s=0.05)
