@@ -72,6 +72,7 @@ def test_lease_of_a_task(cluster, caplog):
         cases[token_of(handle)] = case
         kept.append(handle if is_kept else None)
         del handle, taking
+        await asyncio.sleep(0.01)  # A traceback may refer to the callback that has delivered the handle.
         if end == "fails":
             raise ValueError
         if end == "is cancelled":
