@@ -24,10 +24,20 @@ from totora.cli.etcd.configuration import translate
 from totora.cli.etcd.listening import with_chosen_ports
 from totora.cli.etcd.members import find_members
 from totora.cli.support.exits import Failed, Unusable
+from totora.storage import restoring
 from totora.storage.file_names import is_of_a_node
 
 SETTINGS = Settings(**TIMEOUTS | {"request_timeout_s": HANG_S})
-OF_TOOLS = ("config", "name", ".gitkeep", "etcd.log", "snapshot.db", "tombstone", "2024.log", "snapshots/a")
+OF_TOOLS = (
+    "config",
+    "name",
+    ".gitkeep",
+    "etcd.log",
+    "snapshot.db",
+    "tombstone",
+    "20240102030405.db",
+    "snapshots/a",
+)
 
 
 @pytest.fixture(autouse=True)
@@ -182,7 +192,7 @@ def test_each_file_of_a_node_shows_that_data_was_lost():
         names = set(os.listdir("a.etcd")) - {"LOCK", "IDENTITY"}
         assert len(names) > 2
         assert all(map(is_of_a_node, names))
-        for number, name in enumerate({*names, "IDENTITY.bak", "member"}):
+        for number, name in enumerate({*names, "IDENTITY.bak", "AUDIT", "member"}):
             leave_files(str(number), name)
             with pytest.raises(ConfigurationError, match=f"holds {name} but no IDENTITY|directory of etcd"):
                 async with started(f"{words} --data-dir {number}"):
@@ -202,11 +212,13 @@ def test_other_nodes_need_an_empty_directory():
 
 @pytest.mark.parametrize("fails", [False, True])
 def test_restore_keeps_the_files_of_tools(fails, monkeypatch):
-    def fail(*_):
+    def fail(disk, identity):
+        write(disk, identity)
         raise OSError("the disk has failed")
 
+    write = restoring._write
     if fails:
-        monkeypatch.setattr("totora.storage.identity.DataDirectory.begin", fail)
+        monkeypatch.setattr(restoring, "_write", fail)
     Path("etcd.db").write_bytes(exported(random_store(random.Random(1), 5)))
     leave_files("data")
     assert (invoke("restore", "etcd.db", "--data-dir", "data").exit_code != 0) == fails

@@ -6,13 +6,15 @@ import re
 from collections.abc import Collection
 from typing import Final
 
+from .audit import AUDIT
 from .closing import CLOSED
 from .etcd_files import refuse_etcd_directory
 from .identity import IDENTITY, LOCK
 from .reserve import RESERVE
 
+_STATES: Final = "snapshot|checkpoint|replaced"
 _OF_A_NODE: Final = re.compile(
-    rf"({IDENTITY}|{LOCK}|{CLOSED}|{RESERVE}|(snapshot|checkpoint|incoming)\.tmp|[0-9]{{12,}}\.(log|snapshot|checkpoint))\b"
+    rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{RESERVE}|({_STATES}|incoming)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
 )
 
 
