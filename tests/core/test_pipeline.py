@@ -12,6 +12,7 @@ from totora.core import events as ev
 from totora.core import log as log_module
 from totora.core import progress as progress_module
 from totora.core import replication
+from totora.core.batch import join_payloads
 from totora.core.effects import HardState
 from totora.core.messages import AppendAccepted, AppendEntries, AppendRejected
 from totora.core.progress import APPEND_BYTES_MAX, IN_FLIGHT_MESSAGES_MAX, Progress
@@ -375,3 +376,35 @@ def test_lost_response_to_a_probe_does_not_block_the_window():
     assert follower.may_send(window_bytes=500)
     follower.sent(9, size_bytes=1_000, now=1)
     assert not follower.may_send(window_bytes=500)
+
+
+# -- groups of proposals
+
+
+def propose_together(c: Cluster, id: int, *sequences: int, size_bytes: int = 1) -> list[fx.Effect]:
+    body = join_payloads([bytes(size_bytes)])
+    return c.step(id, ev.ProposedTogether([ev.Proposed(c.key(), 7, each, 1, 0, body) for each in sequences]))
+
+
+def test_group_shares_one_write_and_one_message() -> None:
+    """Each proposal has its own response: the third one repeats the first, and the fourth leaves a gap."""
+    c = elected_cluster()
+    effects = propose_together(c, 1, 1, 2, 1, 9, 3)
+    (write,) = [each for each in effects if isinstance(each, fx.Persist)]
+    assert [batch.sequence for batch in write.batches] == [1, 2, 3]
+    first = write.batches[0].first_index
+    assert [message.batches for peer in (2, 3) for message in data(c, peer)] == [write.batches] * 2
+    answers = [each for each in effects if isinstance(each, fx.Append | fx.Refused)]
+    outcomes = [each.reason if isinstance(each, fx.Refused) else each.first_index for each in answers]
+    assert outcomes == [first, first + 1, first, "gap", first + 2]
+
+
+def test_group_respects_the_size_of_a_message() -> None:
+    c = elected_cluster()
+    propose_together(c, 1, 1, 2, 3, size_bytes=APPEND_BYTES_MAX // 3)
+    assert [len(message.batches) for message in data(c, 2)] == [2, 1]
+
+
+def test_follower_refuses_each_proposal_of_a_group() -> None:
+    effects = propose_together(elected_cluster(), 2, 1, 2)
+    assert [each.reason for each in effects] == ["not_leader"] * 2

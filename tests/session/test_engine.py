@@ -182,7 +182,9 @@ def test_leader_dies_with_requests_in_flight(cluster: Cluster) -> None:
     """
     replicated = [cluster.append(2, b"r%d" % n) for n in range(3)]
     cluster.deliver(is_to(1, Propose))
+    cluster.write(1)  # The later two arrived during the write of the first.
     cluster.deliver(is_to(3, AppendEntries))
+    cluster.write(3)
     cluster.write(3)
     alone = [cluster.append(2, b"a%d" % n) for n in range(3)]
     cluster.deliver(is_to(1, Propose))
@@ -867,6 +869,7 @@ def test_stopping_leader_reports_unknown_outcome(cluster: Cluster) -> None:
     client = cluster.client(1)
     relayed = cluster.append(client, b"of a client")
     cluster.deliver(is_to(1, Propose))
+    cluster.write(1)  # The other two arrived during the write of its own entry.
     cluster.engine(1).stop(OSError("disk"))
     assert isinstance(own.error, OutcomeUnknown)
     rejections = [e for e in cluster.messages if isinstance(e.message, ProposeRejected)]

@@ -154,7 +154,7 @@ BUGS: Final = (
         "condition_not_checked",
         "A conditional append succeeds only if the named entry is the last one.",
         "the guide, guarantees",
-        [(proposals.proposed, "if event.condition is not None and", "if False and")],
+        [(proposals._append_proposal, "if event.condition is not None and", "if False and")],
         violates=["a condition (N, N) did not hold at N"],
         tests=["test_failed_condition_does_not_block_single_node"],
         workload="log",

@@ -85,7 +85,7 @@ BUGS: Final = (
         "thesis 3.10",
         [
             (
-                proposals.proposed,
+                proposals._append_proposal,
                 "if leader.is_leaving:",
                 "if False:",
             )

@@ -1,0 +1,48 @@
+"""`Arrivals`: the proposals of clients and other nodes that the leader will append together.
+
+A client with one call at a time sends proposals of one entry. Each would cost a step through all layers of all nodes. Those that
+arrive during a write of the leader could not be written yet anyway, so they wait for its end. They never wait for a commit,
+which would add a round trip.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ..core.batch import HEADER_BYTES
+from ..core.events import Proposed
+from ..types import FAR_NS
+
+HOLD_NS: Final = 2_000_000
+"""Nothing waits for a write that has lasted this long. The followers can commit without the disk of the leader."""
+
+HELD_BYTES_MAX: Final = 64 << 10
+"""A group is complete at this size. A larger one would hardly cost less for each byte."""
+
+
+class Arrivals:
+    """Proposals in the order of their arrival, which is the order within each session.
+
+    due_ns: when to append them although the write has not ended. FAR_NS: nothing waits for a write.
+    """
+
+    def __init__(self) -> None:
+        self.held: list[Proposed] = []
+        self.due_ns = FAR_NS
+        self._size_bytes = 0
+
+    def add(self, proposal: Proposed) -> bool:
+        """Keep a proposal. Returns whether the group is complete."""
+        self.held.append(proposal)
+        self._size_bytes += HEADER_BYTES + len(proposal.body)
+        return self._size_bytes >= HELD_BYTES_MAX
+
+    def wait_for_write(self, began_ns: int, now: int) -> bool:
+        """Let the group wait for the write that began at this time. False: it has lasted too long."""
+        self.due_ns = began_ns + HOLD_NS
+        return now < self.due_ns
+
+    def take(self) -> list[Proposed]:
+        """Remove and return the group."""
+        held, self.held, self._size_bytes, self.due_ns = self.held, [], 0, FAR_NS
+        return held
