@@ -5,10 +5,13 @@ totora run examples.booking_service:service --dev -- \
 curl -N localhost:8000/events
 curl localhost:8000/bookings -H 'Idempotency-Key: order-1' --json '{"seat": "A1", "hold_s": 30}'
 curl -X POST localhost:8000/bookings/ID/confirm
+
+Each confirmation sends a mail, which here is a line in the output of one of the web servers.
 """
 
-from collections.abc import AsyncIterator
-from contextlib import suppress
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from datetime import datetime, timedelta
 from typing import Annotated, Literal
 from uuid import UUID
@@ -19,6 +22,7 @@ from fastapi.sse import EventSourceResponse, ServerSentEvent
 from pydantic import BaseModel, Field
 
 import totora
+from totora.objects import Queue
 
 
 class Order(BaseModel):
@@ -33,20 +37,25 @@ class Booking(BaseModel):
     status: Literal["held", "confirmed", "expired"] = "held"
 
 
+class Mail(BaseModel):
+    booking: UUID
+    text: str
+
+
 class SeatTaken(Exception): ...
 
 
 class NoBooking(Exception): ...
 
 
-class Bookings(totora.Replicated):
-    by_id: dict[UUID, Booking]
-    taken: set[str]
+class Bookings(totora.Transactional):
+    by_id: totora.Table[UUID, Booking]
+    by_seat: totora.Table[str, UUID]  # An index is a second table.
     changes = totora.Events(Booking)
 
     @totora.command
     def hold(self, order: Order) -> Booking:
-        if order.seat in self.taken:
+        if order.seat in self.by_seat:
             raise SeatTaken(f"seat {order.seat} is taken")
         ctx = totora.Context(self)  # Its time and IDs are equal on all nodes.
         booking = Booking(
@@ -54,7 +63,7 @@ class Bookings(totora.Replicated):
         )
         ctx.at(booking.confirm_by, self.expire, booking.id)
         self.by_id[booking.id] = booking
-        self.taken.add(booking.seat)
+        self.by_seat[booking.seat] = booking.id
         self.changes.emit(booking)
         return booking
 
@@ -63,16 +72,19 @@ class Bookings(totora.Replicated):
         if (booking := self.by_id.get(id)) is None:
             raise NoBooking(f"booking {id} has expired, or never existed")
         if booking.status == "held":
-            booking = self.by_id[id] = booking.model_copy(update={"status": "confirmed"})
+            booking.status = "confirmed"
             self.changes.emit(booking)
+            # The job exists if and only if the booking is confirmed.
+            mails.put.direct(Mail(booking=id, text=f"Seat {booking.seat} is yours."))
         return booking
 
     @totora.command
     def expire(self, id: UUID) -> None:
         if self.by_id[id].status == "held":
             booking = self.by_id.pop(id)
-            self.taken.remove(booking.seat)
-            self.changes.emit(booking.model_copy(update={"status": "expired"}))
+            del self.by_seat[booking.seat]
+            booking.status = "expired"
+            self.changes.emit(booking)
 
     @totora.query
     def current(self) -> tuple[int, list[Booking]]:
@@ -80,8 +92,28 @@ class Bookings(totora.Replicated):
 
 
 bookings = Bookings()
-service = totora.Service(bookings)
-app = FastAPI()
+mails = Queue(Mail, name="mails", retry_delay_s=60)
+service = totora.Service(bookings, mails)
+
+
+async def send_mails() -> None:
+    async for task in mails:
+        # If sending fails, the job is tried again later. If this process dies, another one gets it.
+        with suppress(OSError, totora.RaftError):
+            async with task:
+                print(f"mail for booking {task.value.booking}: {task.value.text}", flush=True)
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
+    worker = asyncio.create_task(send_mails())
+    yield
+    worker.cancel()
+    with suppress(asyncio.CancelledError):
+        await worker
+
+
+app = FastAPI(lifespan=lifespan)
 
 
 @app.post("/bookings", status_code=201)

@@ -5,7 +5,9 @@ from contextlib import closing, contextmanager
 import pytest
 
 from support.ports import free_addresses
+from support.waiting import eventually_in_thread
 from totora import Node
+from totora.objects import Jobs
 
 
 @contextmanager
@@ -49,6 +51,15 @@ def test_only_unconfirmed_holds_expire(service, client):
     assert [hold(client, seat, seat).status_code for seat in ("A1", "A2")] == [409, 201]
 
 
+def test_confirmation_sends_one_mail(client, capsys):
+    from examples.booking_service import mails
+
+    held = hold(client, "A1", "ann")
+    assert [confirm(client, held).status_code for _ in range(2)] == [200, 200]
+    eventually_in_thread("the mail is sent", lambda: mails.count.wait() == Jobs(0, 0))
+    assert capsys.readouterr().out == f"mail for booking {held.json()['id']}: Seat A1 is yours.\n"
+
+
 def test_repeated_request_gets_the_first_answer(service, client):
     first = [hold(client, "A1", key) for key in ("ann", "bob")]
     service.advance(600)
@@ -69,13 +80,17 @@ def test_invalid_requests_are_refused(client):
 @pytest.mark.ci
 def test_request_without_majority_has_no_effect(service, monkeypatch):
     """The request waits for its whole timeout."""
-    from examples.booking_service import Bookings
+    from examples.booking_service import Bookings, Mail, Queue
 
     # The client sends it only once. If a retry were unanswered at the timeout, its outcome would be unknown.
     monkeypatch.setattr("totora.session.proposals.RETRY_NS", 10**12)
     monkeypatch.setattr("totora.aio.remote.connection.ATTEMPT_NS", 10**12)
     nodes = free_addresses(2)
     monkeypatch.setenv("TOTORA_NODES", "1={}:{}".format(*nodes[1]))
-    with Node(1, nodes, objects=[Bookings()]), closing(service), web_client() as client:
+    with (
+        Node(1, nodes, objects=[Bookings(), Queue(Mail, name="mails")]),
+        closing(service),
+        web_client() as client,
+    ):
         answer = hold(client, "A1", "ann")
     assert (answer.status_code, answer.headers["Retry-After"]) == (503, "1"), answer.text
