@@ -21,7 +21,7 @@ import pydantic
 import pytest
 
 from support.waiting import HANG_S
-from totora import Context, Events, Replicated, Service, Settings, command, query
+from totora import Context, Events, Replicated, Service, Settings, Transactional, command, query
 from totora.aio.user_code import mistakes
 from totora.machines import Buckets
 
@@ -303,3 +303,60 @@ def test_only_the_first_calls_of_each_command_are_checked_beyond_the_budget(seat
 def test_production_does_not_load_the_checks():
     code = "import sys, totora.cli.commands.run; sys.exit('totora.aio.user_code.interception' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True, timeout=HANG_S)
+
+
+class Waiting(Replicated):
+    names: list[str] = ["b", "a"]  # noqa: RUF012
+
+    @command
+    def add(self, name: str) -> None:
+        self.names.append(name)
+
+    @query
+    def first(self, in_place: bool) -> str:
+        if in_place:
+            self.names.sort()
+        return min(self.names)
+
+
+class Caching(Transactional):
+    count: int
+
+    def __init__(self):
+        super().__init__()
+        self.cache, self.waiting = {}, Waiting()
+
+    @command
+    def add(self, mistake: str) -> None:
+        self.count += 1
+        if mistake == "cache":
+            self.cache[self.count] = 1
+        elif mistake == "plain":
+            self.waiting.names.clear()
+        raise LookupError
+
+
+def test_query_that_changes_a_plain_object_names_transactional():
+    waiting = Waiting()
+    with Service(waiting).testing():
+        assert waiting.first.wait(False) == "a"
+        with pytest.warns(
+            RuntimeWarning, match=r"query Waiting\.first changes Waiting\.names.*Transactional"
+        ):
+            waiting.first.wait(True)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "message"),
+    [
+        ("cache", r"changes Caching\.cache, which is not stored"),
+        ("plain", r"changes Waiting\.names and then.*Transactional"),
+    ],
+)
+def test_transactional_command_is_warned_only_about_what_it_cannot_undo(mistake, message):
+    caching = Caching()
+    with Service(caching, caching.waiting).testing():
+        with pytest.raises(LookupError):
+            caching.add.wait("")
+        with pytest.warns(RuntimeWarning, match=message), pytest.raises(LookupError):
+            caching.add.wait(mistake)

@@ -117,7 +117,9 @@ def check_upgrade(
     if unchecked is not None and not allow_unchecked:
         raise ConfigurationError(f"the program starts, but {unchecked}")
     if node._local_machine is not None:
-        warnings += node._local_machine.state.values.problems()
+        warnings += (
+            node._local_machine.state.values.problems() + node._local_machine.state.unmarked_conversions
+        )
     return UpgradeReport(index, unchecked, warnings)
 
 

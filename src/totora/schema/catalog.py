@@ -79,6 +79,7 @@ class ObjectTypes(msgspec.Struct, frozen=True, omit_defaults=True):
     values: tuple[ValueType, ...] = ()
     migrations: tuple[int, ...] = ()
     initial: dict[str, bytes] = msgspec.field(default_factory=dict)
+    is_transactional: bool = False
 
     def includes(self, former: ObjectTypes) -> bool:
         """Whether these attributes can have all values that the former ones can."""

@@ -51,6 +51,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "wake_missed": "answered a query of {object} only at its timeout: a change before entry {index:,} must call wake()",
     "not_saved": "changed {attribute} at entry {index:,}, which no snapshot contains: annotate {attribute} in its class",
     "large_attribute": "encodes all of {attribute} in each command that uses it, and it has more than 64 KiB: make it a Table",
+    "unmarked_conversion": "may diverge during this upgrade: {cause}",
     "unsafe_command": "found a mistake at {file}:{line}: {cause}",
     "replaying": "executes entries {first_index:,} to {last_index:,} again, because its checkpoint may not contain all data",
     "not_restorable": "may lose state at a restart: {cause}",

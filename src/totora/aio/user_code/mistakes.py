@@ -1,6 +1,8 @@
-"""Finds mistakes in commands while they run, for `Service.testing` and `totora run --dev`. Other nodes do not load this.
+"""Finds mistakes in calls while they run, for `Service.testing` and `totora run --dev`. Other nodes do not load this.
 
-A command must not read a real clock or draw random numbers, and should not change the state and then raise an exception.
+A command must not read a real clock or draw random numbers. The other mistakes are those that transactional objects
+cannot undo or prevent: changes of plain objects by a query or by a command that fails, and data in attributes that are
+not stored.
 """
 
 from __future__ import annotations
@@ -10,9 +12,10 @@ import sys
 import threading
 import time
 import warnings
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
+from inspect import unwrap
 from itertools import count, takewhile
 from pathlib import Path
 from traceback import walk_stack, walk_tb
@@ -20,19 +23,21 @@ from types import FrameType
 from typing import Any, Final, NamedTuple
 
 from ...errors import LocalFailure
+from ...machines.call_types import CallType
 from ...machines.containers.buckets import Buckets
 from ...machines.encoding.state import Attribute, state_of
 from ...machines.objects import Handle, Objects
 from ...machines.own import is_ready_made
-from ...machines.replicated import Replicated
+from ...machines.replicated import Call, Replicated
 from ...machines.snapshots.cycles import SpanningTree, has_cycle
+from ...machines.snapshots.unsaved import observe
 from ...machines.steps import finish
 from ...schema.decoding import decoder_of
 from ...schema.models import encode
 from ...types import NodeId
 from ..system.log_messages import log_event
 from .interception import Report, Source, caller_of, intercepted, package_of
-from .program import is_library
+from .program import is_library, is_reserved
 
 BUDGET_S: Final = 2.0
 SHARE: Final = 0.1
@@ -71,7 +76,7 @@ def warning_of_mistakes(objects: Objects) -> Generator[None]:
         except RuntimeWarning:  # It must not become the outcome of the command.
             errors.append(f"{mistake.file}:{mistake.line}: {mistake.cause}")
 
-    objects.wrap_commands(_Checks(objects, warn).wrap)
+    objects.wrap_calls(_Checks(objects, warn).wrap)
     yield
     if errors:
         raise RuntimeWarning("\n".join(errors))
@@ -85,7 +90,7 @@ def checked_objects(node: NodeId, replicas: Iterable[Replicated | Handle]) -> Ob
         log_event(logging.WARNING, "unsafe_command", {"node": node, **fields})
 
     objects = Objects(replicas)
-    objects.wrap_commands(_Checks(objects, log).wrap)
+    objects.wrap_calls(_Checks(objects, log).wrap)
     return objects
 
 
@@ -103,8 +108,9 @@ class _Checks:
         with intercepted(lambda source, frame: None):
             pass  # The first search of all modules is slow. A command would be reported for that.
 
-    def wrap(self, name: str, run: Callable[..., Any]) -> Callable[..., Any]:
-        calls = count(1)
+    def wrap(self, kind: CallType) -> Callable[..., Any]:
+        calls, run = count(1), kind.run
+        check = self._run_command if kind.method.changes else self._run_query
 
         @wraps(run)
         def checked(*values: Any) -> Any:
@@ -112,7 +118,7 @@ class _Checks:
                 return run(*values)
             self._budget_s += time.thread_time()
             try:
-                return self._run(name, run, values)
+                return check(kind, run, values)
             finally:
                 self._budget_s -= time.thread_time()
                 while self._found:
@@ -130,9 +136,17 @@ class _Checks:
             self._reported.add(position)
             self._found.append(mistake)
 
-    def _run(self, name: str, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
+    def _run_query(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
+        before = dict(self._state())
+        try:
+            return run(*values)
+        finally:
+            if changed := self._changed_since(before):
+                self._note(_mistake_in(kind, _changing_query(kind.message.__name__, changed)))
+
+    def _run_command(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
         """The functions are replaced only during the command, because tools such as freezegun replace them too."""
-        thread, outer = threading.get_ident(), sys._getframe().f_code
+        name, thread, outer = kind.message.__name__, threading.get_ident(), sys._getframe().f_code
 
         def listen(source: Source, frame: FrameType) -> Report | None:
             if threading.get_ident() == thread and caller_of(frame) is not None:
@@ -142,6 +156,7 @@ class _Checks:
             return None
 
         before, timers = dict(self._state()), (self._timers.last, len(self._timers.dues))
+        unstored = _unstored(kind.replica)
         try:
             with intercepted(listen, self._owners):
                 return run(*values)
@@ -149,15 +164,22 @@ class _Checks:
             raise
         except Exception as error:
             line = _users_line(reversed(list(walk_tb(error.__traceback__))))
-            changed = [key[0] for key, after in self._state() if _differ(key[1], before.get(key), after)]
+            changed = self._changed_since(before)
             if (self._timers.last, len(self._timers.dues)) != timers:
                 changed.append("the timers")
             if changed and line:
                 self._note(_mistake_at(line, _partial_change(name, changed, error)))
             raise
+        finally:
+            for attribute, seen in _unstored(kind.replica).items():
+                if seen != unstored.get(attribute):
+                    self._note(_mistake_in(kind, _unstored_change(name, attribute)))
+
+    def _changed_since(self, before: Mapping[tuple[str, Attribute], bytes]) -> list[str]:
+        return [key[0] for key, after in self._state() if _differ(key[1], before.get(key), after)]
 
     def _state(self) -> Iterator[tuple[tuple[str, Attribute], bytes]]:
-        """The encoded attributes of all objects, because a command may change other objects."""
+        """The encoded attributes of all plain objects, because a command may change other objects."""
         for replica in self._replicas:
             if replica.__totora_transactional__:  # Its changes are undone.
                 continue
@@ -171,6 +193,27 @@ class _Checks:
 def _mistake_at(line: _Line, cause: str) -> _Mistake:
     frame, number = line
     return _Mistake(cause, frame.f_code.co_filename, number, str(frame.f_globals.get("__name__", "")))
+
+
+def _mistake_in(kind: CallType, cause: str) -> _Mistake:
+    """The same for a mistake whose line is not known, at the first line of the method."""
+    function = unwrap(kind.method.function)
+    return _Mistake(
+        cause, function.__code__.co_filename, function.__code__.co_firstlineno, function.__module__
+    )
+
+
+def _unstored(replica: Replicated) -> dict[str, list[object]]:
+    """The content of the attributes of a transactional object that are not annotated. Nodes check plain objects themselves."""
+    if not replica.__totora_transactional__:
+        return {}
+    kind = type(replica)
+    stored, package = state_of(kind).attributes, kind.__module__.partition(".")[0]
+    return {
+        f"{replica.__totora__.name}.{name}": observe(value, package)
+        for name, value in {**vars(kind), **vars(replica)}.items()
+        if name not in stored and not is_reserved(name) and not isinstance(value, Call | Replicated)
+    }
 
 
 def _encoded(attribute: Attribute, value: Any) -> bytes:
@@ -218,5 +261,16 @@ def _nondeterministic(command: str, source: Source) -> str:
 def _partial_change(command: str, attributes: list[str], error: Exception) -> str:
     return (
         f"{command} changes {', '.join(attributes)} and then raises {type(error).__name__}, which does not undo "
-        "the change: make all checks before the first change, or return a result instead"
+        "the change: derive the class from Transactional, or make all checks before the first change"
     )
+
+
+def _changing_query(query: str, attributes: list[str]) -> str:
+    return (
+        f"the query {query} changes {', '.join(attributes)}, but only on the node that answers it: "
+        "derive the class from Transactional, whose queries get copies, or make the change in a command"
+    )
+
+
+def _unstored_change(command: str, attribute: str) -> str:
+    return f"{command} changes {attribute}, which is not stored, so a restart would lose it: annotate it in the class"

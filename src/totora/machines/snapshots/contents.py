@@ -6,7 +6,8 @@ are `corrections`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from itertools import chain, pairwise
 from typing import Any, Final
 
@@ -34,6 +35,20 @@ force have this part.
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _EMPTY: Final = frozenset(map(_ENCODE, (None, False, 0, 0.0, "", b"", (), {})))
 """Encoded empty values. If a class has no attribute for such a value, no data is lost."""
+
+
+@dataclass(frozen=True)
+class Edits:
+    """How this program differs from the one that wrote a snapshot (`stored_types`).
+
+    extended: the names of the objects and attributes whose records lack fields that were added since.
+    unchanged: those that the snapshot itself describes with the schema that they have now.
+    unmarked_conversions: a sentence for each class that has become transactional without a new version.
+    """
+
+    extended: set[tuple[str, str]] = field(default_factory=set)
+    unchanged: set[tuple[str, str]] = field(default_factory=set)
+    unmarked_conversions: list[str] = field(default_factory=list)
 
 
 def removals(objects: Mapping[str, Replicated]) -> list[int]:
@@ -88,17 +103,16 @@ def restore(
     objects: Mapping[str, Replicated],
     parts: Iterator[bytes],
     newest: int,
-    extended: Set[tuple[str, str]] = frozenset(),
-    unchanged: Set[tuple[str, str]] = frozenset(),
+    edits: Edits | None = None,
 ) -> None:
     """Replace the states of the objects with those in the snapshot. Attributes without data in the snapshot get their initial
     values.
 
-    extended: the objects and attributes whose records lack added fields. It is read after all parts.
-    unchanged: in the same way, those that are known to have the type with which they were saved.
+    edits: it is read after all parts.
 
     Raises ConfigurationError if the snapshot contains data that this program does not know.
     """
+    edits = edits or Edits()
     for replica in objects.values():
         replica.forget()
     writer = 0
@@ -130,12 +144,12 @@ def restore(
         elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
             raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
     correct(objects, [each for each in corrections if _applies(objects, each)], first_parts, trees.unfilled)
-    for name, attribute in extended:
+    for name, attribute in edits.extended:
         if attribute not in stores_of(objects[name]):
             set_added_fields(getattr(objects[name], attribute))
     for name, replica in objects.items():
         for rows in row_attributes(state_of(type(replica)).attributes):
-            if (name, rows.name) not in unchanged:
+            if (name, rows.name) not in edits.unchanged:
                 rows.require_readable(replica)
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}

@@ -21,7 +21,7 @@ from ..encoding.unset_fields import has_added_fields
 from ..migrations import migrations_of
 from ..own import is_ready_made
 from ..replicated import Replicated
-from .contents import attribute_gone
+from .contents import Edits, attribute_gone
 
 _PREFIX: Final = "$"
 """The catalog is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
@@ -48,6 +48,7 @@ def types_of(replica: Replicated, version: int, *, gets_jobs: bool = False) -> O
         else (msgspec.structs.replace(values, version=program_of(version), is_compared=gets_jobs),),
         tuple(migrations_of(kind, program_of(replica.__totora__.since)).values()),
         {name: value for name, value in initial.items() if 0 < len(value) <= INITIAL_BYTES_MAX},
+        kind.__totora_transactional__,
     )
 
 
@@ -66,14 +67,12 @@ def checked(
     objects: Mapping[str, Replicated],
     own: Catalog,
     assumed: Catalog,
-    extended: set[tuple[str, str]],
-    unchanged: set[tuple[str, str]],
+    edits: Edits,
 ) -> Iterator[bytes]:
     """The parts of a snapshot, without its schemas and without the fields that this program lacks.
 
     assumed: describes the attributes if the snapshot has no schemas.
-    extended: gets the names of each object and attribute whose records lack fields that were added since.
-    unchanged: gets those that the snapshot itself describes with the schema that they have now.
+    edits: gets what the comparison of the schemas shows.
 
     Raises ConfigurationError if a stored value would be lost or change its meaning.
     """
@@ -84,10 +83,11 @@ def checked(
         if stored.startswith(_PREFIX):
             former, version = _compatible_catalog(stored, own)
             adapters = dict(_adapters(former, objects, version))
-            unchanged.update(_unchanged(former, objects))
+            edits.unchanged.update(_unchanged(former, objects))
+            edits.unmarked_conversions.extend(_unmarked_conversions(former, objects, version))
         elif adapter := adapters.get((name, stored)):
             if adapter.has_added_fields:
-                extended.add((name, adapter.attribute))
+                edits.extended.add((name, adapter.attribute))
             yield _ENCODE((name, stored, msgspec.Raw(adapter.adapt(bytes(value)))))
         elif name not in objects or not _is_discarded(objects[name], stored, value, former, own):
             yield part
@@ -158,6 +158,17 @@ def _unchanged(former: Catalog, objects: Mapping[str, Replicated]) -> Iterator[t
         for attribute in state_of(type(objects[name])).attributes.values():
             if former.objects[name].attributes.get(attribute.stored) == attribute.schema:
                 yield name, attribute.name
+
+
+def _unmarked_conversions(former: Catalog, objects: Mapping[str, Replicated], version: int) -> Iterator[str]:
+    for name in sorted(former.objects.keys() & objects.keys()):
+        kind = type(objects[name])
+        is_converted = kind.__totora_transactional__ and not former.objects[name].is_transactional
+        if is_converted and kind.__totora_converted__ <= version:
+            yield (
+                f"{kind.__name__} was a plain class, so a command that fails after a change has another effect on members that "
+                f"are not upgraded yet: write `class {kind.__name__}(Transactional, converted={version + 1})`"
+            )
 
 
 def _adapters(

@@ -75,6 +75,15 @@ class MachineState:
             if is_new:
                 raise ConfigurationError(problem)
             log("warning", "not_restorable", cause=problem)
+        for conversion in self.unmarked_conversions:
+            log("warning", "unmarked_conversion", cause=conversion)
+
+    @property
+    def unmarked_conversions(self) -> tuple[str, ...]:
+        """A sentence for each class that was plain in the restored state, and is transactional without a new version."""
+        return (
+            tuple(getattr(self._machine, "unmarked_conversions", ())) if self._signature.has_objects else ()
+        )
 
     def capture(self, results_after: LogIndex = 0) -> StateParts:
         """Begin a snapshot of the current state. Raises the errors of the state machine."""
