@@ -38,12 +38,18 @@ BUGS: Final = (
         ["the time is not ahead of UTC"],
         "test_rate_of_the_monotonic_clock_is_ignored",
     ),
-    _bug(
+    Bug(
         "old_clock_readings_count",
         "Only recent readings of clocks count.",
-        (Clocks._offsets_ns, " if each.asked_ns >= since_ns", ""),
+        "design/timers.md",
+        [
+            (Clocks._offsets_ns, " if each.asked_ns >= since_ns", ""),
+            (Clocks.link_lost, "self._readings.pop(peer, None)", "pass"),
+        ],
         ["the time is not ahead of UTC"],
-        "test_clocks_that_are_ahead_in_turn_are_no_majority",
+        ["test_clocks_that_are_ahead_in_turn_are_no_majority"],
+        "The remaining majority must execute a command while the second clock is ahead.",
+        "timers",
     ),
     Bug(
         "clock_reading_dated_by_its_arrival",
@@ -52,10 +58,14 @@ BUGS: Final = (
         [
             (Clocks.outgoing, "known >= Rule.CLOCK_REQUESTS", "False"),
             (Clocks.outgoing, "now + ASK_NS", "now + REPORT_NS"),
+            (Clocks.outgoing, " and not self.awaits_answers", ""),
+            (Clocks.link_up, "rules >= Rule.CLOCK_REQUESTS", "False"),
+            (Clocks.link_up, "self.ask_soon()", "pass"),
+            (Clocks.begin_term, "self.ask_soon()", "pass"),
         ],
         ["the time is not behind UTC"],
         ["test_pause_does_not_set_the_time_back"],
-        "Reports of a majority must wait for a node that leads soon afterwards.",
+        "Reports of a majority must wait for a node that leads soon afterwards, and each restart renews them.",
         "timers",
     ),
     _bug(

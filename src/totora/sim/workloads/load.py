@@ -7,12 +7,16 @@ from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
-from ..env.clock import S
+from ..env.clock import MS, S
 from ..env.gate import Gate
 from ..world import Host, World
 
-STREAMS: Final = 3
-"""Groups of commands in flight. One is executed while the others are committed."""
+COMMAND_NS: Final = 15 * MS
+"""All hosts wait meanwhile, so longer commands would cause elections."""
+
+STREAMS: Final = 4
+GROUP: Final = 24
+"""The number of groups in flight, and of their commands. A commit takes as long as about 20 commands."""
 
 POLL_S: Final = 0.01
 
@@ -22,15 +26,12 @@ class Load:
 
     def __init__(self, world: World, work: Callable[[Host], Awaitable[object]]) -> None:
         self._world, self._work, self._rng = world, work, world.fork()
-        # All hosts wait meanwhile, so longer commands would cause elections.
-        self._command_ns = max(S // 100, world.settings.heartbeat_ns // 4)
-        self._count = round((0.5 + self._rng.random()) * S / self._command_ns / STREAMS)
         self._until_ns = 0
 
     async def run(self, seconds: float) -> None:
-        """Keep a backlog of about a second during a random part of this time."""
-        await self._world.sleep(0.4 * seconds * self._rng.random())
-        self._until_ns = self._world.loop.now_ns + round((0.3 + 0.3 * self._rng.random()) * seconds * S)
+        """Keep a backlog of about a second during the last part of this time."""
+        self._until_ns = self._world.loop.now_ns + round(seconds * S)
+        await self._world.sleep((0.4 + 0.3 * self._rng.random()) * seconds)
         await asyncio.gather(*(self._stream(0.2 * number) for number in range(STREAMS)))
 
     def spend(self) -> None:
@@ -38,7 +39,7 @@ class Load:
         if self._world.loop.now_ns < self._until_ns and any(
             host.gate is Gate.inside() and host.role == "leader" for host in self._world.hosts.values()
         ):
-            self._world.loop.spend(self._command_ns)
+            self._world.loop.spend(COMMAND_NS)
 
     async def _stream(self, delay_s: float) -> None:
         await self._world.sleep(delay_s)
@@ -48,7 +49,7 @@ class Load:
             await self._world.sleep(POLL_S)
 
     async def _send_group(self, host: Host) -> None:
-        await asyncio.gather(*(self._work(host) for _ in range(self._count)))
+        await asyncio.gather(*(self._work(host) for _ in range(GROUP)))
 
 
 async def run_inside(host: Host, what: Callable[[], Coroutine[Any, Any, None]], poll_s: float) -> None:

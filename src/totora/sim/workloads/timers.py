@@ -55,6 +55,9 @@ NOTICED_S: Final = 1.2
 
 TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0, 10.0)
 
+BUSY_AFTER_S: Final = 14.0
+"""The load continues for this time after the faults, when no election interrupts it."""
+
 BUSY: Final = 0.4
 DRIFTING: Final = 0.4
 """The shares of the runs in which the leader is busy for long, and in which monotonic clocks are wrong by up to 10 %."""
@@ -283,10 +286,13 @@ class TimersWorkload:
         self._until_ns = self.world.loop.now_ns + round(seconds * S)
         self._end_ns = self._until_ns + round(self.patience_s * S)
         clients = [self._client(self.world.fork()) for _ in range(self._clients - 1)]
-        clients += self._client_process(self.world.fork()), self._watch_lateness()
+        clients += (
+            self._client_process(self.world.fork()),
+            self._watch_lateness(seconds + self._is_busy * BUSY_AFTER_S),
+        )
         if self._is_busy:
             self.counts["busy"] += 1
-            clients.append(self._load.run(seconds))
+            clients.append(self._load.run(seconds + BUSY_AFTER_S))
         listeners = [self._move(listener, self.world.fork()) for listener in self._listeners]
         self._tasks = [self.world.task(one) for one in (*clients, *listeners, self._watch())]
 
@@ -334,7 +340,7 @@ class TimersWorkload:
             request = self._keyed[-1 - int(rng.random() ** 4 * len(self._keyed))]
             return replace(request, variant=int(rng.random() < 0.2)), request.name
         self._calls += 1
-        # A busy leader often has no pending timer, which would let it look for new ones.
+        # A pending timer wakes the leader, which then sees new ones too. That would hide a busy leader that does not look.
         delay_s = (1 if self._is_busy else DELAY_MAX_S) * rng.random() ** 3
         timers = list(self._model.timer_names)[-8:]
         request = Request(
@@ -344,6 +350,8 @@ class TimersWorkload:
             fails=rng.random() < 0.15,
             is_chained=rng.random() < 0.15,
         )
+        if self._is_busy and rng.random() < 0.8:
+            request = replace(request, delays_s=())
         if rng.random() < 0.4:
             return request, None
         self._keyed.append(request)
@@ -379,11 +387,12 @@ class TimersWorkload:
 
     # -- timers during the faults
 
-    async def _watch_lateness(self) -> None:
-        while self.world.loop.now_ns < self._until_ns:
+    async def _watch_lateness(self, seconds: float) -> None:
+        until_ns = self.world.loop.now_ns + round(seconds * S)
+        while self.world.loop.now_ns < until_ns:
             if (host := self.world.leader()) is not None:
                 await run_inside(host, partial(self._check_lateness, host, self._handle(host)), POLL_S)
-            await self.world.sleep(2 * NOTICED_S)
+            await self.world.sleep(NOTICED_S)
 
     async def _check_lateness(self, host: Host, agenda: Agenda) -> None:
         """While timers are overdue, a leader executes some for every three calls that it answers one after the other.
@@ -392,11 +401,11 @@ class TimersWorkload:
         """
         raft, term = host.raft, host.raft.current_term
         with suppress(NotAppended, OutcomeUnknown, NodeStopped):
-            first = await self._probe(agenda)
+            first = await self._probe(agenda, (0.0,))
             overdue = {
                 name
                 for name, timer in self._model.pending.items()
-                if timer.due <= first.time and timer.number < first.number
+                if timer.due <= first.time and timer.number <= first.number
             }
             await asyncio.sleep(NOTICED_S)
             while overdue := overdue & self._model.pending.keys():
@@ -409,10 +418,10 @@ class TimersWorkload:
                     f"timers run while commands do: {sorted(overdue)}"
                 )
 
-    async def _probe(self, agenda: Agenda) -> Action:
+    async def _probe(self, agenda: Agenda, delays_s: tuple[float, ...] = ()) -> Action:
         self._calls += 1
         self._sent_ns[name := str(self._calls)] = self.world.loop.now_ns
-        return await agenda.call.using(timeout_s=max(TIMEOUTS_S))(Request(name))
+        return await agenda.call.using(timeout_s=max(TIMEOUTS_S))(Request(name, delays_s=delays_s))
 
     # -- listeners
 
