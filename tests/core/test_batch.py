@@ -164,6 +164,18 @@ def test_lengths_that_do_not_add_up_are_refused(body: bytes, count: int) -> None
         batch.payload_layout()
 
 
+@given(st.binary(max_size=8))
+@example(join_payloads([b""]))
+@example(join_payloads([b"one"]))
+def test_only_payload_agrees_with_payloads(body: bytes) -> None:
+    batch = Batch.build(Kind.ENTRIES, 1, 1, 1, body)
+    if body == join_payloads([body[4:]]):
+        assert [batch.only_payload()] == batch.payloads()
+    else:
+        with pytest.raises(ProtocolError, match="not one entry"):
+            batch.only_payload()
+
+
 @given(st.lists(st.binary(max_size=20), min_size=1))
 def test_payload_round_trip(payloads: list[bytes]) -> None:
     """This includes empty payloads."""

@@ -9,6 +9,9 @@ from statistics import mean
 from typing import NamedTuple
 
 from tests.sim.clients import client_elsewhere
+from totora import Replicated, command
+from totora.aio.server.apply.calls import Calls
+from totora.machines.objects import Objects
 from totora.session import arrivals
 from totora.sim.world import World
 
@@ -64,3 +67,43 @@ def test_groups_add_no_latency_on_a_slow_network(monkeypatch) -> None:
     single = cost_of_writes(round_trip_ms=20, disk_ms=1)
     assert single.messages >= 1
     assert 20 < grouped.write_ms < single.write_ms * 1.02
+
+
+class Tickets(Replicated):
+    count: int = 0
+    ages: int = 0
+
+    def pass_time(self, age_ns: int) -> None:
+        self.ages += 1
+
+    @command
+    def take(self) -> tuple[int, int]:
+        self.count += 1
+        return self.count, self.ages
+
+
+def test_commands_of_a_group_share_its_time_and_get_their_own_results() -> None:
+    async def scenario(world: World) -> list[tuple[int, int]]:
+        await world.start_all()
+        leader = await world.until(world.leader)
+        callers = [Tickets() for _ in range(CLIENTS)]
+        async with AsyncExitStack() as stack:
+            for each in callers:
+                await stack.enter_async_context(client_elsewhere(world, leader.id, objects=[each]))
+                await each.take()
+            taken = await asyncio.gather(*(each.take() for each in callers))
+        await world.stop_all()
+        return taken
+
+    counts, ages = zip(*World(1, machine=lambda: Objects([Tickets()])).run(scenario), strict=True)
+    assert sorted(counts) == list(range(CLIENTS + 1, 2 * CLIENTS + 1))
+    assert 1 < len(set(ages)) <= CLIENTS / 2
+
+
+def test_deadline_of_an_ended_call_sets_no_timer() -> None:
+    calls = Calls(print)
+    calls.await_results(1, 1, 5, lambda _: None)
+    calls.applied(1, [None])
+    calls.await_results(2, 1, 60, lambda _: None)
+    calls.await_results(3, 1, 70, lambda _: None)
+    assert calls.earliest_ns == 60

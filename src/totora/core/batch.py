@@ -210,6 +210,13 @@ class Batch:
         """Return the encoded entries, without copying them."""
         return split_payloads(memoryview(self.data)[HEADER_BYTES:], self.count)
 
+    def only_payload(self) -> bytes:
+        """Return a copy of the entry of a batch that has one. Raises ProtocolError if its length does not match."""
+        payload = self.data[HEADER_BYTES + 4 :]
+        if self.data[HEADER_BYTES : HEADER_BYTES + 4] != _LENGTH.pack(len(payload)):
+            raise ProtocolError("batch", f"a body of {self.size_bytes - HEADER_BYTES} bytes is not one entry")
+        return payload
+
     def payload_layout(self) -> tuple[int, tuple[int, ...]]:
         """Return the offset of the first entry in `data`, and the length of each. They follow without gaps."""
         return HEADER_BYTES + 4 * self.count, _lengths_in(memoryview(self.data)[HEADER_BYTES:], self.count)

@@ -10,9 +10,11 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from operator import attrgetter
 from typing import Final, TypeAlias
+
+import msgspec
 
 from ..core.messages import RequestRead
 from ..errors import NodeStopped, Overloaded, RaftError, Unavailable
@@ -27,14 +29,15 @@ RETRY_NS: Final = 5_000_000
 Resolve: TypeAlias = Callable[[LogIndex | RaftError], None]
 
 
-@dataclass(slots=True, order=True)
-class _Read:
+class _Read(msgspec.Struct, order=True):
+    """number: unique, so no later field is compared."""
+
     read_index: LogIndex
     number: int
-    deadline_ns: int = field(compare=False)
-    resolve: Resolve = field(compare=False)
-    leased: bool = field(default=False, compare=False)
-    proof: tuple[int, LogIndex] | None = field(default=None, compare=False)
+    deadline_ns: int
+    resolve: Resolve
+    leased: bool = False
+    proof: tuple[int, LogIndex] | None = None
     """When its request was sent, and the read index. Reads with a maximum age may use it, once it is committed here."""
 
 
@@ -134,10 +137,10 @@ class ReadIndexes:
         if request is None:
             return
         reads = request.reads
+        # An index by lease depends on the clocks of other nodes too, so it is no proof for other reads.
+        proof = None if request.leased else (request.first_ns, read_index)
         for read in reads:
-            read.read_index = read_index
-            # An index by lease depends on the clocks of other nodes too, so it is no proof for other reads.
-            read.proof = None if request.leased else (request.first_ns, read_index)
+            read.read_index, read.proof = read_index, proof
         is_in_order = not self.confirmed or self.confirmed[-1] < reads[0]
         self.confirmed += reads
         if not is_in_order:  # The answer to an earlier request came later.

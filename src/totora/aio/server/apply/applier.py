@@ -199,7 +199,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._observer: ApplyObserver | None = None
         self._is_replaying = True
         self._pauses = 0
-        self._is_held = self._is_in_batch = False
+        self._is_held = self._is_in_batch = self._has_one_entry = False
         self._commit_index: LogIndex = 0
         self._payloads: Iterator[_Payload] = iter(())
         self._first_index: LogIndex = 1
@@ -341,27 +341,35 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._advance(self._unfinished)
             return 1
         if self._is_in_batch:
-            before = len(self._outcomes)
-            try:
-                self._apply(islice(self._payloads, steps))
-            except ProtocolError as error:
-                raise RuntimeError(
-                    f"a committed batch is damaged after entry {self.applied_index}"
-                ) from error
-            if done := len(self._outcomes) - before + bool(self._unfinished):
-                return done
-        if self._outcomes:
-            self._end_batch(self._outcomes)
-            return 1
+            return self._continue_batch(steps)
         if self._due and not self._pauses and self._call_due():
             return 1
         if self._pauses or not (self.upcoming or self._refill()):
             return 0
         batch = self.upcoming.popleft()
-        self._advance(
-            self._begin_commands(batch) if batch.kind == Kind.ENTRIES else self._pass_internal(batch)
-        )
+        if batch.kind != Kind.ENTRIES:
+            self._advance(self._pass_internal(batch))
+        elif batch.rules != self._run.rules or self.migrator.is_due(batch) or not self.time.is_at(batch):
+            self._advance(self._enter_commands(batch))
+        else:  # The leader has appended it together with the previous one, so there is nothing to prepare.
+            self._around.settle(batch)
+            self._begin_commands(batch)
+            return self._continue_batch(steps)
         return 1
+
+    def _continue_batch(self, steps: int) -> int:
+        """Execute at most this many entries, or end the batch. Returns the number of steps."""
+        outcomes = self._outcomes
+        before = len(outcomes)
+        try:
+            self._apply(islice(self._payloads, steps))
+        except ProtocolError as error:
+            raise RuntimeError(f"a committed batch is damaged after entry {self.applied_index}") from error
+        done = len(outcomes) - before + bool(self._unfinished)
+        if outcomes and self._unfinished is None and (not done or self._has_one_entry):
+            self._end_batch(outcomes)
+            return 1
+        return done
 
     def _advance(self, steps: Steps[None]) -> None:
         """Run up to the next `yield`, which follows a whole step (`marked_steps`)."""
@@ -392,11 +400,14 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             if self.calls.parked:
                 self.calls.parked.changed()
 
-    def _begin_commands(self, batch: Batch) -> Steps[None]:
+    def _enter_commands(self, batch: Batch) -> Steps[None]:
         yield from self._enter(batch)
+        self._begin_commands(batch)
+
+    def _begin_commands(self, batch: Batch) -> None:
         self._run.moment = Moment(batch, self.time.age_ns)
         self._payloads = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
-        self._is_in_batch = True
+        self._is_in_batch, self._has_one_entry = True, batch.count == 1
         self._report_replay(batch)
 
     def _report_replay(self, batch: Batch) -> None:
@@ -687,6 +698,8 @@ def _payloads_of(batch: Batch) -> Iterator[_Payload]:
     """The entries of a batch: copies if they are short, and otherwise views."""
     if batch.size_bytes > batch.count * COPIED_BYTES_MAX:
         return iter(batch.payloads())
+    if batch.count == 1:
+        return iter((batch.only_payload(),))
     offset, lengths = batch.payload_layout()
     stream = BytesIO(batch.data)  # It shares the bytes.
     stream.seek(offset)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, TypeVar
 
@@ -39,16 +38,18 @@ GRACE_NS: Final = 50_000_000
 C = TypeVar("C", Query, "_Range")
 
 
-@dataclass(slots=True, order=True)
-class _Range:
-    """A caller that waits for the results of `count` commands of one batch, the first at `index`; 0: of the whole batch."""
+class _Range(msgspec.Struct, order=True):
+    """A caller that waits for the results of `count` commands of one batch, the first at `index`; 0: of the whole batch.
+
+    number: unique, so no later field is compared.
+    """
 
     index: LogIndex
     number: int
-    count: int = field(compare=False)
-    deadline_ns: int = field(compare=False)
-    deliver: Deliver = field(compare=False)
-    held: Sequence[object] | None = field(default=None, compare=False)
+    count: int
+    deadline_ns: int
+    deliver: Deliver
+    held: Sequence[object] | None = None
 
     def select(self, first_index: LogIndex, outcomes: Sequence[object]) -> Sequence[object]:
         start = self.index - first_index
@@ -138,7 +139,9 @@ class Calls:
         return min(self._earliest_ns, self.parked.deadline_ns())
 
     def _next(self, deadline_ns: int) -> int:
-        self._earliest_ns = min(self._earliest_ns, deadline_ns)
+        # The deadline of a call that has ended would stay, and cost each later call a timer that is due at once.
+        if deadline_ns < self._earliest_ns or not self.count:
+            self._earliest_ns = deadline_ns
         self._number += 1
         return self._number
 

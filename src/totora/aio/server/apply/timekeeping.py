@@ -114,6 +114,13 @@ class MachineTime:
         """The term of the last batch."""
         return self._log_clock.term
 
+    def is_at(self, batch: Batch) -> bool:
+        """Whether this batch has the term, the time and the rules of the last one. Then `follow` would do nothing."""
+        clock = self._log_clock
+        return (
+            batch.leader_time_ns == clock.time_ns and batch.term == clock.term and batch.rules == self._rules
+        )
+
     def follow(self, batch: Batch) -> bool:
         """The state machine has reached this batch. Returns whether time has passed since the last one."""
         return finish(self.follow_in_steps(batch))

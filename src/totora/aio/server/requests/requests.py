@@ -411,30 +411,25 @@ class Requests:
         if machine is None:
             self._links.send_client(client, message)
             return
+        # The client may leave long before its timeout, so this is checked from time to time.
+        deadline_ns = self.clock.now_ns() + self._timeout_ns
 
-        def wait() -> None:
-            # The client may leave long before its timeout, so this is checked from time to time.
-            deadline_ns = self.deadline_ns(None)
-            machine.await_results(message.first_index, 0, deadline_ns, partial(done, deadline_ns))
+        def done(outcomes: Sequence[object] | RaftError) -> None:
+            if not isinstance(outcomes, RaftError):
+                results = encode_for_client(outcomes)
+                answer = CommandsDone(message.request_id, message.first_index, message.entry_term, results)
+                self._links.send_client(client, answer)
+            # The command is committed, but its result is unknown here. If this node is stopping, the client asks another one.
+            elif machine.refusal is not None:
+                self._redirect(client, message.request_id, is_appended=True)
+            elif not self._lifecycle.is_open or client.closed:
+                pass
+            elif deadline_ns <= self.clock.now_ns() < client.waits_until_ns:
+                self.accepted_for(client, message)
+            else:
+                self._links.send_client(client, message)
 
-        def done(deadline_ns: int, outcomes: Sequence[object] | RaftError) -> None:
-            if isinstance(outcomes, RaftError):
-                # The command is committed, but its result is unknown here. If this node is stopping, the client asks another one.
-                if machine.refusal is not None:
-                    self._redirect(client, message.request_id, is_appended=True)
-                elif not self._lifecycle.is_open or client.closed:
-                    pass
-                elif deadline_ns <= self.clock.now_ns() < client.waits_until_ns:
-                    wait()
-                else:
-                    self._links.send_client(client, message)
-                return
-            results = encode_for_client(outcomes)
-            self.reply(
-                client, CommandsDone(message.request_id, message.first_index, message.entry_term, results)
-            )
-
-        wait()
+        machine.await_results(message.first_index, 0, deadline_ns, done)
 
     def propose_for(self, client: Client, message: Propose) -> None:
         # The clocks of the client and of this node may have different rates.

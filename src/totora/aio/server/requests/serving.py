@@ -14,7 +14,7 @@ import msgspec
 from ....core.batch import Batch
 from ....core.messages import Message, Propose
 from ....errors import ProtocolError, QueryFailed, RaftError, Unavailable
-from ....session.requests import Level
+from ....session.requests import LINEARIZABLE, Level
 from ....types import LogIndex
 from ....wire.client import (
     PIECE_BYTES_MAX,
@@ -56,6 +56,8 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
     match message:
         case Propose():
             node.propose_for(client, message)
+        case AskMachine() if node.outside() is None:  # The other frequent request.
+            _serve_query(node, client, message)
         case SubscribeResults():
             client.wants_results = True
         case RequestStatus(request_id):
@@ -196,7 +198,8 @@ def _serve_query(node: Requests, client: Client, message: AskMachine) -> None:
             node.reply(client, MachineAnswered(request_id, encode_answer(answer)))
 
     try:
-        level = Level(message.max_age_ns, message.leased)
+        is_weaker = message.max_age_ns or message.leased
+        level = Level(message.max_age_ns, message.leased) if is_weaker else LINEARIZABLE
         node.answer_query(message.query, message.remaining_ns / 1e9, respond, level)
     except RaftError as error:
         respond(error)
