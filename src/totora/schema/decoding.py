@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Container
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, reduce
 from typing import Any, Final, TypeAlias, TypedDict, cast
 
 import msgspec
@@ -25,6 +26,31 @@ _CLASSES_KEY: Final = "__classes__"
 def decoder_of(hint: Any) -> Callable[[Any], Any]:
     """The function that decodes values of a type. Raises what the decoders of msgspec raise."""
     return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_custom).decode
+
+
+def validating_decoder_of(hint: Any) -> Callable[[Any], Any]:
+    """Like `decoder_of`, for data that a person wrote: each model passes its validators, and is what they return."""
+    return msgspec.msgpack.Decoder(with_unions(hint), dec_hook=_validated).decode
+
+
+def _validated(kind: Any, data: Any) -> Any:
+    value = _custom(kind, data, _validated)
+    if not is_model(kind):
+        return value
+    given: dict[Any, Any] = {}
+    for name, field in kind.model_fields.items():
+        if name in data:
+            alias = field.validation_alias or name
+            alias = getattr(alias, "choices", [alias])[0]
+            *outer, last = getattr(alias, "path", [alias])
+            reduce(lambda inner, key: inner.setdefault(key, {}), outer, given)[last] = vars(value)[name]
+    try:
+        return kind.model_validate(given, strict=False)
+    except sys.modules["pydantic"].ValidationError as error:
+        first = error.errors()[0]
+        raise ValueError(
+            f"{first['msg']} in `{'.'.join(map(str, (kind.__name__, *first['loc'])))}`"
+        ) from None
 
 
 def instance_check(hint: Any) -> Callable[[Any], object]:

@@ -1,0 +1,115 @@
+"""Parses JSON that a person wrote, and converts the single values that JSON lacks. `json_values` does the rest.
+
+{"$float": "NaN"}                       also "Infinity" and "-Infinity"
+{"$base64": "/w=="}                     bytes that are no UTF-8, or whose place allows any type
+{"$datetime": "2026-01-31T12:00:00Z"}   a time whose place allows any type
+{"$ext": [1, "/w=="]}                   an extension of MessagePack
+{"$pairs": [[[1, 2], "a"]]}             a dictionary whose keys are neither text nor integers
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from base64 import b64decode, b64encode
+from collections import Counter
+from collections.abc import Container
+from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+import msgspec
+from msgspec import inspect as mi
+from msgspec.msgpack import Ext
+
+PAIRS: Final = "$pairs"
+MARKS: Final = frozenset((PAIRS, "$float", "$base64", "$datetime", "$ext"))
+TEXT_TYPES: Final = (date, time, timedelta, UUID, Decimal)
+
+_NOT_FINITE: Final = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
+_EXACT_MAX: Final = 2**53
+"""A program that writes integers as floats may have rounded larger ones."""
+
+
+def _without_repetition(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        raise ValueError(
+            f"the key {Counter(key for key, _ in pairs).most_common(1)[0][0]!r:.60} is there twice"
+        )
+    return found
+
+
+_DECODE: Final = json.JSONDecoder(object_pairs_hook=_without_repetition, parse_float=Decimal).decode
+
+
+def parse(text: str) -> Any:
+    """Parse JSON. A number with a fraction keeps its digits, as a Decimal. Raises ValueError, also for a repeated key."""
+    try:
+        return _DECODE(text)
+    except json.JSONDecodeError as error:
+        raise ValueError(
+            f"it is not JSON: {error.msg.removesuffix(' at')} at column {error.colno:,}"
+        ) from None
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+    except ArithmeticError:
+        raise ValueError("a number is out of range") from None
+
+
+def write_float(value: float) -> Any:
+    return value if math.isfinite(value) else {"$float": json.dumps(value)}
+
+
+def write_bytes(value: bytes, *, may_be_text: bool) -> Any:
+    if may_be_text:
+        with suppress(UnicodeDecodeError):
+            return value.decode()
+    return {"$base64": b64encode(value).decode()}
+
+
+def write_untyped(value: Any) -> Any:
+    """A single value whose place allows any type. One that such a place cannot store becomes text."""
+    if isinstance(value, datetime):
+        return {"$datetime": msgspec.to_builtins(value)}
+    if isinstance(value, Ext):
+        return {"$ext": [value.code, b64encode(value.data).decode()]}
+    return msgspec.to_builtins(value) if isinstance(value, TEXT_TYPES) else str(value)
+
+
+def read_marked(mark: str, data: Any) -> Any:
+    """The value of an object whose only key is one of the `MARKS`. Raises ValueError."""
+    with suppress(ValueError):
+        match mark, data:
+            case "$float", str() if data in _NOT_FINITE:
+                return _NOT_FINITE[data]
+            case "$base64", str():
+                return b64decode(data, validate=True)
+            case "$datetime", str() if (moment := msgspec.convert(data, datetime)).tzinfo is not None:
+                return moment
+            case "$ext", [int() as code, str() as text]:
+                return Ext(code, b64decode(text, validate=True))
+            case _:
+                pass
+    raise ValueError(f"{data!r:.60} is not valid for {mark}")
+
+
+def read_time(text: str) -> datetime:
+    """A time with an offset is stored in UTC. Raises ValueError."""
+    return msgspec.convert(text, datetime)
+
+
+def read_number(number: int | Decimal, kinds: Container[type[mi.Type]]) -> int | float | str:
+    """A number with a fraction, or an integer of more than 64 bits, for a place with these types. Raises ValueError."""
+    if mi.FloatType not in kinds:
+        if mi.DecimalType in kinds:
+            return str(number)
+        if mi.IntType in kinds and -_EXACT_MAX <= number <= _EXACT_MAX and number == int(number):
+            return int(number)
+    if isinstance(number, int) and (mi.FloatType not in kinds or mi.IntType in kinds):
+        raise ValueError("an integer has at most 64 bits")
+    if not math.isfinite(value := float(Decimal(number))):
+        raise ValueError("the number is too large for a float")
+    return value

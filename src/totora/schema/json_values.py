@@ -1,0 +1,409 @@
+"""`JsonForm`: converts the values of one type to JSON and back, without loss.
+
+Records are objects, collections are arrays, and times, UUIDs and decimals are text. What JSON lacks is an object with one key
+that begins with `$`, see `json_scalars`.
+
+Reading only reshapes the data into its MessagePack form. The usual decoder then checks it, so that a type means here what it
+means in the log.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from decimal import Decimal
+from difflib import get_close_matches
+from enum import Enum, auto
+from functools import cached_property
+from hashlib import blake2b
+from typing import Any, Final, TypeAlias
+
+import msgspec
+from msgspec import UNSET
+from msgspec import inspect as mi
+
+from .decoding import decoder_of, validating_decoder_of
+from .defaults import default_of, is_constant
+from .evolution import evolution_of
+from .field_types import as_text
+from .json_scalars import (
+    MARKS,
+    PAIRS,
+    TEXT_TYPES,
+    read_marked,
+    read_number,
+    read_time,
+    write_bytes,
+    write_float,
+    write_untyped,
+)
+from .models import UNSET_KEY, first_names
+from .type_info import ModelType, RecordInfo, class_of, fields_of, type_info, walk
+
+_Convert: TypeAlias = Callable[[Any], Any]
+
+_PACK: Final = msgspec.msgpack.Encoder().encode
+_SORTED: Final = msgspec.json.Encoder(order="sorted").encode
+_PLAIN: Final = frozenset((str, int, bool, type(None)))
+_SETS: Final = (mi.SetType, mi.FrozenSetType)
+_BYTES: Final = (mi.BytesType, mi.ByteArrayType, mi.MemoryViewType)
+_UNTYPED: Final = (mi.AnyType, mi.CustomType, mi.RawType)
+_INTEGER: Final = re.compile(r"0|-?[1-9][0-9]{0,19}")
+
+
+class _Purpose(Enum):
+    EXACT = auto()
+    SHOWN = auto()
+    COMPARED = auto()
+
+
+class JsonForm:
+    """The JSON form of the values of one type. Raises TypeError or NameError if msgspec does not support the type.
+
+    `Any` and classes that msgspec does not know are written by the classes of their values.
+    """
+
+    def __init__(self, hint: Any) -> None:
+        self._hint, self._info = hint, type_info(hint)
+        self._exact, self._shown, self._compared = (_Places(each).of(self._info) for each in _Purpose)
+        self._is_compared_exactly: Final = not any(map(_is_compared_differently, walk(self._info)))
+
+    def to_json(self, value: Any) -> Any:
+        """The value as dictionaries, lists and scalars that JSON can represent. Sets are sorted."""
+        return self._exact.write(value)
+
+    def shown(self, value: Any) -> Any:
+        """Like `to_json`, only to be read: secrets of pydantic are masked, and its models lack the list of unset fields."""
+        return self._shown.write(value)
+
+    def compared(self, value: Any, exact: Any = UNSET) -> bytes:
+        """Bytes that are equal if two values have the same data, in every process and for every order of sets and keys.
+
+        exact: the result of `to_json`, if the caller has it.
+        """
+        return _SORTED(
+            exact if self._is_compared_exactly and exact is not UNSET else self._compared.write(value)
+        )
+
+    def digest(self, value: Any, exact: Any = UNSET) -> str:
+        """A short hash of `compared`. It stays the same when a later version of the program adds a field."""
+        return blake2b(self.compared(value, exact), digest_size=8).hexdigest()
+
+    def from_json(self, data: Any, *, validate: bool = False) -> Any:
+        """The value for the result of `to_json` or `json_scalars.parse`. Raises ValueError, which names the place.
+
+        validate: pass pydantic models through their validators, as for input. Stored models have passed them before.
+        """
+        try:
+            return (self._validating if validate else self._decode)(_PACK(self._exact.read(data)))
+        except _Invalid as error:
+            raise ValueError(f"{error.why} - at `${error.path}`" if error.path else error.why) from None
+        except RecursionError:
+            raise ValueError("it is nested too deeply") from None
+        except (MemoryError, ValueError):
+            raise
+        except Exception as error:  # `__post_init__` may raise anything.
+            raise ValueError(f"{type(error).__name__}: {error}") from error
+
+    @cached_property
+    def _decode(self) -> _Convert:
+        return decoder_of(self._hint)
+
+    @cached_property
+    def _validating(self) -> _Convert:
+        return validating_decoder_of(self._hint)
+
+
+def _is_compared_differently(info: mi.Type) -> bool:
+    if isinstance(info, mi.DictType):
+        return not isinstance(info.key_type, mi.StrType | mi.IntType)
+    return isinstance(info, (ModelType, *_UNTYPED)) or (
+        isinstance(info, RecordInfo) and bool(evolution_of(class_of(info)).added)
+    )
+
+
+class _Invalid(Exception):
+    def __init__(self, why: str, path: str) -> None:
+        self.why, self.path = why, path
+
+
+def _within(step: str, error: ValueError | _Invalid) -> _Invalid:
+    return (
+        _Invalid(error.why, step + error.path) if isinstance(error, _Invalid) else _Invalid(str(error), step)
+    )
+
+
+def _members(info: mi.Type) -> Iterator[mi.Type]:
+    if isinstance(info, mi.Metadata | mi.UnionType):
+        for inner in info.types if isinstance(info, mi.UnionType) else (info.type,):
+            yield from _members(inner)
+    else:
+        yield info
+
+
+def _is_array(info: mi.Type) -> bool:
+    return isinstance(info, mi.NamedTupleType) or getattr(info, "array_like", False)
+
+
+class _Places:
+    """The places of one type. Each record is there once, because it may contain itself."""
+
+    def __init__(self, purpose: _Purpose) -> None:
+        self.purpose: Final = purpose
+        self._records: dict[int, _Record] = {}
+        self.untyped: Final = _Place(self, [mi.AnyType()])
+
+    def of(self, info: mi.Type) -> _Place:
+        members = list(_members(info))
+        return self.untyped if any(isinstance(each, _UNTYPED) for each in members) else _Place(self, members)
+
+    def record(self, info: RecordInfo) -> _Record:
+        if id(info) not in self._records:
+            record = self._records[id(info)] = _Record(info, self.purpose)
+            record.places.update((field.encode_name, self.of(field.type)) for field in info.fields)
+        return self._records[id(info)]
+
+
+class _Place:
+    """A place in a value, with the types that it allows. msgspec allows one kind of array and one kind of text in a union, and
+    one kind of map unless all have tags.
+    """
+
+    def __init__(self, places: _Places, members: list[mi.Type]) -> None:
+        self._purpose = places.purpose
+        self._kinds = set(map(type, members))
+        self._is_untyped = mi.AnyType in self._kinds
+        self._has_bytes = not self._kinds.isdisjoint(_BYTES)
+        self._is_set = not self._kinds.isdisjoint(_SETS)
+        self._item = self._key = self._value = self if self._is_untyped else None
+        self._items: list[_Place] | None = None
+        self._records: dict[type, _Record] = {}
+        for info in members:
+            if isinstance(info, RecordInfo):
+                self._records[dict if isinstance(info, mi.TypedDictType) else class_of(info)] = places.record(
+                    info
+                )
+            elif isinstance(info, mi.DictType):
+                self._key, self._value = places.of(info.key_type), places.of(info.value_type)
+            elif isinstance(info, mi.TupleType):
+                self._items = list(map(places.of, info.item_types))
+            elif isinstance(info, mi.CollectionType):
+                self._item = places.of(info.item_type)
+        self._untyped = self if self._is_untyped else places.untyped
+        self._arrays = [each for each in self._records.values() if each.is_array]
+        maps = [each for each in self._records.values() if not each.is_array]
+        self._names_arrays = not maps and self._key is None
+        """Whether records that are stored as arrays are written with the names of their fields."""
+        self._objects = self._arrays if self._names_arrays else maps
+        self._unchanged = _PLAIN - {int} if self._converts_integers() else _PLAIN
+
+    def _converts_integers(self) -> bool:
+        """A default such as `price: float = 0` is an int until it has been stored."""
+        return self._kinds <= {mi.FloatType, mi.DecimalType, mi.NoneType} and self._kinds != {mi.NoneType}
+
+    # -- writing
+
+    def write(self, value: Any) -> Any:
+        kind: type = type(value)
+        if kind in self._unchanged:
+            return value
+        if (record := self._records.get(kind)) is not None:
+            return record.write(value, has_names=self._names_arrays or not record.is_array)
+        if isinstance(value, Enum):
+            return self.write(value.value)
+        if isinstance(value, int | float):
+            return str(value) if self._takes_decimals() else write_float(float(value))
+        if isinstance(value, bytes | bytearray | memoryview):
+            return write_bytes(bytes(value), may_be_text=self._has_bytes)
+        if isinstance(value, TEXT_TYPES) and not self._is_untyped:
+            return msgspec.to_builtins(value)
+        if isinstance(value, Mapping):
+            return self._write_map(value)
+        if isinstance(value, list | tuple | set | frozenset):
+            return self._write_array(value)
+        return self._write_other(value)
+
+    def _takes_decimals(self) -> bool:
+        return mi.DecimalType in self._kinds and mi.FloatType not in self._kinds
+
+    def _write_array(self, value: Iterable[Any]) -> list[Any]:
+        if self._items is not None:
+            return [place.write(item) for place, item in zip(self._items, value, strict=False)]
+        items = list(map((self._item or self._untyped).write, value))
+        return sorted(items, key=_order) if self._is_set or isinstance(value, set | frozenset) else items
+
+    def _write_map(self, value: Mapping[Any, Any]) -> Any:
+        of_keys, of_values = self._key or self._untyped, self._value or self._untyped
+        keys, values = list(map(of_keys.write, value)), list(map(of_values.write, value.values()))
+        if of_keys._has_integer_keys() and all(type(key) is int for key in keys):
+            return dict(zip(map(str, keys), values, strict=True))
+        if all(type(key) is str for key in keys) and not (len(keys) == 1 and keys[0] in MARKS):
+            return dict(zip(keys, values, strict=True))
+        pairs = list(map(list, zip(keys, values, strict=True)))
+        return {PAIRS: sorted(pairs, key=_SORTED) if self._purpose is _Purpose.COMPARED else pairs}
+
+    def _has_integer_keys(self) -> bool:
+        return self._kinds == {mi.IntType}
+
+    def _write_other(self, value: Any) -> Any:
+        if isinstance(value, msgspec.Raw):
+            return self._untyped.write(msgspec.msgpack.decode(value))
+        if (text := as_text(value)) is not value:
+            return str(value) if self._purpose is _Purpose.SHOWN else text
+        if names := fields_of(type(value)):
+            found = ((name, getattr(value, name, UNSET)) for name in names)
+            return {name: self._untyped.write(each) for name, each in found if each is not UNSET}
+        if isinstance(value, Iterable) and not isinstance(value, str):
+            return self._write_array(value)
+        return write_untyped(value)
+
+    # -- reading
+
+    def read(self, data: Any) -> Any:
+        """The data in a form whose MessagePack encoding is that of the value. Raises ValueError, _Invalid."""
+        kind: type = type(data)
+        if kind is str:
+            if self._has_bytes:
+                return data.encode()
+            return read_time(data) if mi.DateTimeType in self._kinds else data
+        if kind is dict:
+            return self._read_object(data)
+        if kind is list:
+            return self._read_array(data)
+        if (kind is int and not -(2**63) <= data < 2**64) or kind is Decimal:
+            return read_number(data, self._kinds)
+        return data
+
+    def _read_object(self, data: dict[str, Any]) -> Any:
+        mark = next(iter(data)) if len(data) == 1 else ""
+        if mark in MARKS and not any(mark in each.places for each in self._objects):
+            return self._read_pairs(data[mark]) if mark == PAIRS else read_marked(mark, data[mark])
+        if self._objects:
+            return _tagged(self._objects, data.get(self._objects[0].tag_field or "", UNSET)).read(data)
+        if self._key is None or not self._key._has_integer_keys():
+            return self._read_pairs(list(map(list, data.items())))
+        return self._read_pairs([[int(key) if _INTEGER.fullmatch(key) else key, data[key]] for key in data])
+
+    def _read_pairs(self, pairs: Any) -> msgspec.Raw:
+        if type(pairs) is not list or any(type(pair) is not list or len(pair) != 2 for pair in pairs):
+            raise ValueError(f"{PAIRS} needs an array of [key, value] arrays")
+        found: dict[bytes, bytes] = {}
+        for key, value in pairs:
+            try:
+                packed = _PACK((self._key or self._untyped).read(key))
+                if packed in found:
+                    raise ValueError("this key is there twice")
+                found[packed] = _PACK((self._value or self._untyped).read(value))
+            except (ValueError, _Invalid) as error:
+                raise _within(f"[{key!r:.40}]", error) from None
+        return msgspec.Raw(b"\xdf" + len(found).to_bytes(4) + b"".join(map(b"".join, found.items())))
+
+    def _read_array(self, data: list[Any]) -> Any:
+        if self._arrays:
+            return _tagged(self._arrays, data[0] if data else UNSET).read_array(data)
+        places, items = self._items or (), []
+        for index, item in enumerate(data):
+            try:
+                items.append(
+                    (places[index] if index < len(places) else self._item or self._untyped).read(item)
+                )
+            except (ValueError, _Invalid) as error:
+                raise _within(f"[{index}]", error) from None
+        return items
+
+
+def _order(item: Any) -> tuple[int, Any]:
+    return (0, item) if type(item) in (int, float) else (1, _SORTED(item))
+
+
+def _tagged(records: list[_Record], tag: Any) -> _Record:
+    """The member of a union that has this tag."""
+    for record in records:
+        if len(records) == 1 or (type(tag) is type(record.tag) and tag == record.tag):
+            return record
+    tags = ", ".join(sorted(_SORTED(each.tag).decode() for each in records))
+    raise ValueError(f"`{records[0].tag_field}` must be one of {tags}")
+
+
+class _Record:
+    """A class with fields. places: those of its fields, by their names in JSON."""
+
+    def __init__(self, info: RecordInfo, purpose: _Purpose) -> None:
+        self._kind, self._purpose = class_of(info), purpose
+        order = {name: position for position, name in enumerate(fields_of(self._kind))}
+        self._fields = sorted(info.fields, key=lambda field: order.get(field.name, 0))
+        self._is_model, self._is_dictionary = isinstance(info, ModelType), isinstance(info, mi.TypedDictType)
+        self.is_array: Final = _is_array(info)
+        self.tag_field: Final[str | None] = getattr(info, "tag_field", None)
+        self.tag: Final = getattr(info, "tag", None)
+        self.places: Final[dict[str, _Place]] = {}
+        added = evolution_of(self._kind).added if purpose is _Purpose.COMPARED else {}
+        self._added = [each for each in self._fields if each.name in added and default_of(each)]
+
+    def write(self, value: Any, *, has_names: bool) -> Any:
+        data: dict[str, Any] = {} if self.tag_field is None else {self.tag_field: self.tag}
+        get, places = dict.get if self._is_dictionary else getattr, self.places
+        for field in self._fields:
+            if (inner := get(value, field.name, UNSET)) is not UNSET:
+                data[field.encode_name] = places[field.encode_name].write(inner)
+        for field in self._added:
+            if field.encode_name in data and self._is_default(field, data[field.encode_name]):
+                del data[field.encode_name]
+        if self._is_model and self._purpose is _Purpose.EXACT and places.keys() - value.model_fields_set:
+            data[UNSET_KEY] = [name for name in places if name not in value.model_fields_set]
+        return data if has_names or self._added else list(data.values())
+
+    def _is_default(self, field: mi.Field, data: Any) -> bool:
+        return _SORTED(self.places[field.encode_name].write(_default(field))) == _SORTED(data)
+
+    def read(self, data: dict[str, Any]) -> Any:
+        found: dict[str, Any] = {} if self.tag_field is None else {self.tag_field: self.tag}
+        for name, inner in data.items():
+            try:
+                place = self.places.get(name)
+                found[name] = self._read_other(name, inner) if place is None else place.read(inner)
+            except (ValueError, _Invalid) as error:
+                raise _within(f".{name:.60}", error) from None
+        if not self.places.keys() <= found.keys():
+            self._complete(found)
+        if not self.is_array:
+            return found
+        names = [field.encode_name for field in self._fields]
+        return [
+            found[name] for name in ([self.tag_field, *names] if self.tag_field else names) if name in found
+        ]
+
+    def _read_other(self, name: str, data: Any) -> Any:
+        if name == self.tag_field:
+            return data
+        if name == UNSET_KEY and self._is_model:
+            names = first_names(self._kind)
+            if type(data) is not list or not all(type(each) is str and each in names for each in data):
+                raise ValueError(f"expected an array of fields of {self._kind.__name__}")
+            return [names[each] for each in data]
+        close = get_close_matches(name[:60], self.places, 1)
+        raise ValueError(
+            f"{self._kind.__name__} has no such field" + (f" (did you mean `{close[0]}`?)" if close else "")
+        )
+
+    def _complete(self, found: dict[str, Any]) -> None:
+        """Check the fields that are left out. A computed default would differ each time that the data is read."""
+        for field in self._fields:
+            if field.encode_name in found:
+                continue
+            if field.required or not is_constant(field.default_factory):
+                raise ValueError(f"the field `{field.encode_name}` of {self._kind.__name__} is missing")
+            if self.is_array:
+                place = self.places[field.encode_name]
+                found[field.encode_name] = place.read(place.write(_default(field)))
+
+    def read_array(self, data: list[Any]) -> Any:
+        names = [*([self.tag_field] if self.tag_field else ()), *(each.encode_name for each in self._fields)]
+        if len(data) > len(names):
+            raise ValueError(f"{self._kind.__name__} has {len(names)} items, not {len(data)}")
+        return self.read(dict(zip(names, data, strict=False)))
+
+
+def _default(field: mi.Field) -> Any:
+    factory: Any = field.default_factory
+    return field.default if factory is msgspec.NODEFAULT else factory()

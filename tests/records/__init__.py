@@ -1,0 +1,1 @@
+"""Tests of calls, exports and imports with JSON."""
