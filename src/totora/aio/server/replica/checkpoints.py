@@ -69,11 +69,11 @@ class Checkpoints:
     quarantine, mismatch, is_disputed: see `Label`.
     """
 
-    def __init__(self, context: Context, opened: Opened) -> None:
+    def __init__(self, context: Context, opened: Opened, may_save: Callable[[], bool]) -> None:
         self._context, self._applier = context, context.applier
         self.files = opened.checkpoints
         self.is_enabled = context.applier.takes_snapshots and not opened.volatile
-        self.may_save: Callable[[], bool] = lambda: True
+        self.may_save: Final = may_save
         label = opened.origin.label or Label(context.program)
         self.quarantine = label.quarantine
         self.mismatch = label.mismatch if context.raft.link_peers else None

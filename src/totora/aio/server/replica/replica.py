@@ -38,12 +38,14 @@ class Replica:
     def __init__(self, context: Context, opened: Opened, send: Callable[[NodeId, Message], object]) -> None:
         self.context, self._applier = context, context.applier
         self._opened = opened
-        self.checkpoints = Checkpoints(context, opened)
+        self.checkpoints = Checkpoints(context, opened, self._may_save)
         self.auditor = Auditor(context, self.checkpoints, opened, send)
-        self.checkpoints.may_save = self.auditor.may_save
         self._writer = NoteWriter(context, self.checkpoints, self.auditor.comparer)
         self._timer: Timer | None = None
         self._is_expedited = self._is_stopped = False
+
+    def _may_save(self) -> bool:
+        return self.auditor.may_save()
 
     # -- the start
 
