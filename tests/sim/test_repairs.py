@@ -139,6 +139,13 @@ def test_wrong_snapshot_stays_rejected_after_a_restart():
         assert snapshot_in_backup(service.settle(), 1) != wrong
 
 
+def test_backup_replaces_a_rejected_snapshot():
+    with Service() as service:
+        wrong = repaired_without_a_new_snapshot(service)
+        probe.runtime(service.host(1).running).opened.snapshots.log_needs_bytes = int
+        assert snapshot_in_backup(service, 1) != wrong
+
+
 def test_start_from_a_rejected_snapshot_is_quarantined():
     with Service() as service:
         repaired_without_a_new_snapshot(service)

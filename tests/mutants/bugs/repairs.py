@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.mutants.bug import Bug
 from totora.aio.server.apply.applier import Applier
+from totora.aio.server.apply.calls import Calls
 from totora.aio.server.replica import restoring
 from totora.aio.server.replica.audit_keeper import AuditKeeper
 from totora.storage.checkpoints import CheckpointFiles
@@ -17,7 +18,10 @@ BUGS: Final = (
         "query_answered_after_a_restore",
         "After a restore to a lower index, queries wait until the node has applied its former index.",
         "totora 0.3.0",
-        [(Applier.suspend, "max(self.former_index, self.applied_index)", "0")],
+        [
+            (Applier.suspend, "max(self.former_index, self.applied_index)", "0"),
+            (Calls.state_replaced, "while self.ready:", "while False:"),
+        ],
         violates=["no query is answered from the past"],
         tests=["test_queries_wait_until_a_repaired_node_has_caught_up"],
         workload="tally",
@@ -48,6 +52,7 @@ BUGS: Final = (
         violates=["Repaired Backup"],
         tests=[
             "test_wrong_snapshot_stays_rejected_after_a_restart",
+            "test_backup_replaces_a_rejected_snapshot",
         ],
         workload="tally",
     ),

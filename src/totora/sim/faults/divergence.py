@@ -17,20 +17,19 @@ from .injector import Divergences, Injector, Undo, fault, node_fault, request
 DETECTED_S: Final = 20.0
 """How long an operator waits for a quarantine, and then for the end of a repair."""
 
-STEP_S: Final = 0.002
-"""An operator reacts within this time, so a crash can come before the files that follow a quarantine or a repair."""
-
 
 @node_fault("repair")
 def _repair(injector: Injector, host: Host, rng: random.Random) -> Undo | None:
     """A node takes the state of another member, although its own may be right. Its state goes back meanwhile."""
     if host.machine is None or not host.raft.link_peers:
         return None
-    _ask_repair(host, pick(rng, host.raft.link_peers).id)
+    _ask_repair(injector, host, pick(rng, host.raft.link_peers).id)
     return lambda: None
 
 
-def _ask_repair(host: Host, source: NodeId | None) -> None:
+def _ask_repair(injector: Injector, host: Host, source: NodeId | None) -> None:
+    if injector.divergences is not None:
+        injector.divergences.repairing(host)
     node = host.running
 
     async def repair() -> None:
@@ -55,33 +54,33 @@ def _diverge(injector: Injector, rng: random.Random) -> Undo | None:
 async def _operate(injector: Injector, divergences: Divergences, host: Host, rng: random.Random) -> None:
     world = injector.world
 
-    async def reaches(*, is_quarantined: bool) -> bool:
-        end_ns = world.loop.now_ns + round(DETECTED_S * 1e9)
-        while not injector.stopped and world.loop.now_ns < end_ns:
-            if host.up and host.running.has_diverged == is_quarantined:
-                return True
-            await world.sleep(STEP_S)
-        return False
-
-    if not await reaches(is_quarantined=True):
+    if rng.random() < 0.7:  # The wrong state is on the disk before anybody knows.
+        await world.sleep(0.5)
+        _ask_snapshot(injector, host)
+    if not await host.logs("diverged", DETECTED_S):
         return
+    divergences.check_node(host)
     await _disturb(injector, host, rng)
     for _ in range(int(rng.random() * (SNAPSHOTS_KNOWN + 2))):
         await world.sleep(rng.random())
-        if host.up and not injector.stopped:
-            request(host, host.running.snapshot)
+        _ask_snapshot(injector, host)
     await _disturb(injector, host, rng)
     await world.sleep(3 * rng.random())
-    if not await reaches(is_quarantined=True):
+    if injector.stopped or not (host.up and host.running.has_diverged):
         return
-    _ask_repair(host, None)
+    _ask_repair(injector, host, None)
     if rng.random() < 0.2:
         host.lose_power_after(int(rng.random() * 40))
         world.loop.call_later_ns(3_000_000_000, partial(_start_again, injector, host))
-    if await reaches(is_quarantined=False):
+    if await host.logs("repaired", DETECTED_S):
         await _disturb(injector, host, rng)
         await world.sleep(2 * rng.random())
         await divergences.check_backup(host, rng)
+
+
+def _ask_snapshot(injector: Injector, host: Host) -> None:
+    if host.up and not injector.stopped:
+        request(host, host.running.snapshot)
 
 
 def _start_again(injector: Injector, host: Host) -> None:

@@ -6,6 +6,7 @@ checked on every node, and the number shows where a wrong state goes: into answe
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections import Counter, defaultdict
 from collections.abc import Callable, Coroutine, Iterator, Sequence
@@ -16,6 +17,7 @@ from typing import Any, Final, cast
 from ...aio.api.machine_api import codec_of
 from ...aio.remote.backup import back_up
 from ...aio.server.apply.local_machine import LocalMachine
+from ...core.quorum import has_quorum
 from ...errors import Compacted, NotYet, RaftError
 from ...machines.objects import Objects
 from ...machines.replicated import Replicated, command, query
@@ -32,6 +34,9 @@ from ..world import Host, World
 
 POLL_S: Final = 0.05
 TIMEOUT_S: Final = 5.0
+BURST_NS: Final = 400_000_000
+"""When a repair begins, writers make no pauses for this time, so that the member's checkpoint is outdated."""
+
 HISTORY: Final = 10_000
 
 REPORTED_S: Final = 30.0
@@ -71,7 +76,7 @@ class Tally(Replicated):
 
 
 class TallyWorkload:
-    """Writers that together send about `rate_per_s` commands per second, and a waiting reader and a listener for each node."""
+    """Writers that send about `rate_per_s` commands per second in all. A reader and a listener wait at a repaired node."""
 
     patience_s: float = 12.0
     history: Sequence[Operation] = ()
@@ -80,7 +85,9 @@ class TallyWorkload:
         self.world = world
         self.counts: Counter[str] = Counter()
         self._writers, self._pause_s = writers, writers / rate_per_s
-        self._known = self._until_ns = self._last_error = 0
+        self._known = self._until_ns = self._last_error = self._burst_until_ns = 0
+        self._watched = next(iter(world.hosts.values()))
+        self._has_error_prevailed = False
         self._heard = 0, 0  # The position and the value of the last event that any listener has got.
         self._handles: dict[Gate, Tally] = {}
         self._pending: dict[Gate | None, int] = {}
@@ -99,25 +106,28 @@ class TallyWorkload:
         world = self.world
         self._until_ns = world.loop.now_ns + round(seconds * S)
         clients = [self._writer(world.fork()) for _ in range(self._writers)]
-        clients += [
-            self._stay(host, each) for host in world.hosts.values() for each in (self._read, self._listen)
-        ]
+        clients += [self._stay(self._read), self._stay(self._listen)]
         self._tasks = [world.task(each) for each in (*clients, self._watch_nodes())]
 
     async def _writer(self, rng: random.Random) -> None:
         while self.world.loop.now_ns < self._until_ns:
             if (host := self.world.any_member(rng)) is not None:
                 await self._inside(host, partial(self._add, shows_errors=rng.random() < 0.1))
-            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+            resumes_ns = self.world.loop.now_ns + round(5 * self._pause_s * rng.random() ** 4 * S)
+            await self.world.sleep(POLL_S * rng.random())
+            while self._burst_until_ns <= self.world.loop.now_ns < resumes_ns:
+                await self.world.sleep(POLL_S)
 
-    async def _stay(self, host: Host, call: Callable[[Tally], Coroutine[Any, Any, None]]) -> None:
+    async def _stay(self, call: Callable[[Tally], Coroutine[Any, Any, None]]) -> None:
         while self.world.loop.now_ns < self._until_ns:
-            if host.is_member:
-                await self._inside(host, call)
+            if (host := self._watched).is_member:
+                await self._inside(host, call, follows=True)
             await self.world.sleep(POLL_S)
 
-    async def _inside(self, host: Host, call: Callable[[Tally], Coroutine[Any, Any, None]]) -> None:
-        """Make a call in the process of a node, and wait for its end or for a crash."""
+    async def _inside(
+        self, host: Host, call: Callable[[Tally], Coroutine[Any, Any, None]], *, follows: bool = False
+    ) -> None:
+        """Make a call in a node, and wait for its end or a crash. follows: it ends when another node is watched."""
         gate, node, outcome = host.gate, host.running, list[str]()
 
         async def run() -> None:
@@ -130,9 +140,12 @@ class TallyWorkload:
             except RaftError:
                 outcome.append("failed")
 
-        gate.enter(lambda: self.world.task(run()))
-        while not (outcome or gate.crashed):
+        tasks: list[asyncio.Task[None]] = []
+        gate.enter(lambda: tasks.append(self.world.task(run())))
+        while not (outcome or gate.crashed or (follows and tasks and self._watched is not host)):
             await self.world.sleep(POLL_S)
+        for task in tasks:
+            task.cancel()
         self.counts.update(outcome)
 
     async def _add(self, tally: Tally, *, shows_errors: bool) -> None:
@@ -165,6 +178,10 @@ class TallyWorkload:
         """The next command has another effect on this node."""
         self._last_error += 1
         self._pending[host.gate] = self._last_error
+
+    def repairing(self, host: Host) -> None:
+        """A repair of this node begins."""
+        self._watched, self._burst_until_ns = host, self.world.loop.now_ns + BURST_NS
 
     async def check_backup(self, host: Host, rng: random.Random) -> None:
         """Take a backup of this node, unless faults prevent that. It must contain no state that was rejected before."""
@@ -200,21 +217,25 @@ class TallyWorkload:
     async def _watch_nodes(self) -> None:
         while True:
             for host in self.world.hosts.values():
-                self._check_node(host)
+                self.check_node(host)
             await self.world.sleep(POLL_S)
 
-    def _check_node(self, host: Host) -> None:
+    def check_node(self, host: Host) -> None:
+        """Note the errors that a node has now, and whether it is quarantined. Raises Violation."""
         applier = host.running._applier if host.up and self._last_error else None
         if applier is None or applier.is_restoring:
             return
         errors = set(_tally(host).errors)
         for error in errors:
             self._holders[error].add(host.id)
+            self._has_error_prevailed |= has_quorum(
+                host.raft.configuration, self._holders[error].__contains__
+            )
         if not host.is_member or not host.raft.link_peers:
             self._rejected[host.id].clear()  # No member could repair it.
         elif host.running.has_diverged:
             self._rejected[host.id] |= errors
-            may_differ = any(host.id in ids or len(ids) > 1 for ids in self._holders.values())
+            may_differ = self._has_error_prevailed or any(host.id in ids for ids in self._holders.values())
             require(may_differ, "Quarantine", host.id, "is quarantined, although its state was always right")
         elif not applier.calls.is_held:
             why = "serves a state for which it was quarantined"
@@ -225,7 +246,7 @@ class TallyWorkload:
         world, began_ns = self.world, self.world.loop.now_ns
         self._pending.clear()
         for host in hosts:
-            self._check_node(host)
+            self.check_node(host)
         # Only a command makes the members compare their states again.
         await hosts[0].running.propose(self.farewell(hosts[0].id), timeout_s=REPAIRED_S)
         reported = False

@@ -343,11 +343,20 @@ class Requests:
             elif self._replica is None:
                 self.describe_backup(resolve)
             elif self._replica.auditor.is_wrong:
-                resolve(Unavailable(str(self._replica.auditor.diverged)))
+                resolve(Unavailable(str(self._replica.auditor.difference)))
+            elif (
+                self._replica.auditor.audit.lacks_snapshot
+            ):  # A restored node would send the rejected one to new members.
+                self._lifecycle.guard(
+                    self._engine.snapshot, self.deadline_ns(timeout_s), partial(replaced, outcome)
+                )
             else:
                 self._replica.checkpoint_for_backup(
                     partial(saved, self._engine.raft.commit_index), on_progress
                 )
+
+        def replaced(index: LogIndex, outcome: Snapshot | RaftError) -> None:
+            confirmed(outcome if isinstance(outcome, RaftError) else index)
 
         def saved(commit_index: LogIndex, checkpoint: Snapshot | None) -> None:
             # Later commands are left out, because the program that restores the backup would execute them.
