@@ -228,14 +228,14 @@ class TallyWorkload:
         errors = set(_tally(host).errors)
         for error in errors:
             self._holders[error].add(host.id)
-            self._has_error_prevailed |= has_quorum(
-                host.raft.configuration, self._holders[error].__contains__
-            )
+        # Nodes with different errors may return equal results, and outvote one that is right.
+        wrong = {id for ids in self._holders.values() for id in ids}
+        self._has_error_prevailed |= bool(wrong) and has_quorum(host.raft.configuration, wrong.__contains__)
         if not host.is_member or not host.raft.link_peers:
             self._rejected[host.id].clear()  # No member could repair it.
         elif host.running.has_diverged:
             self._rejected[host.id] |= errors
-            may_differ = self._has_error_prevailed or any(host.id in ids for ids in self._holders.values())
+            may_differ = self._has_error_prevailed or host.id in wrong
             require(may_differ, "Quarantine", host.id, "is quarantined, although its state was always right")
         elif not applier.calls.is_held:
             why = "serves a state for which it was quarantined"
