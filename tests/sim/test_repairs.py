@@ -110,9 +110,9 @@ def test_label_outlasts_the_log_of_its_checkpoint():
         host.disk.fault = lambda *_: None
         host.disk.remove("AUDIT")
         service.deploy(release(), 1)
+        assert service.status(1).quarantined
         origin = probe.runtime(host.running).opened.origin
         assert (origin.checkpoint, origin.label.program) == (None, replica.context.program)
-        assert service.status(1).quarantined
 
 
 @pytest.mark.parametrize("operations", by_level(quick=range(0, 48, 4), ci=range(48)))
