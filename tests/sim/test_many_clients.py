@@ -8,6 +8,7 @@ from itertools import permutations
 from statistics import mean
 from typing import NamedTuple
 
+from tests import probe
 from tests.sim.clients import client_elsewhere
 from totora import Replicated, command
 from totora.aio.server.apply.calls import Calls
@@ -46,7 +47,7 @@ def cost_of_writes(round_trip_ms: int, disk_ms: float, seed: int = 1) -> Cost:
                 await stack.enter_async_context(client_elsewhere(world, leader.id)) for _ in range(CLIENTS)
             ]
             await asyncio.gather(*(client.propose("connected") for client in clients))
-            counters = leader.running._started()._links.counters
+            counters = probe.links(leader.running).counters
             before = counters.sent
             await asyncio.gather(*map(work, clients))
             cost = Cost(mean(times_ms), (counters.sent - before) / 2 / len(times_ms))
