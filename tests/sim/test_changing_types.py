@@ -1,7 +1,6 @@
 """Three releases of a program with all declarations, in rolling upgrades (docs/guide/changing-types.md)."""
 
 import enum
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -12,6 +11,7 @@ from tests.sim import releases
 from tests.sim.releases import client
 from totora import (
     Baseline,
+    Client,
     ConfigurationError,
     DecodeFailed,
     InvalidRequest,
@@ -204,12 +204,12 @@ def test_failed_migration_leaves_the_data_unchanged():
     async def scenario(world):
         await first_release(world)
         host = world.hosts[1]
-        host._log = lambda *event: world.log.append(event)  # Otherwise a node that stops ends the run.
-        with suppress(ConfigurationError):  # The start may wait for the entry that raises the version.
-            await deploy(world, Broken, 1)
-        assert not host.up
+        await deploy(world, Broken, 1)
+        assert host.running.status().upgrade.version_in_force == 1
         assert "the migration Bookings.to_cents to version 2 raised KeyError" in str(world.log)
         await deploy(world, Second, 1)
+        async with Client(world.addresses, ports=lambda: world.client_ports(world.fork())) as operator:
+            await operator.finalize()
         assert cents(world) == [[500]]
         await world.stop_all()
 

@@ -16,6 +16,7 @@ from totora import (
     command,
     migration,
 )
+from totora.aio.server.apply.local_machine import LocalMachine
 from totora.etcd import Etcd
 from totora.etcd.wire import auth
 from totora.etcd.wire.protobuf import encode
@@ -191,6 +192,13 @@ def test_new_member_asks_no_node_that_waits_to_remove_an_attribute(upgraded):
     World(7, size=2, joiners=1).run(scenario)
 
 
+@pytest.fixture
+def untried(monkeypatch):
+    """The leader raises the version without a trial, as it does without an exact checkpoint."""
+    monkeypatch.setattr(LocalMachine, "migration_versions", ())
+
+
+@pytest.mark.usefixtures("untried")
 def test_migration_that_fails_at_each_start_changes_no_data():
     async def scenario(world):
         await use(world, Second)
@@ -285,6 +293,7 @@ def test_new_member_asks_another_node_if_the_first_cannot_save_its_state():
     World(9, joiners=1).run(scenario)
 
 
+@pytest.mark.usefixtures("untried")
 def test_leader_fires_no_timers_after_a_failed_migration():
     async def scenario(world):
         await deploy(world, Ticking, 1, 2, 3, program=program)

@@ -5,10 +5,11 @@ answers with another state than the acknowledged one.
 """
 
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache, wraps
 
 from tests.upgrades.edits import objects_of
-from totora import ConfigurationError, Settings, Unavailable
+from totora import ConfigurationError, Settings, SnapshotFailed, Unavailable
 from totora.aio.remote.backup import back_up
 from totora.machines import Objects
 from totora.sim import World
@@ -26,14 +27,15 @@ SETTINGS = Settings(segment_bytes=64 << 10, heartbeat_s=0.5, election_min_s=2, e
 class Deployment:
     """Three hosts, each of which can run any release."""
 
-    def __init__(self, disks=()):
-        self.world = World(1, settings=SETTINGS)
+    def __init__(self, disks=(), *, seed=1, settings=SETTINGS):
+        self.world = World(seed, settings=settings)
         self.hosts = self.world.hosts
         self.objects = {}
         for host, disk in zip(self.hosts.values(), disks, strict=False):
             host.disk = disk.copy()
 
-    async def start(self, source, *ids):
+    async def start(self, source, *ids, hold=False):
+        self.world.settings = replace(self.world.settings, hold=hold)
         for id in ids:
             await self.hosts[id].stop()
             self.objects[id] = objects_of(source)
@@ -151,9 +153,9 @@ async def start_one(cluster, old, new, acknowledged):
     return await cluster.kept(acknowledged)
 
 
-async def roll(cluster, old, new, acknowledged):
+async def roll(cluster, old, new, acknowledged, *, hold=False):
     await cluster.start(old, 1, 2)
-    await cluster.start(new, 3)
+    await cluster.start(new, 3, hold=hold)
     assert await cluster.view(3) == acknowledged
     acknowledged = await cluster.work("Cleo")
     await cluster.world.sleep(WINDOW_S)
@@ -161,7 +163,21 @@ async def roll(cluster, old, new, acknowledged):
         assert differing == [3]
         assert await cluster.view(1) == await cluster.view(2) == acknowledged
         return "detected"
-    await cluster.start(new, 2, 1)
+    await cluster.start(new, 2, 1, hold=hold)
+    return await cluster.kept(acknowledged)
+
+
+async def hold_and_go_back(cluster, old, new, acknowledged):
+    if (outcome := await roll(cluster, old, new, acknowledged, hold=True)) != "kept":
+        return outcome
+    await cluster.work("Dana")
+    for host in cluster.hosts.values():
+        with suppress(SnapshotFailed):  # A removal that is not in force prevents it.
+            await host.running.snapshot()
+    acknowledged = await cluster.work("Eve")
+    for id in (3, 2, 1):
+        await cluster.start(old, id)
+        assert await cluster.view(id) == acknowledged
     return await cluster.kept(acknowledged)
 
 
@@ -171,4 +187,5 @@ SITUATIONS = {
     "rolling upgrade": after("stop")(roll),
     "missed release": after("missed")(start_all),
     "restore": after("backup")(start_one),
+    "hold, go back": after("stop")(hold_and_go_back),
 }

@@ -14,7 +14,15 @@ from totora.core.batch import Batch, Kind, join_payloads
 from totora.core.configuration import Change, Wanted
 from totora.core.summary import Snapshot
 from totora.schema.entry_types import CommandDigests
-from totora.types import Membership, MemberStatus, NodeStatus, PeerStatus, RepairStatus, SnapshotStatus
+from totora.types import (
+    Membership,
+    MemberStatus,
+    NodeStatus,
+    PeerStatus,
+    RepairStatus,
+    SnapshotStatus,
+    UpgradeStatus,
+)
 from totora.wire import client as c
 from totora.wire import codec
 from totora.wire.codec import WireMessage
@@ -134,6 +142,11 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     ),
     c.RepairState(89, 2),
     c.RepairReport(89, RepairStatus(source=2, index=9, copy="data/9.replaced")),
+    c.Finalize(89, True),
+    c.Finalized(
+        89,
+        UpgradeStatus(version=2, version_in_force=2, rules=6, rules_in_force=6, held=True, can_go_back=False),
+    ),
     c.TakeSnapshot(89, 5_000_000_000),
     c.SnapshotReport(89, SnapshotStatus(index=7, term=3, size_bytes=300_000, first_index=5)),
     c.BeginBackup(88, 5_000_000_000),

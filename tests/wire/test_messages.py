@@ -169,7 +169,7 @@ def refused(header: bytes, blob: bytes = b"") -> str:
     return str(raised.value)
 
 
-@pytest.mark.parametrize("tag", [0, 11, 15, 31, 55, 63, 64, 65, 66, 255, -1, 1 << 63, "1", None, 1.0, [1]])
+@pytest.mark.parametrize("tag", [0, 11, 15, 31, 36, 59, 64, 65, 66, 255, -1, 1 << 63, "1", None, 1.0, [1]])
 def test_unknown_tag_is_refused(tag: object) -> None:
     """Also those of the handshake: its frames are no messages."""
     refused(header_of(tag, 1, 2, 3, 4))

@@ -236,8 +236,8 @@ def _finish_cancelled_calls() -> None:
 
 
 def for_new_cluster(settings: Settings) -> Settings:
-    """These settings without the log indexes of the configured cluster."""
-    return replace(settings, accept_replay=0, skip_entries=())
+    """These settings without the log indexes and the hold of the configured cluster."""
+    return replace(settings, accept_replay=0, skip_entries=(), hold=False)
 
 
 class _ServiceClient(Client[Any]):

@@ -5,6 +5,8 @@ every member and all of them know the later version (docs/design/rules.md).
 
 `Batch.rules` contains the version of this library's rules, by which nodes execute the entries of the batch. The rules change when
 a release corrects the result of a state machine (docs/design/rules.md).
+
+Neither rises by itself while a member holds upgrades. A version with migrations rises only after a trial (`upgrades`).
 """
 
 from __future__ import annotations
@@ -28,6 +30,27 @@ def common_version(state: State) -> int:
     return min([known.get(member.id, 0) for member in state.configuration.members], default=0)
 
 
+def is_held(state: State) -> bool:
+    """Whether a reachable member holds upgrades. An unreachable one prevents them anyway."""
+    return any(member.id in state.holding for member in state.configuration.members)
+
+
+def final_version(state: State) -> int:
+    """Return the version that can come into force, regardless of holds and migrations."""
+    return joined(state.log.summary.machine_version, common_version(state))
+
+
+def needs_trial(state: State, version: int) -> bool:
+    """Whether migrations lie between the version in force and this one."""
+    in_force = program_of(state.log.summary.machine_version)
+    return any(in_force < each <= program_of(version) for each in state.migration_versions)
+
+
+def is_trial_due(state: State) -> bool:
+    """Whether only its migrations keep a version from coming into force."""
+    return needs_trial(state, final_version(state)) and not is_held(state)
+
+
 def next_version(state: State) -> int:
     """Return the version of the state machine for the next entry of the leader itself.
 
@@ -35,11 +58,19 @@ def next_version(state: State) -> int:
     """
     if state.configuration.cluster_id is None:
         return min(state.machine_versions.values())
-    return joined(state.log.summary.machine_version, common_version(state))
+    version = final_version(state)
+    return state.log.summary.machine_version if is_held(state) or needs_trial(state, version) else version
 
 
 def next_rules(state: State) -> int:
-    """Return the rules for the next entry of the leader itself: the latest that all members know.
+    """Return the rules for the next entry of the leader itself. A hold lets them fall, but not rise."""
+    rules = final_rules(state)
+    is_kept = state.configuration.cluster_id is not None and is_held(state)
+    return min(rules, state.log.summary.rules) if is_kept else rules
+
+
+def final_rules(state: State) -> int:
+    """Return the latest rules that all members know.
 
     An unreachable member is assumed to know the rules of the last batch, so the rules stay the same while a node is down. They
     decrease when a member returns with an older release, which could not follow the later rules. They never decrease below the

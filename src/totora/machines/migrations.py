@@ -16,12 +16,22 @@ _ATTRIBUTE: Final = "__totora_migration__"
 _TABLE: Final = "__totora_migrated_table__"
 
 
+class MigrationFailed(ConfigurationError):
+    """what: names the object, the method and its error."""
+
+    def __init__(self, what: str) -> None:
+        super().__init__(
+            f"{what}; the stored state is unchanged, so correct the migration and start the node again"
+        )
+        self.what = what
+
+
 def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
     """Mark a method that converts the state for a version of your program.
 
     It runs once, at the same entry on all nodes, when every member has that version, and before its first command.
     In a new cluster it runs on the initial state. Like a command, it may depend only on the state. If it raises an
-    error, the nodes stop, and run it on the unchanged state at their next start.
+    error, nothing changes: the previous version stays in force until you correct it and run `totora finalize`.
 
     table: the name of a `Table`. The method is then called with the key and the value of each row. The node does this
         in short steps, so that a large table causes no election. All calls together are one transaction.

@@ -9,6 +9,7 @@ from typing import Final
 from ..core.quorum import has_quorum
 from ..core.raft import Raft
 from ..core.roles import Candidate, Leader, PreCandidate
+from ..core.versions import is_held, is_trial_due
 from ..types import BEHIND, NodeId
 
 LATE_S: Final = 1.0
@@ -81,6 +82,10 @@ def explain_version(raft: Raft) -> str:
         f"node {id} runs an older totora" for id in known if raft.rules_known[id] < raft.rules
     ]
     reasons += [f"node {id} cannot be reached" for id in missing]
+    if not reasons and is_held(raft.state):
+        return "the release is held until `totora finalize`"
+    if not reasons and is_trial_due(raft.state):
+        return "its migrations have not succeeded yet, see `totora status`"
     return ", ".join(reasons) or f"all members know version {latest}"
 
 

@@ -26,7 +26,17 @@ from ..errors import (
     TransferFailed,
     Unavailable,
 )
-from ..types import LogIndex, Membership, NodeId, NodeStatus, Number, RepairStatus, SnapshotStatus, Term
+from ..types import (
+    LogIndex,
+    Membership,
+    NodeId,
+    NodeStatus,
+    Number,
+    RepairStatus,
+    SnapshotStatus,
+    Term,
+    UpgradeStatus,
+)
 from .results import Results
 
 PIECE_BYTES_MAX: Final = 1 << 20
@@ -143,6 +153,18 @@ class RepairState(msgspec.Struct, frozen=True, array_like=True, tag=60):
 class RepairReport(msgspec.Struct, frozen=True, array_like=True, tag=61):
     request_id: int
     status: RepairStatus
+
+
+class Finalize(msgspec.Struct, frozen=True, array_like=True, tag=62):
+    """Put the release of all members in force. Only the leader accepts it. force: see `Client.finalize`."""
+
+    request_id: int
+    force: bool = False
+
+
+class Finalized(msgspec.Struct, frozen=True, array_like=True, tag=63):
+    request_id: int
+    status: UpgradeStatus
 
 
 class BeginBackup(msgspec.Struct, frozen=True, array_like=True, tag=45):
@@ -289,6 +311,8 @@ ClientMessage: TypeAlias = (
     | SnapshotReport
     | RepairState
     | RepairReport
+    | Finalize
+    | Finalized
     | BeginBackup
     | BackupProgress
     | BackupStarted

@@ -59,6 +59,8 @@ class _Envelope(msgspec.Struct, frozen=True):
     rules: Number = 0
     commands: CommandDigests | None = None
     wall_ns: Number = 0
+    held_version: Number | None = None
+    program: Number = 0
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -137,6 +139,8 @@ class Datagram:
             envelope.rules,
             envelope.commands,
             wall_ns=envelope.wall_ns,
+            held_version=envelope.held_version,
+            program=envelope.program,
         )
 
     def message(self) -> Message | None:
@@ -206,6 +210,8 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
             hello.rules,
             commands,
             hello.wall_ns,
+            hello.held_version,
+            hello.program,
         )
     )
     rest = memoryview(text)[1:]

@@ -79,6 +79,7 @@ def diagnose(found: Statuses, nodes: Mapping[NodeId, Address] | None = None) -> 
         lines += _problems_of(status)
     if leader is not None:
         lines += _stopped_voters(found, leader)
+    lines += _failed_migration(answered)
     if nodes is not None:
         lines += _list_errors(found, nodes)
     # `node 3: ended ...` and `node 3 ended ...` say the same: this host or another node got the answer.
@@ -98,6 +99,40 @@ def _problems_of(status: NodeStatus) -> Iterator[str]:
             yield f"node {peer.id} is {behind:,} entries behind"
     if status.volatile:
         yield f"node {status.id} keeps its log in memory only"
+
+
+def _failed_migration(answered: list[NodeStatus]) -> Iterator[str]:
+    """The failure that the most recent state has, among the nodes whose program has a later version."""
+    waiting = [
+        (status.applied_index, upgrade)
+        for status in answered
+        if (upgrade := status.upgrade) is not None and upgrade.version > upgrade.version_in_force
+    ]
+    if waiting and (upgrade := max(waiting, key=lambda each: each[0])[1]).failed_migration is not None:
+        yield (
+            f"version {upgrade.version_in_force} stays in force, because {upgrade.failed_migration}: correct it, start "
+            "that release on all members, and run `totora finalize`"
+        )
+
+
+def describe_release(found: Statuses) -> list[str]:
+    """What is in force, and whether nodes can go back. Empty: there is no hold, and the program has only one version."""
+    known = [(status.last_index, status.upgrade) for status in _answered(found) if status.upgrade is not None]
+    upgrades = [upgrade for _, upgrade in sorted(known, key=lambda each: each[0])]
+    is_held = any(each.held for each in upgrades)
+    if not (is_held or any(each.version > 1 for each in upgrades)):
+        return []
+    version, rules = upgrades[-1].version_in_force, upgrades[-1].rules_in_force
+    in_force = f"{f'version {version} and ' if version else ''}rules {rules} are in force"
+    targets = [f"version {version}"] if any(each.version > version for each in upgrades) else []
+    targets += ["the previous totora"] if any(each.rules > rules for each in upgrades) else []
+    if targets:
+        until = (
+            "`totora finalize`" if is_held or upgrades[-1].failed_migration else "all members are upgraded"
+        )
+        return [f"{in_force}: going back to {' and '.join(targets)} is possible until {until}"]
+    final = f": going back to version {version - 1} is not possible" if version > 1 else ""
+    return [f"{in_force}{final}{'; the next release will be held' if is_held else ''}"]
 
 
 def _stopped_voters(found: Statuses, leader: NodeStatus) -> Iterator[str]:

@@ -13,7 +13,7 @@ from ...ports import Ports
 from ...session.engine import Engine
 from ...types import NodeId
 from ...wire.codec import WireMessage
-from ...wire.handshake import Hello, Local, Refusal, Welcome
+from ...wire.handshake import Hello, Local, Refusal, Welcome, version_of
 from ..links.interface import Client, PeerLinks
 from ..links.tcp import Links
 from ..links.udp import UdpLinks
@@ -83,18 +83,22 @@ class NodeLinks:
 
     def link_up(self, peer: NodeId, handshake: Hello | Welcome) -> None:
         self.peers.refusals.pop(peer, None)
+        if handshake.program:
+            self.peers.programs[peer] = handshake.program
         self._log("info", "link_up", peer=peer)
         self._node.guard(
             self._engine.link_up,
             peer,
             handshake.store_id,
             handshake.priority,
-            handshake.machine_version,
+            version_of(handshake),
             handshake.rules,
             handshake.wall_ns,
+            handshake.held_version is not None,
         )
 
     def link_lost(self, peer: NodeId) -> None:
+        self.peers.programs.pop(peer, None)
         self._log("info", "link_lost", peer=peer)
         self._node.guard(self._engine.link_lost, peer)
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, Protocol, runtime_checkable
 
 from ...core.version_numbers import includes, library_of, library_version, program_of
+from ...core.versions import is_held, needs_trial
 from ...session.engine import Engine
 from ...types import LogIndex
 
@@ -33,7 +34,10 @@ class Requirements:
             return
         summary = self._engine.raft.log.summary
         # During an upgrade, the state depends only on the rules that are in force.
-        version = library_version(min(library_of(needed), summary.rules)) | program_of(needed)
+        version = library_version(min(library_of(needed), summary.rules))
+        state = self._engine.raft.state
+        if not (is_held(state) or needs_trial(state, needed)):
+            version |= program_of(needed)
         if not includes(summary.machine_version, version):
             self._guard(lambda: self._engine.keep_time(machine_version=version))
 

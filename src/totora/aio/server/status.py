@@ -9,7 +9,7 @@ import msgspec
 from ...core.roles import Leader
 from ...session.engine import Engine
 from ...session.explain import explain
-from ...types import NodeId, NodeStatus, PeerStatus, format_address
+from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_address
 from ..api.members import lease_s_of, role_of
 from .health.delays import Delays
 from .replica.opening import Opened
@@ -23,6 +23,7 @@ def describe(
     now: int,
     replica: Replica | None,
     delays: Delays,
+    upgrade: UpgradeStatus,
 ) -> NodeStatus:
     """The state of a node, for users and monitoring."""
     raft = engine.raft
@@ -40,6 +41,7 @@ def describe(
                 match_index=None if progress is None else progress.match_index,
                 silent_s=None if progress is None else (now - progress.contact_ns) / 1e9,
                 refused=refusals.get(member.id),
+                version=raft.machine_versions.get(member.id, 0),
             )
         )
     cluster_id = raft.cluster_id
@@ -62,6 +64,7 @@ def describe(
         member=role_of(configuration, raft.id),
         snapshot_index=0 if raft.snapshot is None else raft.snapshot.last_included_index,
         lease_s=lease_s_of(configuration),
+        upgrade=upgrade,
     )
     return _with_delays(status if replica is None else _with_state(status, replica), delays)
 

@@ -56,6 +56,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "replaying": "executes entries {first_index:,} to {last_index:,} again, because its checkpoint may not contain all data",
     "not_restorable": "may lose state at a restart: {cause}",
     "machine_version": "uses version {version} of the state machine from entry {index:,} on",
+    "migration_failed": "keeps the previous version until `totora finalize`, because at entry {index:,} {cause}",
+    "migration_not_tried": "raises the version to {version} without a trial, so a failed migration stops all nodes: {cause}",
     "timer_failed": "got {cause} from the timer for {command} at entry {index:,}, which is not repeated: {place}",
     "lease_orphaned": "{what} with token {token} is no longer renewed, and will expire: its thread or task has ended without "
     "releasing it, and nothing refers to it. Take it in a `with` block",

@@ -24,6 +24,7 @@ COMMANDS: Final = {
     "demo": "Run a failover demo with three nodes.",
     "elect": "Run a command on the host that wins an election.",
     "etcd": "Run a node with etcd's flags and configuration.",
+    "finalize": "Make a held release final, or retry a migration.",
     "health": "Check whether a node is ready.",
     "kv": "Get, put, delete, swap, list and watch keys.",
     "lock": "Run a command while holding a lock.",

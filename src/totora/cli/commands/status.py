@@ -11,7 +11,14 @@ from typing import Final
 import click
 import msgspec
 
-from ...aio.remote.diagnosis import Statuses, diagnose, leader_of, summarize, why_unreachable
+from ...aio.remote.diagnosis import (
+    Statuses,
+    describe_release,
+    diagnose,
+    leader_of,
+    summarize,
+    why_unreachable,
+)
 from ...errors import RaftError
 from ...types import Address, NodeId, NodeStatus, format_address
 from ..support.cluster_options import ClusterOptions, cluster_options
@@ -19,7 +26,18 @@ from ..support.exits import Failed
 from ..support.running import ask
 from ..support.text import escape, is_colorful, table, to_json
 
-COLUMNS: Final = ("node", "address", "role", "term", "last", "commit", "applied", "snapshot", "first")
+COLUMNS: Final = (
+    "node",
+    "address",
+    "role",
+    "version",
+    "term",
+    "last",
+    "commit",
+    "applied",
+    "snapshot",
+    "first",
+)
 OPTIONAL_COLUMNS: Final = ("address", "applied", "first", "snapshot", "last")
 """Columns that are left out, in this order, if the terminal is too narrow."""
 
@@ -37,18 +55,19 @@ STYLES: Final[Mapping[str, str]] = {
 def status(options: ClusterOptions, explain: bool) -> None:
     """Print the role, term, and last, commit and applied index of each node, and below them the problems of the cluster, for
     example why it has no leader. If there are snapshots, also the last entry in the newest one and the first entry that is kept.
+    With a hold or after an upgrade, also the version of each node, the one in force, and whether going back is possible.
 
     Fails only if no node answers.
 
     --json: an object for each node, with id, address and either error or role, term, leader, last_index, commit_index,
-    applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, first_index (the first
-    entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there is none). With --explain one
-    object with sentences.
+    applied_index, durable_index, cluster_id, store_id, incarnation, volatile, peers, why, slow, member, upgrade, first_index
+    (the first entry that is kept) and snapshot_index (the last entry in the newest snapshot; 0: there is none). With --explain
+    one object with sentences.
     """
     nodes, as_json = options.nodes, options.as_json
     found: Statuses = ask(options, lambda client: client.statuses(timeout_s=options.timeout_s))
     if explain:
-        problems = diagnose(found, nodes)
+        problems = [*describe_release(found), *diagnose(found, nodes)]
         leader = leader_of(found)
         lines = problems if leader is None else [summarize(leader), *problems]
         print(to_json({"sentences": lines}) if as_json else "\n".join(map(escape, lines)))
@@ -78,8 +97,9 @@ def report(
 
     width: the width of the terminal. None: the output is not a terminal.
     """
-    rows = [_row(id, nodes[id], status) for id, status in found.items()]
-    columns = _fitting_columns(rows, width)
+    rows = [_row(id, nodes[id], status) | {"version": _version(id, found)} for id, status in found.items()]
+    release = describe_release(found)
+    columns = _fitting_columns(rows, width, has_versions=bool(release))
     lines = table(
         columns,
         [[row[name] for name in columns] for row in rows],
@@ -87,7 +107,7 @@ def report(
         right=COLUMNS[3:],
         colorful=colorful,
     )
-    problems = diagnose(found, nodes)
+    problems = [*release, *diagnose(found, nodes)]
     if problems:
         lines.append("")
     for problem in map(escape, problems):
@@ -111,11 +131,22 @@ def _row(id: NodeId, address: Address, status: NodeStatus | RaftError) -> dict[s
     )
     # A learner is always a follower. Its membership says more than its role.
     role = status.role if status.member in ("voter", "leaving") else status.member or "no member"
-    return row | {"role": role} | dict(zip(COLUMNS[3:], (f"{n:,}" for n in numbers), strict=True))
+    return row | {"role": role} | dict(zip(COLUMNS[4:], (f"{n:,}" for n in numbers), strict=True))
 
 
-def _fitting_columns(rows: Sequence[Mapping[str, str]], width: int | None) -> list[str]:
-    columns: list[str] = list(COLUMNS)
+def _version(id: NodeId, found: Statuses) -> str:
+    """The version of the program of a node. Earlier releases of totora tell it only to their peers."""
+    status = found[id]
+    if isinstance(status, NodeStatus) and status.upgrade is not None:
+        return str(status.upgrade.version or "")
+    peers = (peer for each in found.values() if isinstance(each, NodeStatus) for peer in each.peers)
+    return str(max((peer.version for peer in peers if peer.id == id), default=0) or "")
+
+
+def _fitting_columns(
+    rows: Sequence[Mapping[str, str]], width: int | None, *, has_versions: bool
+) -> list[str]:
+    columns: list[str] = [name for name in COLUMNS if has_versions or name != "version"]
     if not any(row["snapshot"].strip("0") for row in rows):
         del columns[-2:]  # No node has a snapshot.
     for optional in filter(columns.__contains__, OPTIONAL_COLUMNS):

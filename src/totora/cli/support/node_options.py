@@ -12,6 +12,7 @@ from click.core import ParameterSource
 
 from ...aio.api.discovery_names import Discovery
 from ...config import Settings
+from ...environment import variable_of
 from ...types import Address, LogIndex, NodeId
 from .discovery import discovered, listed
 from .listeners import ListenerOptions, listener_options
@@ -51,6 +52,7 @@ class NodeOptions:
     etcd_advertise: str | None = None
     etcd_name: str | None = None
     etcd_token_ttl: float | None = None
+    hold: bool = False
 
     def members(self) -> tuple[NodeId, dict[NodeId, Address] | Discovery]:
         """The ID of this node, and how it finds the others. Raises UsageError."""
@@ -71,7 +73,12 @@ class NodeOptions:
         """These settings with the changes that the command line asks for."""
         names = filter(_is_given, ("transport", "priority", "snapshot_bytes", "accept_replay"))
         skipped = (*defaults.skip_entries, *self.skip_entries)
-        return replace(defaults, skip_entries=skipped, **{name: getattr(self, name) for name in names})
+        return replace(
+            defaults,
+            skip_entries=skipped,
+            hold=defaults.hold or self.hold,
+            **{name: getattr(self, name) for name in names},
+        )
 
 
 def _is_given(name: str) -> bool:
@@ -126,6 +133,13 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 metavar="N",
                 multiple=True,
                 help="Do not execute entry N, which stops every node. Give it to all nodes. Can be repeated.",
+            ),
+            click.option(
+                "--hold",
+                is_flag=True,
+                envvar=variable_of("--hold"),
+                show_envvar=True,
+                help="Keep the previous release in force until totora finalize, so that every node can go back.",
             ),
             click.option(
                 "--join",

@@ -94,7 +94,11 @@ class Replicas:
         This also checks that each state is the same after a restart from a snapshot.
         """
         firsts: dict[tuple[int, ...], tuple[NodeId, Plain]] = {}
-        settled = {id: replica for id, replica in self._newest().items() if not replica.is_migrating}
+        settled = {
+            id: replica
+            for id, replica in self._newest().items()
+            if not (replica.is_migrating or replica.is_on_trial)
+        }
         for id, replica in settled.items():
             state = plain(_content(replica.machine))
             self._on_output(msgspec.json.encode(state, order="sorted"))
@@ -176,7 +180,7 @@ class _Replica:
         self.machine: Any = machine
         self.applied = self.age_ns = 0
         self.version = 1
-        self.is_migrating = False
+        self.is_migrating = self.is_on_trial = False
         self.signature = signature_of(machine)
 
     def apply(self, command: Any) -> Any:
@@ -199,7 +203,7 @@ class _Replica:
             self.machine.pass_time(age_ns)
 
     def use_version(self, version: int) -> None:
-        self.version = version
+        self.version, self.is_on_trial = version, False
         if isinstance(self.machine, VersionedMachine):
             self.machine.use_version(version)
 
@@ -243,6 +247,23 @@ class _Restorable(_Replica):
         capture: Capture = self.machine.capture(sort_sets=True)
         capture.prepend(self.applied.to_bytes(8, "big"))
         return capture
+
+    def capture_for_trial(self) -> Capture:
+        """Only called for replicated objects. The state may differ from the others until the next `use_version`."""
+        self.is_on_trial = True
+        capture: Capture = self.machine.capture_for_trial()
+        capture.prepend(self.applied.to_bytes(8, "big"))
+        return capture
+
+    @property
+    def failed_migration(self) -> str | None:
+        """Only used for replicated objects."""
+        failure: str | None = self.machine.failed_migration
+        return failure
+
+    @failed_migration.setter
+    def failed_migration(self, failure: str | None) -> None:
+        self.machine.failed_migration = failure
 
     def assume(self, catalog: Catalog) -> None:
         """Only called for replicated objects."""

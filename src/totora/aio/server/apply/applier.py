@@ -213,6 +213,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._loading = False
         self._suspended = 0
         """The number of snapshots that another thread has yet to restore."""
+        self._on_replaced: Callable[[], None] | None = None
+        """See `lend`; None: the state machine is not lent."""
         self._due: list[tuple[LogIndex, Callable[[], None]]] = []
         self._logged = RateLimiter(WARN_EVERY_NS)
 
@@ -229,7 +231,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @property
     def is_between_batches(self) -> bool:
-        return not (self._is_in_batch or self._unfinished or self._suspended)
+        return not (self._is_in_batch or self._unfinished or self._suspended or self.migrator.tried)
 
     @property
     def is_restoring(self) -> bool:
@@ -256,8 +258,29 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._pauses -= 1
         self.wake()
 
+    def lend(self, on_replaced: Callable[[], None]) -> None:
+        """Execute and answer nothing until `take_back`. Call this between two batches.
+
+        on_replaced: called if a snapshot replaces the state meanwhile. The caller must not use it or return it then.
+        """
+        self._on_replaced = on_replaced
+        self._suspended += 1
+        self.pause()
+
+    def take_back(self) -> None:
+        """The state is as it was, or has the migrations of `Migrator.tried`."""
+        self._on_replaced = None
+        self._suspended -= 1
+        self.resume()
+        self.calls.parked.wake_all()
+        self._release()
+
     def suspend(self) -> None:
         """Execute and answer nothing until `restored`, because another thread uses the state machine."""
+        if (on_replaced := self._on_replaced) is not None:
+            self._on_replaced, self._suspended = None, self._suspended - 1
+            self.resume()
+            on_replaced()
         self._suspended += 1
         self.former_index = max(self.former_index, self.applied_index)
         self.calls.state_replaced(self.former_index)
@@ -342,7 +365,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return 1
         if self._is_in_batch:
             return self._continue_batch(steps)
-        if self._due and not self._pauses and self._call_due():
+        # After a trial, the state is one entry ahead of its index, so it must not be saved.
+        if self._due and not self._pauses and self.migrator.tried is None and self._call_due():
             return 1
         if self._pauses or not (self.upcoming or self._refill()):
             return 0
@@ -430,6 +454,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self.time.skip_numbers(self._first_index)
             self.calls.parked.wake_all()
             self.changed_index = batch.last_index
+        self.migrator.noted(batch)
         if self._observer is not None:
             self._observer.noted(batch)
         self.calls.reached(batch.last_index)

@@ -41,6 +41,12 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             machine, codec, signature, self.time, self.program, checks_all_values=is_trial
         )
 
+    @property
+    def migration_versions(self) -> tuple[int, ...]:
+        """The versions whose migrations the node tries first. In a test of a program, a failed one must stop it."""
+        versions = {version for each in self.signature.objects.values() for version in each.migrations}
+        return () if self.is_trial else tuple(sorted(versions))
+
     def duplicate(self) -> AnyLocalMachine:
         """The same state machine, with its own time and kept results."""
         return LocalMachine(self.machine, self.codec, self.signature)

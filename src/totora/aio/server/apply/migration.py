@@ -12,6 +12,7 @@ from ....machines.steps import Steps
 from ....types import LogIndex
 from ...api.execution import Execution
 from .local_machine import AnyLocalMachine
+from .notes import note_in
 
 if TYPE_CHECKING:
     from ....machines.objects import Objects
@@ -26,6 +27,7 @@ class Migrator:
     on_migrated: called with a batch at which a migration of the user has run.
     rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
     migrated_index: the last entry at which a migration has run since the last restore.
+    tried: the next batch, if the state has the effect of its migrations already (`replica.trial`).
     """
 
     def __init__(
@@ -36,10 +38,11 @@ class Migrator:
         self.rules = 0
         self.commands = local.codec.of_version(1)
         self.migrated_index: LogIndex = 0
+        self.tried: Batch | None = None
 
     def begin(self) -> None:
         """The state machine is new, or has the state of a snapshot."""
-        self.migrated_index = 0
+        self.migrated_index, self.tried = 0, None
         self._know_version()
 
     def is_due(self, batch: Batch) -> bool:
@@ -63,14 +66,36 @@ class Migrator:
         if (version := program_of(time.version)) <= program_of(before):
             return False
         if self._local.signature.has_objects:
-            run = Execution()
-            run.rules, run.moment = batch.rules, Moment(batch, time.age_at(batch), draws=MIGRATION_DRAWS)
-            steps = cast("Objects", self._local.machine).migrate_in_steps(before, time.version)
-            if (yield from marked_steps(run, steps)):
+            tried, self.tried = self.tried, None
+            assert tried in (None, batch), "a migrated state is kept only for the entry of its version"
+            self._objects.failed_migration = None
+            if tried is not None or (yield from self._migrations(batch, before)):
                 self.migrated_index = batch.first_index
                 self._on_migrated(batch)
         self._log("info", "machine_version", version=version, index=batch.first_index)
         return True
+
+    @property
+    def _objects(self) -> Objects:
+        return cast("Objects", self._local.machine)
+
+    def _migrations(self, batch: Batch, before: int) -> Steps[bool]:
+        run = Execution()
+        run.rules, run.moment = batch.rules, Moment(batch, self._time.age_at(batch), draws=MIGRATION_DRAWS)
+        return marked_steps(
+            run, self._objects.migrate_in_steps(before, joined(before, batch.machine_version))
+        )
+
+    def try_migrations(self, batch: Batch) -> Steps[None]:
+        """Run the migrations as at this batch, but tell nobody that its version is in force. Raises MigrationFailed."""
+        yield from self._migrations(batch, self._time.version)
+
+    def noted(self, batch: Batch) -> None:
+        """The state includes this entry of a leader, which may record a failed attempt."""
+        note = note_in(batch) if self._local.signature.has_objects else None
+        if note is not None and note.failed_migration is not None:
+            self._objects.failed_migration = note.failed_migration
+            self._log("error", "migration_failed", index=batch.first_index, cause=note.failed_migration)
 
     def _know_version(self) -> None:
         """Commands of later versions are not valid yet, as on members that do not know them. Callers here get an error."""

@@ -37,6 +37,7 @@ class Note(msgspec.Struct, frozen=True, array_like=True):
     result_types: see `Signature` and `pack`.
     checksums: of the state at `mark_index`, see `pack`.
     has_loss: that state allows no checkpoints. None: the note does not say, as those of release 0.3.0.
+    failed_migration: the leader has tried to raise the version, with this error. Such a note has no checksums.
     """
 
     first_index: LogIndex = 0
@@ -49,6 +50,7 @@ class Note(msgspec.Struct, frozen=True, array_like=True):
     mark_index: LogIndex = 0
     checksums: bytes = b""
     has_loss: bool | None = None
+    failed_migration: str | None = None
 
     def encode(self, max_bytes: int) -> bytes:
         """The note with as many of its digests or checksums as fit into `max_bytes`. Empty: none fits."""

@@ -117,6 +117,17 @@ def _node(status: NodeStatus, measures: Measures) -> Iterator[Metric]:
         status.quarantined,
     )
     yield gauge("totora_directory_lost", "Whether the data directory was deleted.", status.directory_lost)
+    if (upgrade := status.upgrade) is not None:
+        yield gauge(
+            "totora_upgrade_pending",
+            "Whether the node knows a version or rules that are not in force.",
+            upgrade.can_go_back,
+        )
+        yield gauge(
+            "totora_migration_failed",
+            "Whether the previous version stays in force because a migration has failed.",
+            upgrade.failed_migration is not None,
+        )
 
 
 def _log(status: NodeStatus) -> Iterator[Metric]:

@@ -25,7 +25,16 @@ from ....session.engine import Engine
 from ....session.explain import explain_version
 from ....session.groups import Appended, RequestGroup, ResolvePart
 from ....session.requests import LINEARIZABLE, Level, timeout_ns_of
-from ....types import LogIndex, Membership, NodeId, NodeStatus, RepairStatus, SnapshotStatus, Term
+from ....types import (
+    LogIndex,
+    Membership,
+    NodeId,
+    NodeStatus,
+    RepairStatus,
+    SnapshotStatus,
+    Term,
+    UpgradeStatus,
+)
 from ....wire.client import BackupStarted, ClientMessage, CommandsDone, VersionAnswer
 from ....wire.results import encode_for_client
 from ...api.backend import Deliver
@@ -66,6 +75,8 @@ class NodeLifecycle(Protocol):
         ...
 
     def status(self) -> NodeStatus: ...
+
+    def finalize(self, resolve: Callable[[UpgradeStatus | RaftError], None], *, force: bool) -> None: ...
 
 
 class Requests:
@@ -501,6 +512,10 @@ class Requests:
 
     def status(self) -> NodeStatus:
         return self._lifecycle.status()
+
+    def finalize(self, resolve: Callable[[UpgradeStatus | RaftError], None], *, force: bool) -> None:
+        """Put the release of all members in force, if this node leads."""
+        self._lifecycle.finalize(resolve, force=force)
 
     def outside(self) -> str | None:
         return self._engine.outside()

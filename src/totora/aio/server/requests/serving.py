@@ -25,6 +25,8 @@ from ....wire.client import (
     ChangeMembers,
     ClientMessage,
     CommitReached,
+    Finalize,
+    Finalized,
     HandedOver,
     HandOver,
     MachineAnswered,
@@ -72,6 +74,8 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
                 node.repair(source, _replying(node, client, request_id, partial(RepairReport, request_id)))
             except RaftError as error:
                 node.reply(client, failure(request_id, error))
+        case Finalize(request_id, force):
+            node.finalize(_replying(node, client, request_id, partial(Finalized, request_id)), force=force)
         case TakeSnapshot():
             _request(node, client, message, SnapshotReport, node.snapshot_for_client)
         case (

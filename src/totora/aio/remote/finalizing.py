@@ -1,0 +1,57 @@
+"""`finalize`: asks the leader to put the new release in force, and asks again if the leader changes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Final
+
+from ...errors import ConfigurationError, Unavailable
+from ...ports import Ports
+from ...types import Address, NodeId, UpgradeStatus
+from ...wire.client import Finalize, Finalized, RequestFailed, error_of
+from .client_stream import ONLY_ID, ClientIdentity, no_answer, probe, status_of
+from .diagnosis import ASK_S, leader_of, why_unavailable
+
+RETRY_NS: Final = 200_000_000
+
+
+async def finalize(
+    ports: Ports, nodes: Mapping[NodeId, Address], deadline_ns: int, *, force: bool
+) -> UpgradeStatus:
+    """Raises ConfigurationError, and Unavailable at the deadline. A repeated request does no harm."""
+    clock = ports.clock
+    while True:
+        try:
+            return await _ask_leader(ports, nodes, deadline_ns, force=force)
+        except Unavailable:
+            if clock.now_ns() + RETRY_NS + ASK_S * 1e9 >= deadline_ns:
+                raise
+        is_due = asyncio.Event()
+        timer = clock.call_at(clock.now_ns() + RETRY_NS, is_due.set)
+        try:
+            await is_due.wait()
+        finally:
+            timer.cancel()
+
+
+async def _ask_leader(
+    ports: Ports, nodes: Mapping[NodeId, Address], deadline_ns: int, *, force: bool
+) -> UpgradeStatus:
+    asked = (status_of(ports, address, ASK_S) for address in nodes.values())
+    found = dict(zip(nodes, await asyncio.gather(*asked), strict=True))
+    leader = leader_of(found)
+    if leader is None:
+        raise Unavailable(why_unavailable(found) or "the leader is not among the given nodes")
+    if leader.upgrade is None:  # It does not know the request.
+        raise ConfigurationError(
+            f"node {leader.id} runs an older totora: start the new release on all members first"
+        )
+    address = next(nodes[id] for id, status in found.items() if status is leader)
+    left_ns = max(1, deadline_ns - ports.clock.now_ns())
+    answer = await probe(
+        ports, left_ns, address, ClientIdentity(b""), Finalize(ONLY_ID, force), round(ASK_S * 1e9)
+    )
+    if isinstance(answer, Finalized):
+        return answer.status
+    raise error_of(answer) if isinstance(answer, RequestFailed) else no_answer(answer)

@@ -1,0 +1,259 @@
+"""`Upgrader`: finalizes a held release, and tries migrations before their version comes into force, while this node leads.
+
+The core keeps the log still meanwhile (`core.upgrades`). See docs/design/rules.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
+
+from ...core.batch import HEADER_BYTES, Batch, join_payloads
+from ...core.events import UpgradeBegun, UpgradeEnded
+from ...core.roles import Leader
+from ...core.rules import Rule
+from ...core.version_numbers import program_of
+from ...core.versions import final_rules, final_version, is_held, is_trial_due, needs_trial
+from ...errors import ConfigurationError, RaftError, Unavailable
+from ...machines.migrations import MigrationFailed
+from ...session.engine import Engine
+from ...types import LogIndex, NodeId, Term, UpgradeStatus
+from ...wire.texts import escaped
+from .apply.notes import Note
+from .replica.replica import Replica
+from .replica.trial import Trial
+
+if TYPE_CHECKING:
+    from ...machines.objects import Objects
+
+FAILURE_BYTES_MAX: Final = 1_000
+"""The log keeps this much of the description of a failed migration."""
+
+_NOTE_BYTES: Final = HEADER_BYTES + len(join_payloads([b""])) + 32
+"""The size of a batch with a note, without that description."""
+
+
+class _Outcome(NamedTuple):
+    """The entry that an attempt has appended. failure: None: it raises the version or the rules."""
+
+    first_index: LogIndex
+    term: Term
+    failure: str | None
+
+
+class Upgrader:
+    """The upgrades of one node. replica: None: it has no state machine.
+
+    programs: the fingerprints of the programs of the peers.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        replica: Replica | None,
+        programs: Mapping[NodeId, int],
+        log: Callable[..., None],
+    ) -> None:
+        self._engine, self._replica, self._programs, self._log = engine, replica, programs, log
+        self._trial: Trial | None = None
+        self._is_waiting = False
+        self._resolve: Callable[[UpgradeStatus | RaftError], None] | None = None
+        self._outcome: _Outcome | None = None
+
+    @property
+    def is_trying(self) -> bool:
+        return self._trial is not None
+
+    @property
+    def _failure(self) -> str | None:
+        """The last attempt, if it has failed and this program has a version that is not in force."""
+        if self._replica is None or not self._replica.context.applier.signature.has_objects:
+            return None
+        applier = self._replica.context.applier
+        is_later = program_of(applier.signature.version) > program_of(applier.time.version)
+        return cast("Objects", applier.machine).failed_migration if is_later else None
+
+    def status(self) -> UpgradeStatus:
+        raft = self._engine.raft
+        summary, version = raft.log.summary, raft.machine_versions[raft.id]
+        in_force = version and (program_of(summary.machine_version) or 1)
+        return UpgradeStatus(
+            version=version,
+            version_in_force=in_force,
+            rules=raft.rules,
+            rules_in_force=summary.rules,
+            held=is_held(raft.state),
+            can_go_back=version > in_force or raft.rules > summary.rules,
+            failed_migration=self._failure,
+        )
+
+    # -- the operator
+
+    def finalize(self, resolve: Callable[[UpgradeStatus | RaftError], None], *, force: bool) -> None:
+        """Put the version and the rules of all members in force.
+
+        resolve: called once. It gets ConfigurationError, or Unavailable if a repetition may help.
+        force: even if the members have different source code.
+        """
+        try:
+            self._require_ready(force=force)
+        except (ConfigurationError, Unavailable) as error:
+            resolve(error)
+            return
+        state = self._engine.raft.state
+        summary = state.log.summary
+        if (final_version(state), final_rules(state)) == (summary.machine_version, summary.rules):
+            resolve(self.status())
+        else:
+            self._resolve = resolve
+            self._engine.upgrade(UpgradeBegun())
+            self.review()
+
+    def _require_ready(self, *, force: bool) -> None:
+        raft = self._engine.raft
+        leader = raft.role
+        if not isinstance(leader, Leader) or leader.is_leaving:
+            raise Unavailable(f"node {raft.id} does not lead")
+        is_settled = raft.commit_index >= max(leader.first_index, leader.upgrade_index)
+        if self._resolve or self._trial or leader.upgrade or not is_settled:
+            raise Unavailable("an election or an upgrade is in progress")
+        if not self._is_fit:
+            raise Unavailable(f"the state of node {raft.id}, which leads, is in doubt")
+        self._require_same_release(force=force)
+
+    def _require_same_release(self, *, force: bool) -> None:
+        raft = self._engine.raft
+        ids = sorted(member.id for member in raft.configuration.members)
+        for id in ids:
+            if id not in raft.machine_versions:
+                raise Unavailable(f"node {id} cannot be reached: start it, or remove it from the cluster")
+        for what, known in ("version", raft.machine_versions), ("rules", raft.rules_known):
+            if len({known[id] for id in ids}) > 1:
+                listed = ", ".join(f"node {id} knows {what} {known[id]}" for id in ids)
+                raise ConfigurationError(f"{listed}: start the new release on all members first")
+        if force or self._replica is None or not needs_trial(raft.state, final_version(raft.state)):
+            return
+        # A success here says nothing about another migration.
+        program = self._replica.context.program
+        for id in ids:
+            if self._programs.get(id, program) != program:
+                raise ConfigurationError(
+                    f"node {id} has other source code than node {raft.id}: start the same release on all members "
+                    "first, or use --force if their migrations are the same"
+                )
+
+    def _answer(self) -> None:
+        """Answer the operator when the outcome is executed here, or cannot be expected any more."""
+        raft, outcome = self._engine.raft, self._outcome
+        if outcome is None or (raft.role_name, raft.current_term) != ("leader", outcome.term):
+            self._respond(Unavailable("the upgrade was interrupted"))
+        elif self._applied_index >= outcome.first_index:
+            remedy = "nothing has changed: correct it, start that release on all members, and finalize again"
+            failure = outcome.failure
+            self._respond(self.status() if failure is None else ConfigurationError(f"{failure}; {remedy}"))
+
+    def _respond(self, answer: UpgradeStatus | RaftError) -> None:
+        resolve, self._resolve, self._outcome = self._resolve, None, None
+        if resolve is not None:
+            resolve(answer)
+
+    # -- the attempt
+
+    @property
+    def _applied_index(self) -> LogIndex:
+        if self._replica is None:
+            return self._engine.raft.commit_index
+        return self._replica.context.applier.applied_index
+
+    @property
+    def _is_fit(self) -> bool:
+        """Whether a migration on the state of this node says something about the other members."""
+        if self._replica is None:
+            return True
+        auditor = self._replica.auditor
+        is_replaced = auditor.is_wrong or auditor.repair.source is not None
+        return not (is_replaced or self._replica.context.applier.is_unusable)
+
+    def applied(self, _: LogIndex) -> None:
+        """More entries are executed."""
+        leader = self._engine.raft.role
+        if self._resolve is not None or (isinstance(leader, Leader) and leader.upgrade is not None):
+            self.review()
+
+    def review(self) -> None:
+        """Take the next step. Call this regularly, and after a commit while `is_trying`."""
+        raft = self._engine.raft
+        if self._trial is not None:
+            self._trial.review()
+            if not self._trial.is_over:
+                return
+            self._trial = None
+            if self._outcome is None:
+                self._engine.upgrade(UpgradeEnded())
+        leader = raft.role
+        if isinstance(leader, Leader) and leader.upgrade is not None:
+            self._prepare(leader.upgrade)
+        elif self._resolve is not None:
+            self._answer()
+        elif isinstance(leader, Leader) and is_trial_due(raft.state) and not self._failure and self._is_fit:
+            self._engine.upgrade(UpgradeBegun())
+
+    def _is_wanted(self, batch: Batch) -> bool:
+        raft = self._engine.raft
+        leader = raft.role
+        is_next = batch.first_index == raft.log.last_index + 1
+        return isinstance(leader, Leader) and leader.upgrade is batch and is_next and not leader.is_leaving
+
+    def _prepare(self, batch: Batch) -> None:
+        self._outcome = None
+        if not (self._is_wanted(batch) and self._is_fit):
+            self._engine.upgrade(UpgradeEnded())
+        elif self._replica is None or not needs_trial(self._engine.raft.state, batch.machine_version):
+            self._decide(batch, None, None)
+        elif self._applied_index == batch.first_index - 1 and not self._is_waiting:
+            self._is_waiting = True
+            self._replica.context.applier.at(0, partial(self._try, self._replica, batch))
+
+    def _try(self, replica: Replica, batch: Batch) -> None:
+        self._is_waiting = False
+        context = replica.context
+        if not self._is_wanted(batch) or context.applier.applied_index != batch.first_index - 1:
+            return
+        if self._failure and self._resolve is None:  # Only an operator repeats a failed attempt.
+            self._engine.upgrade(UpgradeEnded())
+        elif context.saver.is_busy:
+            self._is_waiting = (
+                True  # Otherwise the applier and this object would wake each other without a pause.
+            )
+            context.clock.call_at(context.clock.now_ns() + context.settings.heartbeat_ns, self._stop_waiting)
+        else:
+            self._trial = Trial(context, batch, partial(self._decide, batch), partial(self._is_wanted, batch))
+            self._trial.start()
+
+    def _stop_waiting(self) -> None:
+        self._is_waiting = False
+
+    def _decide(self, batch: Batch, error: MigrationFailed | None, loss: str | None) -> bool:
+        """Append the outcome. Returns whether the version has risen in the log. loss: see `Trial`."""
+        log = self._engine.raft.log
+        if loss is not None:
+            self._log("warning", "migration_not_tried", version=program_of(batch.machine_version), cause=loss)
+        failure, note = (None, b"") if error is None else self._describe(error)
+        self._engine.upgrade(UpgradeEnded(has_succeeded=error is None, note=note))
+        is_appended = log.last_index == batch.first_index
+        self._outcome = _Outcome(batch.first_index, batch.term, failure) if is_appended else None
+        return is_appended and error is None
+
+    def _describe(self, error: MigrationFailed) -> tuple[str, bytes]:
+        """The description of a failure, and a note with it that fits into a batch."""
+        assert self._replica is not None, "only a state machine has migrations"
+        context = self._replica.context
+        room = max(1, min(FAILURE_BYTES_MAX, context.settings.batch_limit_bytes - _NOTE_BYTES))
+        failure = escaped(error.what).encode()[:room].decode(errors="ignore")
+        program = context.program if context.raft.log.summary.rules >= Rule.MARKS else 0
+        return failure, Note(program=program, failed_migration=failure).encode(_NOTE_BYTES + room)
+
+    def stop(self) -> None:
+        """The node stops."""
+        self._respond(Unavailable("the leader has stopped"))

@@ -1,0 +1,372 @@
+"""A release can be held, taken back and finalized, and a failed migration changes nothing (docs/design/rules.md)."""
+
+from contextlib import suppress
+from dataclasses import replace
+
+import pytest
+
+from tests import probe
+from tests.levels import by_level
+from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
+from totora import Client, ConfigurationError, RaftError, Unavailable, VersionTooNew
+from totora.core import versions
+from totora.core.version_numbers import program_of
+from totora.session import engine
+
+FIRST = """
+from dataclasses import dataclass
+from totora import Removed, Replicated, Table, Transactional, command, migration, query
+from totora.objects import Counter
+
+@dataclass
+class User:
+    mail: str
+
+class Users(Transactional):
+    users: Table[int, User]
+    migrations: int
+
+    @command
+    def add(self, mail: str) -> None:
+        self.users[len(self.users)] = User(mail)
+
+    @command
+    def drop(self, id: int) -> None:
+        del self.users[id]
+
+    @query
+    def view(self) -> str:
+        return repr(([user.mail for user in self.users.values()], self.migrations))
+    # users
+
+class Audit(Replicated):
+    lines: list[str]
+    calls: int
+
+    @command
+    def write(self, line: str) -> None:
+        self.lines.append(line)
+
+    @query
+    def view(self) -> str:
+        return repr((self.lines, self.program_version))
+    # audit
+
+def objects():
+    return [Users(), Audit(), Counter("visits")]
+"""
+
+BROKEN = (
+    FIRST.replace(
+        "# users",
+        """
+    @command(since=2)
+    def clear(self) -> None:
+        self.users.clear()
+
+    @migration(2)
+    def count(self) -> None:
+        self.migrations += 1
+
+    @migration(2, table="users")
+    def lower(self, id: int, user: User) -> None:
+        user.mail = user.mail.split("@")[0] + "@" + user.mail.split("@")[1].lower()
+""",
+    )
+    .replace("# audit", "@migration(2)\n    def mark(self) -> None: self.lines.append('migrated')")
+    .replace('Counter("visits")', 'Removed(2, Counter("visits"))')
+)
+CORRECTED = BROKEN.replace(
+    'user.mail.split("@")[0] + "@" + user.mail.split("@")[1].lower()', "user.mail.lower()"
+)
+
+BEFORE = "(['a@A', 'b'], 0)", "(['first'], 1)"
+AFTER = "(['a@a', 'b'], 1)", "(['first', 'migrated'], 2)"
+FAILURE = "the migration Users.lower to version 2 raised IndexError"
+
+
+class Site(Deployment):
+    async def fill(self):
+        await self.start(FIRST, 1, 2, 3)
+        await self.world.elected()
+        users, audit, visits = self.objects[1]
+        await users.add("a@A")
+        await users.add("b")
+        await audit.write("first")
+        await visits.add(3)
+
+    async def roll(self, source, *ids, hold=False):
+        for id in ids or (1, 2, 3):
+            await self.start(source, id, hold=hold)
+            await self.world.elected()
+        await self.world.sleep(3)
+
+    async def view(self, id):
+        users, audit, _ = self.objects[id]
+        for _ in range(WINDOW_S):
+            try:
+                return await users.view(), await audit.view()
+            except Unavailable:
+                await self.world.sleep(1)
+        raise AssertionError(f"node {id} does not answer: {self.hosts[id].running.status()}")
+
+    async def expect(self, state):
+        assert {await self.view(status.id) for status in self.statuses()} == {state}
+        assert not any(status.diverged for status in self.statuses())
+
+    async def finalize(self, **options):
+        ports = self.world.client_ports(self.world.fork())
+        async with Client(self.world.addresses, ports=lambda: ports) as client:
+            return await client.finalize(**{"timeout_s": 30} | options)
+
+    def upgrades(self):
+        return [status.upgrade for status in self.statuses()]
+
+    def failures(self):
+        return [FAILURE in (each.failed_migration or "") for each in self.upgrades()]
+
+    def events(self, name):
+        return [fields for _, _, event, fields in self.world.log if event == name]
+
+
+def run(scenario, seed=1, settings=SETTINGS):
+    site = Site(seed=seed, settings=settings)
+
+    async def main(world):
+        await site.fill()
+        await scenario(site)
+
+    site.world.run(main)
+
+
+@pytest.mark.parametrize("transport", ["tcp", "udp"])
+def test_held_release_waits_for_finalize(transport):
+    async def scenario(site):
+        await site.roll(CORRECTED, 1, 2)
+        await site.roll(CORRECTED, 3, hold=True)
+        for id in (3, 1):  # One member suffices, whoever leads.
+            await site.hosts[id].running.transfer(id)
+            await site.world.sleep(2)
+            await site.expect(BEFORE)
+        assert {(u.version, u.version_in_force, u.held, u.can_go_back) for u in site.upgrades()} == {
+            (2, 1, True, True)
+        }
+        with pytest.raises(VersionTooNew, match="held until `totora finalize`"):
+            await site.objects[2][0].clear()
+        for _ in range(2):
+            done = await site.finalize()
+            assert (done.version_in_force, done.can_go_back) == (2, False)
+            await site.expect(AFTER)
+        await site.objects[2][0].clear()
+        with pytest.raises(ConfigurationError, match="start the newer program"):
+            await site.start(FIRST, 1)
+
+    run(scenario, settings=replace(SETTINGS, transport=transport))
+
+
+def test_finalize_needs_the_release_on_all_members():
+    async def scenario(site):
+        await site.roll(CORRECTED, 1, 2, hold=True)
+        with pytest.raises(ConfigurationError, match="node 3 knows version 1"):
+            await site.finalize()
+        await site.hosts[3].stop()
+        with pytest.raises(Unavailable, match="node 3 cannot be reached"):
+            await site.finalize(timeout_s=8)
+        await site.roll(CORRECTED, 3, hold=True)
+        await site.expect(BEFORE)
+
+    run(scenario)
+
+
+def test_going_back_after_snapshots_loses_only_new_attributes_and_fields():
+    extended = (
+        CORRECTED.replace("    mail: str\n", "    mail: str\n    source: str = ''\n")
+        .replace("@dataclass\n", "from totora import evolved\n@evolved(added={'source': 2})\n@dataclass\n")
+        .replace("User(mail)", "User(mail, 'web')")
+        .replace("    calls: int\n", "    calls: int\n    last: str\n")
+        .replace("self.lines.append(line)", "self.lines.append(line); self.last = line")
+    )
+
+    async def scenario(site):
+        await site.roll(extended, hold=True)
+        for _ in range(3):
+            await site.objects[1][0].add("c")
+            await site.objects[1][1].write("x" * 60_000)
+            for host in site.hosts.values():
+                await host.running.snapshot()
+        acknowledged = await site.view(1)
+        await site.world.stop_all()
+        await site.start(FIRST, 1, 2, 3)
+        await site.expect(acknowledged)
+
+    run(scenario)
+
+
+def test_hold_covers_the_rules(monkeypatch):
+    site = Deployment()
+    plain = FIRST.replace("[Users(), Audit(),", "[Audit(),")
+
+    async def scenario(world):
+        with monkeypatch.context() as patch:
+            for module in (engine, versions):
+                patch.setattr(module, "known_rules", lambda: 5)
+            await site.start(plain, 1, 2, 3)
+            await world.elected()
+        await site.start(plain, 1, 2, 3, hold=True)
+        await world.sleep(WINDOW_S)
+        assert {status.upgrade.rules_in_force for status in site.statuses()} == {5}
+        assert (await Site.finalize(site)).rules_in_force == versions.known_rules()
+        await site.start(plain, 1, 2, 3, hold=True)
+        await world.sleep(WINDOW_S)
+        assert {status.upgrade.rules_in_force for status in site.statuses()} == {versions.known_rules()}
+
+    site.world.run(scenario)
+
+
+@pytest.mark.parametrize("hold", [False, True])
+def test_failed_migration_changes_nothing(hold):
+    async def scenario(site):
+        await site.roll(BROKEN, hold=hold)
+        if hold:
+            with pytest.raises(ConfigurationError, match=FAILURE):
+                await site.finalize()
+        await site.expect(BEFORE)
+        assert site.failures() == [True] * 3
+        await site.roll(FIRST)
+        await site.expect(BEFORE)
+        assert site.failures() == [False] * 3
+        assert await site.objects[2][2].add(1) == 4  # The failed version would have removed this object.
+
+    run(scenario)
+
+
+def test_only_an_operator_repeats_a_failed_migration():
+    """The failure is known after its entry was compacted, and a leader with the corrected program waits for the others."""
+
+    async def scenario(site):
+        await site.roll(BROKEN)
+        for host in site.hosts.values():
+            await host.running.snapshot()
+        await site.roll(CORRECTED, 1, 2)
+        await site.hosts[1].running.transfer(1)
+        with pytest.raises(ConfigurationError, match="node 3 has other source code"):
+            await site.finalize()
+        await site.roll(CORRECTED, 3)
+        await site.expect(BEFORE)
+        assert site.failures() == [True] * 3
+        await site.finalize()
+        await site.expect(AFTER)
+        assert site.failures() == [False] * 3
+
+    run(scenario)
+
+
+def test_corrected_data_lets_the_migration_pass():
+    async def scenario(site):
+        await site.roll(BROKEN)
+        await site.objects[3][0].drop(1)
+        await site.finalize()
+        await site.expect(("(['a@a'], 1)", AFTER[1]))
+
+    run(scenario)
+
+
+def test_failed_migration_is_undone_while_a_removal_prevents_snapshots():
+    async def scenario(site):
+        await site.roll(
+            BROKEN.replace("    calls: int\n", "").replace(
+                "(Replicated)", "(Replicated, removed={'calls': 2})"
+            )
+        )
+        await site.expect(BEFORE)
+        assert site.failures() == [True] * 3
+
+    run(scenario)
+
+
+def test_first_call_after_a_restart_of_all_nodes_sees_the_migration():
+    async def scenario(site):
+        await site.world.stop_all()
+        await site.start(CORRECTED, 1, 2, 3)
+        assert await site.view(2) == AFTER
+
+    run(scenario)
+
+
+def test_migration_without_an_exact_checkpoint_runs_untried():
+    async def scenario(site):
+        await site.roll(CORRECTED.replace("self.lines.append(line)", "self.unsaved = line"), hold=True)
+        await site.objects[1][1].write("second")
+        await site.finalize()
+        await site.expect(AFTER)
+        assert "unsaved" in site.events("migration_not_tried")[0]["cause"]
+
+    run(scenario)
+
+
+def test_command_cannot_pass_between_a_trial_and_its_entry():
+    """Records on which the migration fails arrive all the time. The version rises before the first one, or not at all."""
+
+    async def scenario(site):
+        await site.objects[1][0].drop(1)
+        await site.roll(BROKEN, hold=True)
+        leader = await site.world.elected()
+        finalizing = site.world.task(site.finalize())
+        await site.world.until(lambda: leader.raft.role.upgrade, step_s=1e-4)
+        await site.objects[leader.id][0].add("b")
+        assert (await finalizing).version_in_force == 2
+        await site.expect(AFTER)
+
+    run(scenario)
+
+
+def test_state_of_a_trial_is_not_saved_under_the_previous_version():
+    async def scenario(site):
+        await site.roll(CORRECTED, hold=True)
+        leader = await site.world.elected()
+        finalizing = site.world.task(site.finalize())
+        applier = probe.applier(leader.running)
+        await site.world.until(lambda: applier.is_restoring, step_s=1e-4)
+        versions_saved = []
+        applier.at(0, lambda: versions_saved.append(program_of(applier.time.version)))
+        await finalizing
+        await site.expect(AFTER)
+        assert versions_saved == [2]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("seed", range(by_level(quick=3, ci=12)))
+@pytest.mark.parametrize("source", [CORRECTED, BROKEN], ids=["corrected", "broken"])
+def test_leader_is_lost_during_a_trial(seed, source):
+    """It is cut off or killed at a random moment of the attempt. The migrations take effect once, or not at all."""
+
+    async def scenario(site):
+        world, chance = site.world, site.world.fork()
+        await site.roll(source, hold=True)
+        leader = await world.elected()
+
+        async def attempt():
+            with suppress(RaftError):
+                await site.finalize(timeout_s=5)
+
+        finalizing = world.task(attempt())
+        await world.until(lambda: leader.raft.role.upgrade, step_s=1e-4)
+        await world.sleep(chance.choice([0, 1e-4, 1e-3, 5e-3]) * chance.random())
+        if seed % 3 == 2:
+            leader.kill()
+            await site.start(source, leader.id, hold=True)
+        else:
+            world.isolate(leader.id)
+            await world.sleep(WINDOW_S)
+            world.heal()
+        await finalizing
+        await world.sleep(WINDOW_S)
+        is_final = site.upgrades()[0].version_in_force == 2
+        assert source == CORRECTED or not is_final
+        await site.expect(AFTER if is_final else BEFORE)
+        if source == CORRECTED:
+            await site.finalize()
+            await site.expect(AFTER)
+
+    run(scenario, seed)
