@@ -20,7 +20,8 @@ def link(client: Client[Any]) -> ClientLink:
 
 
 def begin_with(client: Client[Any], address: Address) -> None:
-    """Set the node that the client tries first. Otherwise, it is chosen at random."""
+    """Set the node that the client uses until it fails. Otherwise, it is chosen at random, and left for the leader."""
+    link(client)._connection._nodes = {}
     link(client)._connection._address_index = link(client)._connection._addresses.index(address)
 
 

@@ -10,6 +10,8 @@ from collections import Counter
 from collections.abc import Hashable, Mapping
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from ...config import Settings
 from ...core.messages import AppendEntries, ChunkAccepted, Message
 from ...errors import ProtocolError
@@ -42,6 +44,8 @@ UNIDENTIFIED_FEW: Final = 4
 """The same while no file descriptors are left."""
 
 CLIENTS_MAX: Final = 1_024
+INVITED_MAX: Final = CLIENTS_MAX // 2
+"""Clients move to the leader only while it has fewer. The rest is for tools, and for clients that have no other node."""
 
 BACKOFF_MIN_NS: Final = 20_000_000
 BACKOFF_MAX_NS: Final = 1_000_000_000
@@ -335,6 +339,8 @@ class Links:
                     f"node {local.node_id} has no file descriptors for more clients: ask another, or allow it more open "
                     "files (ulimit -n)",
                 )
+            elif clients < INVITED_MAX:
+                answer = replace(answer, invites=INVITED_MAX - clients)
         elif isinstance(answer, Welcome) and self._has_duplicate(hello):
             answer = Refusal(
                 "store", f"a second node uses the id {hello.node_id}: give every node its own id"

@@ -23,6 +23,11 @@ CALM_NS: Final = 10_000_000_000
 DOUBLINGS_MAX: Final = 8
 
 
+def time_for_node(left_ns: int) -> int:
+    """The part of the remaining time that a node gets. It must give up first, because it knows why there is no answer."""
+    return left_ns - left_ns // 8
+
+
 class Attempts:
     """The time that one node gets to answer a read, before the client tries the next.
 

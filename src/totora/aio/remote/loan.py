@@ -1,0 +1,208 @@
+"""`Loan`: the connection and the next numbers of an idle client, with which callers send one request at a time themselves.
+
+    free -> claimed -> sent -> readable -> answered, and free again
+      '--------'--------'---------'-----> ended: the `ClientLink` continues from there
+
+A caller only makes the first attempt, and only accepts the usual answer. Everything else ends the loan.
+
+Invariant: only the event loop of the client changes its `ClientLink`, and it never waits for a caller. A caller changes
+nothing but the steps of its turn. Each step is one `dict.setdefault`, which the event loop also uses to end the loan, so
+exactly one of them takes it, and no step is ever half done. Wherever a caller is interrupted or stops, the steps say which
+request may have been sent with which numbers, and who has the socket: the caller between `claimed` and `sent` and between
+`readable` and `answered`, and otherwise whoever takes the next step.
+
+This module uses no thread, socket or clock of its own, so that the simulator can run it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Protocol, TypeAlias, runtime_checkable
+
+import msgspec
+
+from ...errors import ProtocolError
+from ...session.proposals import Position
+from ...session.requests import Level
+from ...types import LogIndex, Term
+from ...wire import codec
+from ...wire.client import AskMachine, CommandsDone, MachineAnswered
+from ...wire.frames import only_header
+from ...wire.results import decode_answer, decode_results
+from .pending import time_for_node
+
+_CLAIMED, _SENT, _READABLE, _ANSWERED = range(4)
+
+_DECODE_DONE: Final = msgspec.msgpack.Decoder(CommandsDone).decode
+_DECODE_ANSWERED: Final = msgspec.msgpack.Decoder(MachineAnswered).decode
+
+
+@runtime_checkable
+class Lendable(Protocol):
+    """A connection that can be lent, see `SharedSocket`."""
+
+    def lend(self) -> bool: ...
+
+    def wake(self) -> None: ...
+
+    def take_back(self, unsent: bytes = b"", unread: bytes = b"") -> None: ...
+
+    def send(self, data: bytes) -> bytes: ...
+
+    def receive(self) -> bytes: ...
+
+
+class Turn(msgspec.Struct, frozen=True):
+    """The numbers for one request, and the steps that it has taken. A step with the value None ends the loan.
+
+    position: None: the client must open a session before its next command.
+    last_outcome: that of the request of the turn before.
+    """
+
+    request_id: int
+    position: Position | None
+    commit_index: LogIndex
+    steps: dict[int, Any]
+    last_outcome: object = None
+
+
+class OwnRequest(msgspec.Struct, frozen=True):
+    """A command or query that its caller sends.
+
+    level: None: it is a command.
+    respond: gets the outcome, on the event loop of the client, if the loan ends before the caller has it.
+    """
+
+    turn: Turn
+    payload: bytes
+    level: Level | None
+    sent_ns: int
+    timeout_ns: int
+    respond: Callable[[object], None]
+
+
+GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None], None]
+
+
+class Loan:
+    """term: an answer from a later one ends the loan, because another node may lead.
+
+    until_ns: no request begins after this time. attempt_ns: see `Attempts`. packages: see `decode_results`.
+    give_back: calls `ClientLink.given_back` on the event loop, with this loan and the same arguments.
+    """
+
+    def __init__(
+        self,
+        socket: Lendable,
+        turn: Turn,
+        term: Term,
+        until_ns: int,
+        attempt_ns: int,
+        packages: frozenset[str],
+        give_back: GiveBack,
+    ) -> None:
+        self.socket: Final = socket
+        self.until_ns: Final = until_ns
+        self.turn = turn
+        """The latest turn, or the one before it if its caller was interrupted."""
+        self._term, self._attempt_ns, self._packages = term, attempt_ns, packages
+        self._give_back: Final = give_back
+        self._borrower: OwnRequest | None = None
+
+    # -- for callers
+
+    def claim(self, request: OwnRequest) -> bool:
+        """False: another caller was faster, or the loan has ended. Then the request has no effect."""
+        return request.turn.steps.setdefault(_CLAIMED, request) is request
+
+    def send(self, request: OwnRequest) -> bool:
+        """Send a request after `claim`. False: `request.respond` gets the outcome."""
+        turn = request.turn
+        if request.level is not None:
+            time_ns = min(time_for_node(request.timeout_ns), self._attempt_ns)
+            message = codec.encode(AskMachine(turn.request_id, time_ns, request.payload, *request.level))
+        else:
+            assert turn.position is not None, "a command claims only a turn in an open session"
+            message = codec.encode(turn.position.call(turn.request_id, request.payload, request.timeout_ns))
+        try:
+            unsent = self.socket.send(message[0])
+        except OSError as error:
+            self._broken(request, error)
+            return False
+        if not unsent and turn.steps.setdefault(_SENT, True):
+            return True
+        self._give_back(self, request, (unsent, b""))
+        return False
+
+    def receive(self, request: OwnRequest) -> object:
+        """The encoded result or the error of a request that was sent. None: `request.respond` gets the outcome."""
+        steps = request.turn.steps
+        if not steps.setdefault(_READABLE, True):
+            return None
+        try:
+            data = self.socket.receive()
+        except OSError as error:
+            self._broken(request, error)
+            return None
+        try:
+            turn = self._after(request, data)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ProtocolError):
+            turn = None
+        if turn is None or steps.setdefault(_ANSWERED, turn) is not turn:
+            self._give_back(self, request, (b"", data))
+            return None
+        self.turn = turn
+        return turn.last_outcome
+
+    def _broken(self, request: OwnRequest, error: OSError) -> None:
+        if error.errno is None:  # It is not from the system: signal handlers often raise TimeoutError.
+            raise error
+        self.abandon(request)
+
+    def _after(self, request: OwnRequest, data: bytes) -> Turn | None:
+        """The next turn; None: the data is not exactly the answer to this request. Raises the errors of decoding."""
+        turn, header = request.turn, only_header(data)
+        if request.level is not None:
+            answered = _DECODE_ANSWERED(header)
+            if answered.request_id == turn.request_id:
+                outcome = decode_answer(answered.answer, self._packages)
+                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, outcome)
+        elif turn.position is not None:
+            done = _DECODE_DONE(header)
+            if done.request_id == turn.request_id and done.entry_term <= self._term:
+                (outcome,) = decode_results(done.results, done.first_index, self._packages)
+                position = turn.position.after(request.sent_ns)
+                return Turn(turn.request_id + 1, position, done.first_index, {}, outcome)
+        return None
+
+    def abandon(self, request: OwnRequest) -> object:
+        """The caller was interrupted, at any point, and will not use the socket again. Returns the same as `receive`."""
+        self._give_back(self, request, None)
+        turn: Turn | None = request.turn.steps.get(_ANSWERED)
+        return None if turn is None else turn.last_outcome
+
+    # -- for the event loop
+
+    @property
+    def request(self) -> OwnRequest | None:
+        """The request that is in progress."""
+        request: OwnRequest | None = self.turn.steps.get(_CLAIMED)
+        return request
+
+    def end(self) -> tuple[Turn, OwnRequest | None, bool]:
+        """Take the next step. Returns the last turn, its request, and whether its caller still has the socket."""
+        turn = self.turn
+        while (request := turn.steps.setdefault(_CLAIMED, None)) is not None:
+            for step in _SENT, _READABLE, _ANSWERED:
+                if turn.steps.setdefault(step, None) is None:
+                    self._borrower = None if step == _READABLE else request
+                    return turn, request, self._borrower is not None
+            turn = turn.steps[_ANSWERED]
+        return turn, None, False
+
+    def is_given_back_by(self, request: OwnRequest) -> bool:
+        """Whether the caller of this request had the socket at the end of the loan. It is true only once."""
+        if request is not self._borrower:
+            return False
+        self._borrower = None
+        return True

@@ -1,0 +1,257 @@
+"""`OwnIo`: a call sends its request and reads the answer in its own thread, or on its own event loop.
+
+This saves two changes of thread. It is possible while the client has lent its connection (`loan`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, Protocol, cast
+
+from ...errors import InvalidRequest, NodeStopped, RaftError
+from ...machines.own import NOT_SENT
+from ...session.requests import LINEARIZABLE, level_of, timeout_ns_of
+from ...types import FAR_NS
+from ..api.futures import own_copy, settle
+from ..api.portal import Portal
+from ..system.native_threads import uses_gevent
+from ..system.running_loop import current_loop
+from ..system.shared_socket import SharedSocket
+from .client_link import ClientLink
+from .loan import Loan, OwnRequest
+
+OWN_WAIT_NS: Final = 100_000_000
+"""After this time without an answer, the event loop of the client continues the call. It has the timers and the retries."""
+
+CHECK_ALIVE_S: Final = 1.0
+
+
+class Codec(Protocol):
+    """Encodes calls and decodes their outcomes, in any thread. See `MachineApi`."""
+
+    def _encode_call(self, call: Any, changes: bool, key: str | None) -> bytes: ...
+
+    def _decode_outcome(self, call: Any, changes: bool, key: str | None, outcome: object) -> object: ...
+
+
+class OwnIo:
+    """`machines.own.OwnIo` for a client with a thread of its own. It is created on the event loop of that thread.
+
+    timeout_ns: the default of calls.
+    """
+
+    def __init__(self, link: ClientLink, codec: Codec, portal: Callable[[], Portal], timeout_ns: int) -> None:
+        self._link, self._codec, self._portal, self._timeout_ns = link, codec, portal, timeout_ns
+        self._loop: Final = asyncio.get_running_loop()
+        self._now_ns: Final = link.clock.now_ns
+        self._reader: _Reader | None = None
+        self._check_ns = FAR_NS
+        """When the event loop of the client next looks for a call that takes too long."""
+
+    def give_back(self, loan: Loan, request: OwnRequest, rest: tuple[bytes, bytes] | None) -> None:
+        """See `Loan`."""
+        if not self._portal().is_forked:
+            try:
+                self._loop.call_soon_threadsafe(self._link.given_back, loan, request, rest)
+            except RuntimeError:  # The client was closed, and has left only the descriptor open.
+                if loan.is_given_back_by(request):
+                    loan.socket.take_back()
+
+    @property
+    def is_elsewhere(self) -> bool:
+        return self._link.is_open and not self._portal().is_forked and current_loop() is not self._loop
+
+    def _free_loan(self) -> Loan | None:
+        """The loan, if this call may use it. Earlier calls that are still in the portal must start first."""
+        portal, link = self._portal(), self._link
+        if portal.has_calls:
+            link.lone_calls = 0
+        elif (loan := link.loan) is None:
+            link.lone_calls += 1
+        elif not portal.is_forked and not uses_gevent():
+            return loan
+        return None
+
+    def _request(
+        self,
+        loan: Loan,
+        call: object,
+        changes: bool,
+        options: Mapping[str, Any],
+        respond: Callable[[object], None],
+    ) -> OwnRequest | None:
+        """None: the event loop of the client must send this call, or report what is wrong with it."""
+        turn, now = loan.turn, self._now_ns()
+        if turn.steps or now >= loan.until_ns or (changes and turn.position is None):
+            return None
+        if cast(SharedSocket, loan.socket).wait(0):
+            return None  # The node may have left. Once a request is sent, its outcome could only be reported as unknown.
+        timeout_ns, level = self._timeout_ns, None if changes else LINEARIZABLE
+        try:
+            if "timeout_s" in options:
+                timeout_ns = timeout_ns_of(options["timeout_s"])
+            if "read" in options:
+                level = level_of(options["read"])
+            payload = self._encode(call, changes, options.get("key"))
+        except RaftError:
+            return None
+        return OwnRequest(turn, payload, level, now, timeout_ns, respond) if timeout_ns > 0 else None
+
+    def _encode(self, call: object, changes: bool, key: str | None) -> bytes:
+        try:
+            return self._codec._encode_call(call, changes, key)
+        except InvalidRequest as error:
+            # The encoder takes each exception for a fault of the arguments. One that does not recur is of a signal handler.
+            self._codec._encode_call(call, changes, key)
+            raise error.__cause__ or error from None
+
+    # -- blocking calls
+
+    def wait(self, call: object, changes: bool, options: Mapping[str, Any]) -> Any:
+        if (loan := self._free_loan()) is None or current_loop() is self._loop:
+            return NOT_SENT
+        later = _Outcome()
+        if (request := self._request(loan, call, changes, options, later.set)) is None:
+            return NOT_SENT
+        outcome = None
+        try:
+            if not loan.claim(request):
+                return NOT_SENT
+            if loan.send(request):
+                cast(SharedSocket, loan.socket).wait(min(request.timeout_ns, OWN_WAIT_NS))
+                outcome = loan.receive(request)
+        except BaseException:
+            loan.abandon(request)
+            raise
+        if outcome is None:
+            outcome = later.wait(self._portal())
+        result = self._codec._decode_outcome(call, changes, options.get("key"), outcome)
+        if isinstance(result, Exception):
+            raise own_copy(result)
+        return result
+
+    # -- awaited calls
+
+    def submit(self, call: object, changes: bool, options: Mapping[str, Any]) -> asyncio.Future[Any] | None:
+        if (loan := self._free_loan()) is None or (loop := current_loop()) is None:
+            return None
+        future: asyncio.Future[Any] = loop.create_future()
+
+        def finish(outcome: object) -> None:
+            settle(future, self._codec._decode_outcome(call, changes, options.get("key"), outcome))
+
+        if (request := self._request(loan, call, changes, options, partial(_pass_on, loop, finish))) is None:
+            return None
+        try:
+            if not loan.claim(request):
+                return None
+            if (due_ns := _due_ns(request)) < self._check_ns:
+                with suppress(RuntimeError):  # The client was closed, which gave this request its outcome.
+                    self._loop.call_soon_threadsafe(self._check_at, due_ns)
+            reader = self._reader_for(loop, loan)
+            if not loan.send(request):
+                return future
+            if reader is None:
+                self.give_back(loan, request, (b"", b""))
+            else:
+                reader.expected = request, finish
+        except BaseException:
+            loan.abandon(request)
+            raise
+        return future
+
+    def _reader_for(self, loop: asyncio.AbstractEventLoop, loan: Loan) -> _Reader | None:
+        """None: this event loop cannot watch the socket."""
+        reader = self._reader
+        if reader is None or not reader.is_active or reader.loop is not loop or reader.loan is not loan:
+            try:
+                reader = self._reader = _Reader(loop, loan)
+            except (OSError, NotImplementedError):
+                return None
+        return reader
+
+    def close(self) -> None:
+        self._reader = None
+
+    # -- on the event loop of the client, because that of a caller may be blocked, stopped or closed
+
+    def _check_at(self, when_ns: int) -> None:
+        if when_ns < self._check_ns:
+            self._check_ns = when_ns
+            self._link.clock.call_at(when_ns, partial(self._check, when_ns))
+
+    def _check(self, when_ns: int) -> None:
+        if when_ns != self._check_ns:
+            return
+        self._check_ns = FAR_NS  # First, so that a call which is not seen below asks for a check.
+        loan = self._link.loan
+        if loan is not None and (request := loan.request) is not None:
+            if _due_ns(request) <= self._now_ns():
+                self._link.end_loan()
+            else:
+                self._check_at(_due_ns(request))
+
+
+def _due_ns(request: OwnRequest) -> int:
+    return request.sent_ns + min(request.timeout_ns, OWN_WAIT_NS)
+
+
+def _pass_on(loop: asyncio.AbstractEventLoop, finish: Callable[[object], None], outcome: object) -> None:
+    with suppress(RuntimeError):  # The caller's loop is closed.
+        loop.call_soon_threadsafe(finish, outcome)
+
+
+class _Outcome:
+    """Passes an outcome from the event loop of the client to a thread."""
+
+    __slots__ = ("_is_missing", "_value")
+
+    def __init__(self) -> None:
+        self._value: object = None
+        self._is_missing = threading.Lock()
+        self._is_missing.acquire()
+
+    def set(self, value: object) -> None:
+        self._value = value
+        self._is_missing.release()
+
+    def wait(self, portal: Portal) -> object:
+        """Raises NodeStopped if that event loop is gone."""
+        while self._value is None and not self._is_missing.acquire(timeout=CHECK_ALIVE_S):
+            portal.require_process()
+            if portal.is_closed and self._value is None:
+                raise NodeStopped(None)
+        return self._value
+
+
+class _Reader:
+    """Watches the socket of a loan on the event loop of a caller, until something arrives that it does not expect.
+
+    expected: the request that was sent last from this event loop, and the function that takes its outcome.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, loan: Loan) -> None:
+        self.loop, self.loan = loop, loan
+        self.expected: tuple[OwnRequest, Callable[[object], None]] | None = None
+        self._descriptor: Final = cast(SharedSocket, loan.socket).duplicate()
+        self.is_active = True
+        loop.add_reader(self._descriptor.number, self._read)
+
+    def _read(self) -> None:
+        expected, self.expected = self.expected, None
+        if expected is None:
+            self.is_active = False
+            self.loop.remove_reader(self._descriptor.number)
+            return
+        request, finish = expected
+        try:
+            if (outcome := self.loan.receive(request)) is not None:
+                finish(outcome)
+        except BaseException:
+            if (outcome := self.loan.abandon(request)) is not None:
+                self.loop.call_soon(finish, outcome)
+            raise

@@ -1,0 +1,251 @@
+"""`SharedSocket`: a TCP connection, optionally with TLS, that an event loop can lend to other threads.
+
+The transports of asyncio and uvloop keep their buffers and their TLS state to themselves, so they cannot be lent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import select
+import socket
+import ssl
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, Final
+
+from .forking import keep_from_children
+from .resolving import AddrInfo
+
+READ_BYTES: Final = 16 << 10
+"""The size of a TLS record. After a smaller read, data could wait in the TLS layer while the socket is not readable."""
+
+WRITE_BYTES: Final = 256 << 10
+
+_NOT_NOW: Final = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+
+class SharedSocket(asyncio.Transport):
+    """A transport. From `lend` until `take_back`, its event loop does not use the socket, and only collects what is written.
+
+    The borrowers use `send`, `wait` and `receive`, which change nothing in this object.
+    """
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, sock: socket.socket, protocol: asyncio.BufferedProtocol
+    ) -> None:
+        certificate = sock.getpeercert() if isinstance(sock, ssl.SSLSocket) else None
+        super().__init__({"socket": sock, "peername": sock.getpeername(), "peercert": certificate})
+        self._loop, self._socket, self._protocol = loop, sock, protocol
+        self._descriptor: Final = sock.fileno()
+        self._wake_ends: tuple[socket.socket, socket.socket] | None = None
+        self._wake_descriptor = -1
+        self._unsent = bytearray()
+        self._is_lent = self._is_closed = False
+
+    # -- asyncio.Transport
+
+    def is_closing(self) -> bool:
+        return self._is_closed
+
+    def pause_reading(self) -> None:
+        if not self._is_closed:
+            self._loop.remove_reader(self._descriptor)
+
+    def resume_reading(self) -> None:
+        if not self._is_closed:
+            self._loop.add_reader(self._descriptor, self._read)
+
+    def get_write_buffer_size(self) -> int:
+        return len(self._unsent)
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        if self._is_closed:
+            return
+        was_empty = not self._unsent
+        self._unsent += data
+        if was_empty and not self._is_lent:
+            self._start_writing()
+
+    def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
+        for data in list_of_data:
+            self.write(data)
+
+    def abort(self) -> None:
+        self._end(None)
+
+    close = abort
+    """A client sends its requests again over the next connection, so none of its data has to arrive."""
+
+    def _read(self) -> None:
+        try:
+            size_bytes = self._socket.recv_into(self._protocol.get_buffer(-1))
+        except _NOT_NOW:
+            return
+        except OSError as error:
+            self._end(error)
+            return
+        if size_bytes:
+            self._protocol.buffer_updated(size_bytes)
+        else:
+            self._end(None)
+
+    def _start_writing(self) -> None:
+        self._write()
+        if self._unsent:
+            self._loop.add_writer(self._descriptor, self._continue_writing)
+
+    def _continue_writing(self) -> None:
+        self._write()
+        if not self._unsent and not self._is_closed:
+            self._loop.remove_writer(self._descriptor)
+
+    def _write(self) -> None:
+        try:
+            while self._unsent:
+                del self._unsent[: self._socket.send(self._unsent[:WRITE_BYTES])]
+        except _NOT_NOW:
+            pass
+        except OSError as error:
+            self._end(error)
+
+    def _end(self, error: Exception | None) -> None:
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self._unsent.clear()
+        self._loop.remove_reader(self._descriptor)
+        self._loop.remove_writer(self._descriptor)
+        with suppress(
+            OSError
+        ):  # This also ends the copies of the descriptor, and leaves the TLS state alone.
+            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+        for end in self._wake_ends or ():
+            end.close()
+        if not self._is_lent:  # A borrower could otherwise write to the next file with this descriptor.
+            self._socket.close()
+        self._loop.call_soon(self._protocol.connection_lost, error)
+
+    # -- for the event loop
+
+    def lend(self) -> bool:
+        """Stop using the socket. False: that is not possible now."""
+        if self._unsent or self._is_closed:
+            return False
+        if self._wake_ends is None:
+            try:
+                self._wake_ends = socket.socketpair()
+            except OSError:
+                return False
+            self._wake_ends[0].setblocking(False)
+            self._wake_descriptor = self._wake_ends[0].fileno()
+        with suppress(BlockingIOError):
+            self._wake_ends[0].recv(READ_BYTES)
+        self.pause_reading()
+        self._is_lent = True
+        return True
+
+    def wake(self) -> None:
+        """Let `wait` return."""
+        if self._wake_ends is not None and not self._is_closed:
+            self._wake_ends[1].send(b"\0")
+
+    def take_back(self, unsent: bytes = b"", unread: bytes = b"") -> None:
+        """Use the socket again. unsent, unread: what the last borrower has not sent, and has received without using it."""
+        self._is_lent = False
+        if self._is_closed:
+            self._socket.close()
+            return
+        self._unsent[:0] = unsent
+        self.resume_reading()
+        self._start_writing()
+        if unread and not self._is_closed:
+            self._protocol.get_buffer(-1)[: len(unread)] = unread  # type: ignore[index]
+            self._protocol.buffer_updated(len(unread))
+        elif not self._is_closed:
+            self._read()  # If the other side has left meanwhile, the next request must not count as sent.
+
+    # -- for the borrowers
+
+    def send(self, data: bytes) -> bytes:
+        """Send without waiting. Returns the rest. Raises OSError."""
+        try:
+            return data[self._socket.send(data[:WRITE_BYTES]) :]
+        except _NOT_NOW:
+            return data
+
+    def receive(self) -> bytes:
+        """What has arrived. It is empty if that is nothing, or the end of the connection. Raises OSError."""
+        try:
+            return self._socket.recv(READ_BYTES)
+        except _NOT_NOW:
+            return b""
+
+    def wait(self, timeout_ns: int) -> bool:
+        """Block until something has arrived or `wake` was called. False: the time has passed."""
+        poll = select.poll()
+        poll.register(self._descriptor, select.POLLIN)
+        poll.register(self._wake_descriptor, select.POLLIN)
+        return bool(poll.poll(timeout_ns / 1e6))
+
+    def duplicate(self) -> Descriptor:
+        """A descriptor that another event loop can watch, and that stays open meanwhile. Raises OSError."""
+        return Descriptor(os.dup(self._socket.fileno()))
+
+
+class Descriptor:
+    """Closes a descriptor when nothing refers to it any more. An event loop tells nobody that it was closed."""
+
+    def __init__(self, number: int) -> None:
+        self.number: Final = number
+        keep_from_children(number)
+
+    def __del__(self, close: Callable[[int], None] = os.close) -> None:
+        close(self.number)
+
+
+async def connect_shared(
+    protocol: asyncio.BufferedProtocol, info: AddrInfo, tls: ssl.SSLContext | None, name: str | None
+) -> None:
+    """Like `loop.create_connection`. name: the name in the certificate of the other side. Raises OSError."""
+    loop = asyncio.get_running_loop()
+    family, *_, address = info
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.setblocking(False)
+        keep_from_children(sock.fileno())
+        with suppress(BlockingIOError):
+            sock.connect(address)
+        await _ready(sock, loop.add_writer, loop.remove_writer)
+        if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            raise OSError(code, os.strerror(code))
+        if tls is not None:
+            sock = tls.wrap_socket(sock, server_hostname=name, do_handshake_on_connect=False)
+            await _shake_hands(loop, sock)
+        transport = SharedSocket(loop, sock, protocol)
+    except BaseException:
+        sock.close()
+        raise
+    transport.resume_reading()
+    protocol.connection_made(transport)
+
+
+async def _shake_hands(loop: asyncio.AbstractEventLoop, sock: ssl.SSLSocket) -> None:
+    while True:
+        try:
+            return sock.do_handshake()
+        except ssl.SSLWantReadError:
+            await _ready(sock, loop.add_reader, loop.remove_reader)
+        except ssl.SSLWantWriteError:
+            await _ready(sock, loop.add_writer, loop.remove_writer)
+        except ssl.SSLEOFError as error:
+            raise ConnectionResetError from error
+
+
+async def _ready(sock: socket.socket, add: Callable[..., Any], remove: Callable[[int], Any]) -> None:
+    is_ready = asyncio.Event()
+    add(sock.fileno(), is_ready.set)
+    try:
+        await is_ready.wait()
+    finally:
+        remove(sock.fileno())

@@ -1,0 +1,279 @@
+"""A call that finds its client idle does its own I/O, and behaves like every other call."""
+
+import asyncio
+import os
+import signal
+import threading
+from contextlib import closing, suppress
+from itertools import count
+
+import pytest
+import trustme
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
+from tests.aio.interrupts import SOURCE, AlarmError, Injector
+from totora import Node, Replicated, Service, Settings, Stale, command, query, tls_contexts
+from totora.aio.api.portal import Portal
+from totora.aio.remote import own_io
+from totora.aio.system.loops import new_event_loop
+from totora.aio.system.shared_socket import SharedSocket
+from totora.errors import InvalidRequest, NodeStopped, NotYet, RaftError, Unavailable
+from totora.objects import Dict
+
+TRACED = tuple(
+    str(SOURCE / part)
+    for part in ("aio/remote", "aio/system/shared_socket.py", "session", "wire/entries.py", "wire/frames.py")
+)
+
+
+class Journal(Replicated):
+    lines: list[str]
+
+    @command
+    def write(self, line: str) -> int:
+        if not line:
+            raise KeyError("empty")
+        self.lines.append(line)
+        return len(self.lines)
+
+    @query
+    def line(self, number: int) -> str:
+        if number > len(self.lines):
+            raise NotYet("there are fewer")
+        return self.lines[number - 1]
+
+    @query
+    def all(self) -> list[str]:
+        return self.lines
+
+
+class App:
+    def __init__(self, folder, has_tls):
+        self.journal, self.prices, nodes = Journal(), Dict(int), free_addresses(1)
+        files, tls = {}, None
+        if has_tls:
+            authority, ca, own = trustme.CA(), str(folder / "ca.pem"), str(folder / "own.pem")
+            authority.cert_pem.write_to_path(ca)
+            authority.issue_cert("node-1").private_key_and_cert_chain_pem.write_to_path(own)
+            files, tls = {"tls_cert": own, "tls_key": own, "tls_ca": ca}, tls_contexts(own, own, ca)
+        self.node = Node(1, nodes, objects=[Journal(), Dict(int)], tls=tls)
+        settings = Settings(request_timeout_s=HANG_S)
+        self.service = Service(self.journal, self.prices, nodes=nodes, settings=settings, **files)
+
+    def lend(self):
+        """Make calls until the next one can do its own I/O."""
+
+        def is_lent():
+            self.prices.machine.delete.wait("nothing", None)
+            loan = self.journal.caller._link.loan
+            return loan is not None and not loan.turn.steps and loan
+
+        return eventually_in_thread("the connection is lent", is_lent)
+
+
+@pytest.fixture(params=[False, True], ids=["plain", "tls"])
+def app(request, tmp_path, monkeypatch):
+    monkeypatch.setattr(own_io, "OWN_WAIT_NS", int(HANG_S * 1e9))
+    app = App(tmp_path, request.param)
+    with app.node, closing(app.service):
+        app.lend()
+        yield app
+
+
+def call(style, method, *args):
+    if style == "blocking":
+        return method.wait(*args)
+
+    async def main():
+        return await method(*args)
+
+    with asyncio.Runner(loop_factory=lambda: new_event_loop(use_uvloop=style == "uvloop")) as runner:
+        return runner.run(main())
+
+
+@pytest.mark.parametrize("style", ["blocking", "asyncio", "uvloop"])
+def test_calls_do_not_change_threads(app, style, monkeypatch):
+    app.prices.delete.using(key="first").wait("pear")  # The client asks once whether the cluster knows keys.
+    journal, prices, loan = app.journal, app.prices, app.lend()
+    with monkeypatch.context() as patch:
+        patch.delattr(Portal, "_start")
+        assert call(style, journal.write, "a") == 1
+        assert [call(style, journal.write.using(key="k", timeout_s=HANG_S), "b") for _ in range(2)] == [2, 2]
+        assert call(style, journal.all.using(read=Stale(60))) == call(style, journal.all) == ["a", "b"]
+        with pytest.raises(KeyError, match="empty"):
+            call(style, journal.write, "")
+        revision = call(style, prices.put, "pear", 3)
+        assert call(style, prices.put_if, "pear", 4, revision)
+        assert call(style, prices.get, "pear") == 4
+        assert call(style, prices.delete, "pear")
+    assert journal.caller._link.loan is loan
+
+
+@pytest.mark.parametrize("style", ["blocking", "asyncio"])
+def test_unusual_calls_have_their_usual_outcome(app, style):
+    large = "x" * 900_000
+    assert call(style, app.journal.write, large) == 1
+    app.lend()
+    assert call(style, app.journal.line, 1) == large
+    for method, args in (app.journal.write, [5]), (app.prices.put, ["pear", "text"]):
+        app.lend()
+        with pytest.raises(InvalidRequest):
+            call(style, method, *args)
+    app.lend()
+    with pytest.raises((NotYet, Unavailable)):
+        call(style, app.journal.line.using(timeout_s=0.05), 2)
+
+
+def test_calls_of_one_task_keep_their_order(app):
+    async def main():
+        return await asyncio.gather(*(app.journal.write(str(number)) for number in range(20)))
+
+    assert asyncio.run(main()) == list(range(1, 21))
+
+
+def test_second_thread_does_not_wait_for_the_first(app):
+    loan, found = app.lend(), []
+    waiter = threading.Thread(target=lambda: found.append(app.journal.line.wait(1)))
+    waiter.start()
+    eventually_in_thread("it waits", lambda: loan.request)
+    app.journal.write.wait("a")
+    waiter.join()
+    assert found == ["a"]
+
+
+@pytest.mark.parametrize("step", ["send", "wait", "receive"])
+def test_signal_handler_may_call_during_a_call(app, step, monkeypatch):
+    method = getattr(SharedSocket, step)
+
+    def interrupted(socket, *args):
+        if args != (0,):
+            monkeypatch.setattr(SharedSocket, step, method)
+            signal.raise_signal(signal.SIGUSR1)
+        return method(socket, *args)
+
+    former = signal.signal(signal.SIGUSR1, lambda *_: app.journal.write.wait("second"))
+    try:
+        monkeypatch.setattr(SharedSocket, step, interrupted)
+        assert app.journal.write.wait("first") == 1
+    finally:
+        signal.signal(signal.SIGUSR1, former)
+    assert app.journal.all.wait() == ["first", "second"]
+
+
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, AlarmError, TimeoutError])
+def test_interrupt_at_any_line_is_raised_and_keeps_the_order(app, kind):
+    for number in count():
+        app.lend()
+        injector = Injector(number, kind, TRACED)
+        injector.start()
+        try:
+            app.journal.write.wait(f"{number:03} interrupted")
+        except kind as error:
+            assert error is injector.error  # noqa: PT017
+        else:
+            assert injector.error is None, injector.place
+        finally:
+            injector.stop()
+        app.journal.write.wait(f"{number:03} next")
+        if injector.error is None:
+            break
+    lines = app.journal.all.wait()
+    assert lines == sorted(set(lines))
+    assert sum(line.endswith("next") for line in lines) == number + 1 > 50
+
+
+def test_interrupt_of_an_event_loop_leaves_no_call_without_an_outcome(app, monkeypatch):
+    async def main(injector):
+        asyncio.get_running_loop().set_exception_handler(lambda *_: None)
+        future = app.journal.write("a")
+        asyncio.get_running_loop().call_soon(injector.start)
+        try:
+            return await asyncio.wait_for(future, HANG_S)
+        finally:
+            injector.stop()
+
+    monkeypatch.setattr(own_io, "OWN_WAIT_NS", 50_000_000)
+    for number in range(50):
+        app.lend()
+        assert asyncio.run(main(Injector(number, AlarmError, TRACED))) == number + 1
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_call_continues_without_its_event_loop(app, is_closed, monkeypatch):
+    """Its first attempt is lost, and no later call reminds the client of it."""
+
+    async def start():
+        app.journal.write("a")
+
+    def lose(socket, data):
+        raise BrokenPipeError(32, "broken")
+
+    monkeypatch.setattr(own_io, "OWN_WAIT_NS", 1_000_000)
+    monkeypatch.setattr(SharedSocket, "send", lose if is_closed else lambda socket, data: b"")
+    with closing(asyncio.new_event_loop()) as loop:
+        loop.run_until_complete(start())
+        link = app.journal.caller._link
+        if is_closed:
+            loop.close()
+        else:
+            eventually_in_thread("the client takes the call over", lambda: link._proposals.in_flight)
+            app.journal.caller.wait(lambda: link._connection.give_up("a test"))
+        eventually_in_thread(
+            "it is sent again", lambda: link._commit_index and not link._proposals.pending and not link.loan
+        )
+    assert app.journal.all.wait() == ["a"]
+
+
+def test_close_ends_a_waiting_call(app):
+    loan, errors = app.lend(), []
+
+    def wait():
+        try:
+            app.journal.line.wait(1)
+        except RaftError as error:
+            errors.append(error)
+
+    waiter = threading.Thread(target=wait)
+    waiter.start()
+    eventually_in_thread("it waits", lambda: loan.request)
+    app.service.close()
+    waiter.join()
+    assert len(errors) == 1
+
+
+def test_command_after_the_node_has_left_is_known_to_have_failed(tmp_path):
+    app = App(tmp_path, has_tls=False)
+    with closing(app.service):
+        with app.node:
+            loan = app.lend()
+        assert loan.socket.wait(int(HANG_S * 1e9))
+        with pytest.raises(Unavailable):
+            app.journal.write.using(timeout_s=0.05).wait("a")
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_fork_during_a_call_leaves_it_to_the_parent(app, monkeypatch):
+    send, children = SharedSocket.send, []
+
+    def send_and_fork(socket, data):
+        monkeypatch.setattr(SharedSocket, "send", send)
+        rest = send(socket, data)
+        children.append(os.fork())
+        return rest
+
+    monkeypatch.setattr(own_io, "CHECK_ALIVE_S", 0.01)
+    monkeypatch.setattr(SharedSocket, "send", send_and_fork)
+    code = 1
+    try:
+        with suppress(NodeStopped):
+            assert app.journal.write.wait("parent") == 1
+            code = 2
+        if children == [0] and code == 1:
+            code = 0
+    finally:
+        if children == [0]:
+            os._exit(code)
+    assert code == 2
+    assert os.waitpid(children[0], 0)[1] == 0
+    assert app.journal.all.wait() == ["parent"]

@@ -1,0 +1,110 @@
+"""A client moves to the leader when that is possible, and loses nothing when it is not."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from tests.aio.clients import link
+from totora import Client, Stale
+from totora.aio.links import tcp
+from totora.aio.remote.leader_checks import CHECK_NS
+from totora.machines.objects import Objects
+from totora.objects import Counter
+from totora.sim.world import World
+
+
+def run(scenario, seed=1):
+    """The client begins at a follower."""
+
+    async def main(world):
+        await world.start_all()
+        leader = await world.elected()
+        counter, ports = Counter(), world.client_ports(world.fork())
+        async with Client(world.nodes, objects=[counter], ports=lambda: ports) as client:
+            link(client)._connection._address_index = leader.id % 3
+            await scenario(world, client, counter)
+
+    World(seed, size=3, machine=lambda: Objects([Counter()])).run(main)
+
+
+def node_of(client):
+    return link(client)._connection.end.welcome.node_id
+
+
+async def repeat(call, count=20):
+    for _ in range(count):
+        await call()
+
+
+@pytest.mark.parametrize("method", ["add", "get"])
+def test_client_follows_the_leader(method):
+    async def scenario(world, client, counter):
+        for _ in range(3):
+            await repeat(getattr(counter, method))
+            assert node_of(client) == world.leader().id
+            await world.leader().running.transfer()
+            if method == "get":  # Its answers have no term.
+                await world.sleep(2 * CHECK_NS / 1e9)
+
+    run(scenario)
+
+
+def test_stale_reads_stay_at_their_node():
+    async def scenario(world, client, counter):
+        await repeat(counter.get.using(read=Stale(60)))
+        assert node_of(client) != world.leader().id
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_move_under_load_keeps_order_and_results(seed):
+    async def scenario(world, client, counter):
+        calls = []
+        for _ in range(200):
+            calls.append(counter.add())
+            await world.sleep(0.0003)
+        assert node_of(client) == world.leader().id
+        assert await asyncio.gather(*calls) == list(range(1, 201))
+
+    run(scenario, seed)
+
+
+def test_unreachable_leader_delays_no_call_and_is_seldom_dialled(monkeypatch):
+    async def scenario(world, client, counter):
+        leader, network, dialled = world.leader(), link(client)._ports.network, []
+        world.network.partition(["client"], [leader.name])
+        connect = network.connect
+        monkeypatch.setattr(network, "connect", lambda to, end: (dialled.append(to), connect(to, end)))
+        for _ in range(100):
+            await counter.add.using(timeout_s=0.2)()
+            await world.sleep(0.5)
+        assert dialled.count(leader.address) == 3, "at once, after 10 s, and 20 s later"
+        world.heal()
+        await world.sleep(30)
+        await repeat(counter.add)
+        assert node_of(client) == leader.id
+
+    run(scenario)
+
+
+def test_crowded_leader_keeps_room_for_clients_without_another_node(monkeypatch):
+    monkeypatch.setattr(tcp, "INVITED_MAX", 1)
+    monkeypatch.setattr(tcp, "CLIENTS_MAX", 2)
+
+    async def scenario(world, client, counter):
+        leader, first, second = world.leader(), Counter(), Counter()
+
+        def at_leader(own):
+            ports = world.client_ports(world.fork())
+            return Client({leader.id: leader.address}, objects=[own], ports=lambda: ports)
+
+        async with at_leader(first), at_leader(second):
+            await first.add()
+            await repeat(counter.add)
+            assert node_of(client) != leader.id
+            assert await second.add() == 22
+
+    run(scenario)
