@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from functools import partial
 from os import PathLike
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -33,6 +32,7 @@ from ..storage.identity import LOCK
 from ..storage.rescue import rescue
 from ..storage.restoring import plan, restore
 from ..types import Address, LogIndex, NodeId
+from .missing_declarations import find_conflicts
 from .node import Node
 from .server.apply.local_machine import AnyLocalMachine
 from .server.apply.notes import note_in
@@ -89,7 +89,7 @@ def check_upgrade(
         restored cluster has before it runs a timer.
     allow_unchecked: pass if the program starts, although the data lacks the checksums or schemas to compare.
 
-    Raises ConfigurationError, which says what to declare, and StorageError, OSError.
+    Raises ConfigurationError, which lists all missing declarations as code, and StorageError, OSError.
     """
     with TemporaryDirectory(prefix="totora-check-") as folder:
         copy = Path(folder, "data")
@@ -108,6 +108,10 @@ def check_upgrade(
         try:
             warnings = _run(_try_start(node))
         except ConfigurationError as error:
+            if not isinstance(error, ReplayMismatch):  # A start reports only its first conflict.
+                with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
+                    if conflicts := find_conflicts(str(source), found, node._codec, node._local_machine):
+                        raise conflicts from None
             message = str(error).replace(str(copy), str(source))
             if isinstance(error, ReplayMismatch):  # The log of the copy has skipped indexes.
                 message = message.replace(f"accept_replay={error.index}", f"accept_replay={index}")
@@ -175,9 +179,7 @@ def _unchecked(found: Frozen, local: AnyLocalMachine | None) -> str | None:
 
 def _restores_exactly(found: Frozen, local: AnyLocalMachine) -> bool:
     """Whether a custom state machine keeps the newest saved state. It has no schemas that a start compares."""
-    states = found.checkpoints()
-    if (snapshot := found.recovered.snapshot) is not None:
-        states.setdefault(snapshot.last_included_index, partial(found.parts, snapshot))
+    states = found.states()
     try:
         return not states or local.state.restores_exactly(states[max(states)])
     except Exception:  # The start reports the errors of the state machine.

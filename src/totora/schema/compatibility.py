@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import zip_longest
 from typing import Final
 
 import msgspec
 
+from .conflicts import Conflict, Missing
 from .defaults import COMPUTED, are_equal, format_default
 from .schema import Compound, Constant, Field, Kind, Record, Schema, members_of
 from .translation import ToStored
@@ -33,15 +35,17 @@ class Difference(Exception):
     path: the field, such as "order.sku"; "" for the type itself.
     change: what happened to it.
     remedy: the declaration or edit that allows it; None: there is none.
+    missing: the declarations that the remedy names.
     """
 
-    def __init__(self, path: str, change: str, remedy: str | None = None) -> None:
+    def __init__(self, path: str, change: str, remedy: str | None = None, *missing: Missing) -> None:
         super().__init__(f"`{path}` {change}" if path else f"the type {change}")
         self.remedy: Final = remedy
+        self.missing: Final = missing
 
-    def message(self, name: str, remedy: str) -> str:
-        """The text for users. name: what has this type. remedy: used if the difference has none."""
-        return ": ".join(filter(None, (name, str(self), self.remedy or remedy)))
+    def conflict(self, name: str, remedy: str) -> Conflict:
+        """name: what has this type. remedy: used if the difference has none."""
+        return Conflict(": ".join(filter(None, (name, str(self), self.remedy or remedy))), self.missing)
 
 
 def difference(former: Schema, now: Schema) -> Difference | None:
@@ -54,8 +58,9 @@ class SchemaComparison:
 
     next_version: the version to suggest in declarations.
     baseline: declarations of additions up to this version may be left out.
+    in_force: the version in force; None: the one before `next_version`.
 
-    conflict: the first change that is not allowed. Whether the following are allowed depends on the data:
+    conflicts: the changes that are not allowed. Whether the following are allowed depends on the data:
     added: the paths of new fields.
     defaults: changed defaults, by path.
     former_defaults: the fields whose default has changed or is gone, by former record.
@@ -66,10 +71,18 @@ class SchemaComparison:
     """
 
     def __init__(
-        self, former: Schema, now: Schema, use: Use, next_version: int = 2, baseline: int = 1
+        self,
+        former: Schema,
+        now: Schema,
+        use: Use,
+        next_version: int = 2,
+        baseline: int = 1,
+        *,
+        in_force: int | None = None,
     ) -> None:
         self._former, self._now, self._use = former, now, use
         self._next_version, self._baseline = next_version, baseline
+        self._in_force = next_version - 1 if in_force is None else in_force
         self._is_exact = use in (Use.ENTRIES, Use.MEMBERS)
         self._compared: set[tuple[int, int]] = set()
         self.added: Final[set[str]] = set()
@@ -80,16 +93,25 @@ class SchemaComparison:
         self.rounded: Final[dict[Field | None, Difference]] = {}
         self._fields: dict[str, Field] = {}
         self._kept: dict[Record, set[str]] = {}
-        self.conflict: Difference | None = None
-        try:
-            if former != now:
-                self._require(former.kind, now.kind, "")
-        except Difference as found:
-            self.conflict = found
+        self.conflicts: Final[list[Difference]] = []
+        if former != now:
+            self._record_conflict(partial(self._require, former.kind, now.kind, ""))
         for record, fields in self.dropped.items():
             for name in self._kept[record] & fields.keys():
                 change = f"was removed from only some of the classes that replace {record.label}"
-                self.conflict = self.conflict or Difference(name, change, "remove it in a later release")
+                self.conflicts.append(Difference(name, change, "remove it in a later release"))
+
+    @property
+    def conflict(self) -> Difference | None:
+        """The first change that is not allowed."""
+        return self.conflicts[0] if self.conflicts else None
+
+    def _record_conflict(self, check: Callable[[], None]) -> None:
+        """Keep the Difference that a check raises, so that the comparison continues with the next field."""
+        try:
+            check()
+        except Difference as found:
+            self.conflicts.append(found)
 
     # -- types
 
@@ -97,13 +119,14 @@ class SchemaComparison:
         if not self._fits(former, now, path):
             raise self._changed(former, now, path)
 
-    def _changed(self, former: Kind, now: Kind, path: str, remedy: str | None = None) -> Difference:
-        return Difference(
-            path, f"was {self._former.format(former)} and is now {self._now.format(now)}", remedy
-        )
+    def _changed(
+        self, former: Kind, now: Kind, path: str, remedy: str | None = None, *missing: Missing
+    ) -> Difference:
+        change = f"was {self._former.format(former)} and is now {self._now.format(now)}"
+        return Difference(path, change, remedy, *missing)
 
     def _fits(self, former: Kind, now: Kind, path: str) -> bool:
-        """Whether the new type may replace the former one. Raises a Difference that is inside a record or an enum."""
+        """Whether the new type may replace the former one. Raises a Difference that is inside an enum."""
         if not self._is_exact and (former in ("any", "custom") or now == "any"):
             is_narrowed = self._use is Use.STATE and _is_plain(now) and not _rounds(now)
             return former == "custom" or (_is_plain(former) and (now == "any" or is_narrowed))
@@ -114,12 +137,13 @@ class SchemaComparison:
         extra = [new for new in members_of(now) if new not in successors]
         if None in successors:
             return self._use is Use.STATE and not extra
-        if extra and self._use is Use.ENTRIES and isinstance(extra[0], int):
-            label = self._now.records[extra[0]].label
-            raise self._changed(
-                former, now, path, f"write @evolved(since={self._next_version}) above {label}"
-            )
-        return not extra or self._use is not Use.ENTRIES
+        if self._use is not Use.ENTRIES:
+            return True
+        labels = [self._now.records[new].label for new in extra if isinstance(new, int)]
+        for label in labels:
+            remedy = f"write @evolved(since={self._next_version}) above {label}"
+            self.conflicts.append(self._changed(former, now, path, remedy, Missing("type", label, "since")))
+        return len(labels) == len(extra)
 
     def _successor(self, former: Kind, members: tuple[Kind, ...]) -> Kind | None:
         """The member of a union that decodes the values of a former type."""
@@ -166,18 +190,22 @@ class SchemaComparison:
                 raise Difference(path, change, "keep its value, and add new members at the end")
             if self._use is Use.ENTRIES:
                 self._compare_since(old.since, constant.since, name)
-        for constant, found in _lost_constants(former, now, path):
-            if self._use is not Use.STATE:
-                raise found
-            self.lost.setdefault(former, {})[constant] = found
+        lost = list(_lost_constants(former, now, path))
+        for constant, found in lost:
+            if self._use is Use.STATE:
+                self.lost.setdefault(former, {})[constant] = found
+            else:
+                self.conflicts.append(found)
         if not set(former.values) <= set(now.values):
-            return self._use is Use.STATE
+            return self._use is Use.STATE or bool(lost)  # A lost member is a conflict already.
         if self._use is not Use.ENTRIES or former.values == now.values:
             return True
         added = {each.name: self._next_version for each in now.constants if each.value not in former.values}
         remedy = f"write @evolved(added={added}) above {now.label}"
         literal = "replace the Literal by an enum with the same values, and declare new members with @evolved"
-        raise self._changed(former, now, path, remedy if added else literal)
+        missing = (Missing("type", now.label, "added", name) for name in added)
+        self.conflicts.append(self._changed(former, now, path, remedy if added else literal, *missing))
+        return True
 
     def _compare_since(self, former: int, now: int, path: str) -> None:
         if max(former, self._baseline) != max(now, self._baseline):
@@ -191,17 +219,35 @@ class SchemaComparison:
         omits_defaults = former.omits_defaults or (now.omits_defaults and self._use is Use.ENTRIES)
         self._kept.setdefault(former, set()).update(old.name for old, new in pairs if old and new)
         new_fields = [new for old, new in pairs if old is None and new is not None]
+        gone = [old for old, new in pairs if old is not None and new is None]
+        renamed = self._probable_renames([old for old in gone if not self._may_drop(now, old)], new_fields)
         for old, new in pairs:
             if old is not None and new is not None:
-                self._compare_fields(former, old, new, _joined(path, new), omits_defaults)
+                self._record_conflict(
+                    partial(self._compare_fields, former, old, new, _joined(path, new), omits_defaults)
+                )
         # Schemas of release 0.2.0 have no labels. Their nested records may have the field names of others.
         if former.label or former.tag is not None or former is self._former.root:
-            self._compare_names(former, now, path)
-        for old, new in pairs:
-            if old is not None and new is None:
-                self._removed(former, now, old, new_fields, _joined(path, old))
+            self._record_conflict(partial(self._compare_names, former, now, path))
+        for old in gone:
+            self._record_conflict(partial(self._removed, former, now, old, new_fields, renamed, path))
+        for old, new in renamed.items():
+            self._record_conflict(partial(self._require, old.kind, new.kind, _joined(path, new)))
         for new in new_fields:
-            self._added(former, now, new, _joined(path, new))
+            if new not in renamed.values():
+                self._record_conflict(partial(self._added, former, now, new, _joined(path, new)))
+
+    def _probable_renames(self, gone: list[Field], new_fields: list[Field]) -> dict[Field, Field]:
+        """Pair the fields that are gone with undeclared new ones: those of the same type, then those of the same category."""
+        left, found = [new for new in new_fields if new.since == 1], dict[Field, Field]()
+        for describe in (Schema.format, _category):
+            for old in gone:
+                wanted = describe(self._former, old.kind)
+                alike = [new for new in left if describe(self._now, new.kind) == wanted]
+                if alike and old not in found:
+                    found[old] = alike[0]
+                    left.remove(alike[0])
+        return found
 
     def _compare_names(self, former: Record, now: Record, path: str) -> None:
         """A name that both records have must refer to the same stored field."""
@@ -215,7 +261,10 @@ class SchemaComparison:
                 )
             if not now.in_order and old.attribute and old.name != field.name:
                 remedy = f"write @evolved(renamed={ {field.attribute: old.name} }) above {now.label}"
-                raise Difference(_joined(path, field), f"is stored as {old.name!r}", remedy)
+                missing = Missing("type", now.label, "renamed", field.attribute, old.name)
+                self.conflicts.append(
+                    Difference(_joined(path, field), f"is stored as {old.name!r}", remedy, missing)
+                )
         names = [field.name for field in former.fields]
         if now.in_order and (reused := dict(now.removed).keys() & names[: len(now.fields)]):
             raise Difference(path, f"has another field at the position of `{min(reused)}`", "keep that field")
@@ -262,20 +311,35 @@ class SchemaComparison:
         old = ToStored(self._former, 1).rewrite(former.kind, former.default)
         return are_equal(old, ToStored(self._now, 1).rewrite(now.kind, now.default))
 
-    def _removed(self, former: Record, now: Record, field: Field, new_fields: list[Field], path: str) -> None:
+    def _may_drop(self, now: Record, field: Field) -> bool:
         is_declared = field.name in dict(now.removed) or (
-            self._use is Use.STATE and field.since >= self._next_version
+            self._use is Use.STATE and field.since > self._in_force
         )
-        if is_declared and not self._is_exact:
+        return is_declared and not self._is_exact
+
+    def _removed(
+        self,
+        former: Record,
+        now: Record,
+        field: Field,
+        new_fields: list[Field],
+        renamed: dict[Field, Field],
+        path: str,
+    ) -> None:
+        if self._may_drop(now, field):
             self.dropped.setdefault(former, {})[field.name] = None
             return
-        candidates = [new.attribute for new in new_fields if new.since == 1]
-        remedies = [f"renamed={ {name: field.name} }" for name in candidates[:1]]
+        remedies, missing = list[str](), list[Missing]()
+        if (new := renamed.get(field)) is not None:
+            remedies.append(f"renamed={ {new.attribute: field.name} }")
+            missing.append(Missing("type", now.label, "renamed", new.attribute, field.name))
         if not self._is_exact:
             remedies.append(f"removed={ {field.name: self._next_version} }")
+            missing.append(Missing("type", now.label, "removed", field.name))
         choices = " or ".join(f"@evolved({remedy})" for remedy in remedies)
-        found = Difference(path, "was removed", f"write {choices} above {now.label}" if choices else None)
-        if self._use is not Use.STATE or candidates:
+        remedy = f"write {choices} above {now.label}" if choices else None
+        found = Difference(_joined(path, field), "was removed", remedy, *missing[:1])
+        if self._use is not Use.STATE or any(each.since == 1 for each in new_fields):
             raise found
         self.dropped.setdefault(former, {})[field.name] = found
 
@@ -292,14 +356,16 @@ class SchemaComparison:
             return
         added = f"added={ {field.attribute: self._next_version} }"
         steps = [] if is_constant else ["give it a constant default"]
+        missing = list[Missing]()
         if self._is_exact:
             is_call = "." in now.label  # The message type of a call is named after the object and the method.
             steps.append(
                 f"write @command({added})" if is_call else f"write @evolved({added}) above {now.label}"
             )
+            missing.append(Missing("command" if is_call else "type", now.label, "added", field.attribute))
         elif self._use is Use.STATE:
             steps.append(f"set other values in a @migration({self._next_version})")
-        raise Difference(path, "is new", ", and ".join(steps))
+        raise Difference(path, "is new", ", and ".join(steps), *missing)
 
 
 def _lost_constants(former: Compound, now: Compound, path: str) -> Iterator[tuple[Constant, Difference]]:
@@ -315,10 +381,9 @@ def _lost_constants(former: Compound, now: Compound, path: str) -> Iterator[tupl
             yield constant, Difference(path, change, "keep that member while it is stored")
         elif value in successors and not value.startswith('"'):
             renamed = f"@evolved(renamed={ {successors[value]: constant.name} })"
-            yield (
-                constant,
-                Difference(path, change, f"keep that member, or write {renamed} above {now.label}"),
-            )
+            missing = Missing("type", now.label, "renamed", successors[value], constant.name)
+            remedy = f"keep that member, or write {renamed} above {now.label}"
+            yield constant, Difference(path, change, remedy, missing)
 
 
 def _paired(former: Record, now: Record) -> Iterator[tuple[Field | None, Field | None]]:

@@ -154,7 +154,7 @@ class EntryTypes:
             self.require_executable(source, known)
         if former is not None:
             for conflict in Upgrade(former, self.catalog, version).conflicts():
-                raise ConfigurationError(f"{source} holds entries of another type: {conflict}")
+                raise ConfigurationError(f"{source} holds entries of another type: {conflict.text}")
 
     def require_executable(self, source: str, version: int) -> None:
         """Raises ConfigurationError if the program no longer has the code for this version."""

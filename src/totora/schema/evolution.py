@@ -71,6 +71,12 @@ def require_version(version: object, name: str) -> None:
         )
 
 
+def own_evolution(kind: type) -> Evolution:
+    """The changes that `evolved` declares on this class itself."""
+    found: Evolution = vars(kind).get(_ATTRIBUTE, Evolution())
+    return found
+
+
 def evolution_of(kind: type) -> Evolution:
     """The declared changes of a class and its bases."""
     found: list[Evolution] = [

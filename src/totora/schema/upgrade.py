@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from ..core.version_numbers import includes, joined, program_of
 from .catalog import Catalog, Command, ObjectTypes, ValueType
 from .compatibility import Difference, SchemaComparison, Use
+from .conflicts import Conflict, Missing
 
 
 def command_remedy(version: int) -> str:
@@ -22,6 +24,7 @@ class Upgrade:
     """The step from one program to another, in either direction.
 
     version: the version in force. What later versions declare has not been used yet, so it may change freely.
+    next_version: the one for missing declarations: that of the new release, which is not in force yet.
     """
 
     def __init__(self, former: Catalog, now: Catalog, version: int) -> None:
@@ -32,9 +35,11 @@ class Upgrade:
         self._baseline = max(former.baseline, now.baseline)
         self._version = joined(version, self._baseline)
         self._program = program_of(self._version)
-        self._next = max(self._program + 1, now.version)
+        # Before the log is read, any version of the former program may be in force.
+        latest = former.version if not version and now.version < former.version else 0
+        self.next_version: Final = max(self._program + 1, latest + 1, now.version)
 
-    def conflicts(self) -> Iterator[str]:
+    def conflicts(self) -> Iterator[Conflict]:
         """The changes that a data directory or a backup does not allow, each with its remedy."""
         former, now = self._former.commands, self._now.commands
         # Objects that totora adds to those of the program come last, so that the message names the latter.
@@ -50,7 +55,7 @@ class Upgrade:
                 yield from self._migrations(name, types, self._now.objects[name])
                 yield from self._values(name, types.values, self._now.objects[name].values)
 
-    def snapshot_conflicts(self) -> Iterator[str]:
+    def snapshot_conflicts(self) -> Iterator[Conflict]:
         """The changes that a snapshot does not allow, apart from those of attributes.
 
         A later program may have written it, and handshakes compare the encodings of commands.
@@ -69,48 +74,76 @@ class Upgrade:
 
     # -- commands and objects
 
-    def _changed(self, name: str) -> Iterator[str]:
+    def _changed(self, name: str) -> Iterator[Conflict]:
         former, now = self._former.commands[name], self._now.commands[name]
         if 0 < former.removed <= self._now.baseline and not includes(self._version, now.since):
             return  # It was deleted, and a later version uses its name again, as that of the leases.
         if joined(former.since, self._baseline) != joined(now.since, self._baseline):
-            yield f"{name} exists since version {program_of(former.since)}: leave since= or Since() as it was"
+            yield Conflict(
+                f"{name} exists since version {program_of(former.since)}: leave since= or Since() as it was"
+            )
         if former.removed != now.removed and not former.exists_in(self._version):
-            yield (
+            yield Conflict(
                 f"{name} was removed in version {former.removed}: leave that declaration as it was; to add it "
                 f"again, delete what that version removed, and add Baseline({former.removed}) to objects="
             )
         elif former.removed != now.removed and not now.exists_in(self._version):
-            yield f"{name} is in use in version {self._program}: declare its removal for version {self._next}"
+            owner = name.rpartition(".")[0]
+            has_commands = any(
+                each.rpartition(".")[0] == owner and command.removed != now.removed
+                for each, command in self._now.commands.items()
+            )
+            yield Conflict(
+                f"{name} is in use in version {self._program}: declare its removal for version {self.next_version}",
+                (
+                    Missing("command", name, "removed")
+                    if has_commands
+                    else Missing("objects", owner, "Removed"),
+                ),
+            )
         if not now.is_builtin:
             yield from self._arguments(name)
 
-    def _arguments(self, name: str) -> Iterator[str]:
+    def _arguments(self, name: str) -> Iterator[Conflict]:
         former, now = (each.commands[name].schema.at(self._program) for each in (self._former, self._now))
-        if found := SchemaComparison(former, now, Use.ENTRIES, self._next, self._baseline).conflict:
-            yield found.message(name, command_remedy(self._now.version and self._next - 1))
+        for found in SchemaComparison(former, now, Use.ENTRIES, self.next_version, self._baseline).conflicts:
+            yield found.conflict(name, command_remedy(self._now.version and self.next_version - 1))
 
-    def _missing(self, name: str) -> Iterator[str]:
+    def _missing(self, name: str) -> Iterator[Conflict]:
         removed, owner = self._former.commands[name].removed, name.rpartition(".")[0]
         if 0 < removed <= self._now.baseline:
             return
         is_object = owner not in self._now.objects
         what = f"the object {owner!r}" if is_object else name
         if not self._now.objects or not owner:
-            yield f"{name or 'the entry type'} was removed: {command_remedy(self._now.version)}"
+            yield Conflict(f"{name or 'the entry type'} was removed: {command_remedy(self._now.version)}")
         elif removed:
-            yield f"{what} was deleted: {_deletion(removed)}"
+            yield self._deleted(what, removed)
         elif is_object:
-            yield (
-                f"{what} was removed: keep it in objects= as Removed({self._next}, ...) for one release; "
-                f"if you renamed its class, pass name={owner!r}"
+            yield Conflict(
+                f"{what} was removed: keep it in objects= as Removed({self.next_version}, ...) for one release; "
+                f"if you renamed its class, pass name={owner!r}",
+                (Missing("objects", owner, "Removed"),),
             )
         elif self._former.commands[name].is_builtin:
-            yield f"the object {owner!r} was of another class: keep it, and give the new object another name"
+            yield Conflict(
+                f"the object {owner!r} was of another class: keep it, and give the new object another name"
+            )
         else:
-            yield f"{what} was removed: keep it with @command(removed={self._next}) for one release"
+            yield Conflict(
+                f"{what} was removed: keep it with @command(removed={self.next_version}) for one release",
+                (Missing("command", name, "removed"),),
+            )
 
-    def _new(self, name: str) -> Iterator[str]:
+    def _deleted(self, what: str, version: int) -> Conflict:
+        """The conflict for code that is needed until this version is in force."""
+        remedy = (
+            f"keep it until all members have run version {version}, then add Baseline({version}) to objects="
+        )
+        missing = (Missing("objects", "", "Baseline", value=version),) if version <= self._program else ()
+        return Conflict(f"{what} was deleted: {remedy}", missing)
+
+    def _new(self, name: str) -> Iterator[Conflict]:
         command, owner = self._now.commands[name], name.rpartition(".")[0]
         if 0 < command.removed <= self._former.baseline:
             return
@@ -118,46 +151,60 @@ class Upgrade:
             each for each, former in self._former.commands.items() if includes(self._version, former.since)
         )
         if owner in self._now.objects and all(each.rpartition(".")[0] != owner for each in known):
-            yield f"the object {owner!r} is new: write Since({self._next}, ...) around it in objects="
+            yield Conflict(
+                f"the object {owner!r} is new: write Since({self.next_version}, ...) around it in objects=",
+                (Missing("objects", owner, "Since"),),
+            )
         elif not self._now.version:
-            yield f"{name or 'the entry type'} is new: write @evolved(since={self._next}) above its class"
+            root = command.schema.root
+            yield Conflict(
+                f"{name or 'the entry type'} is new: write @evolved(since={self.next_version}) above its class",
+                (Missing("type", root.label, "since"),) if name and root else (),
+            )
         elif not command.is_builtin:
-            yield f"{name or 'the entry type'} is new: mark it with @command(since={self._next})"
+            yield Conflict(
+                f"{name or 'the entry type'} is new: mark it with @command(since={self.next_version})",
+                (Missing("command", name, "since"),) if self._now.objects else (),
+            )
 
-    def _migrations(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[str]:
+    def _migrations(self, name: str, former: ObjectTypes, now: ObjectTypes) -> Iterator[Conflict]:
         for version in sorted({*former.migrations, *now.migrations}):
             more = now.migrations.count(version) - former.migrations.count(version)
             if not more or not self._baseline < version <= self._program:
                 continue
             if more > 0:
-                yield f"{name} has a new migration, but version {version} is in force: write @migration({self._next})"
+                # The catalog has no names that would tell the new migration from others of its version.
+                missing = (
+                    () if version in former.migrations else (Missing("migration", name, "", value=version),)
+                )
+                yield Conflict(
+                    f"{name} has a new migration, but version {version} is in force: write @migration({self.next_version})",
+                    missing,
+                )
             else:
-                yield f"a migration of {name} was deleted: {_deletion(version)}"
+                yield self._deleted(f"a migration of {name}", version)
 
     # -- values
 
-    def _values(self, name: str, stored: tuple[ValueType, ...], now: tuple[ValueType, ...]) -> Iterator[str]:
+    def _values(
+        self, name: str, stored: tuple[ValueType, ...], now: tuple[ValueType, ...]
+    ) -> Iterator[Conflict]:
         # A program that has used this data before may always return to it.
         if now and now[-1] not in stored:
             remedy = "go back to the former type, or copy the values to an object with another name"
             for found in self._value_differences(stored, now[-1]):
-                yield found.message(f"the values of {name!r}", remedy)
+                yield found.conflict(f"the values of {name!r}", remedy)
 
     def _value_differences(self, stored: tuple[ValueType, ...], now: ValueType) -> Iterator[Difference]:
         comparisons = [
-            SchemaComparison(each.schema, now.schema, now.use_after(each), self._next)
+            SchemaComparison(each.schema, now.schema, now.use_after(each), self.next_version)
             for each in reversed(stored)
         ]
         missing = {path for each in comparisons for path in each.added}
         for each in comparisons:
-            if each.conflict is not None:
-                yield each.conflict
+            yield from each.conflicts
             yield from (found for path, found in each.defaults.items() if path in missing)
 
 
 def _latest_declared(catalog: Catalog) -> int:
     return max((max(each.schema.versions) for each in catalog.commands.values()), default=1)
-
-
-def _deletion(version: int) -> str:
-    return f"keep it until all members have run version {version}, then add Baseline({version}) to objects="

@@ -73,6 +73,13 @@ class Frozen:
         usable = self._checkpoints.usable(self.recovered, self._damages.append)
         return {checkpoint.last_included_index: partial(read, checkpoint) for checkpoint, _ in usable}
 
+    def states(self) -> dict[LogIndex, Callable[[], Iterator[bytes]]]:
+        """The `checkpoints`, and the snapshot that the log continues."""
+        states = self.checkpoints()
+        if (snapshot := self.recovered.snapshot) is not None:
+            states.setdefault(snapshot.last_included_index, partial(self.parts, snapshot))
+        return states
+
     def damages(self) -> Generator[StorageError]:
         """Read everything and yield the first damage of each snapshot and segment."""
         for checkpoint in self._checkpoints.found():
@@ -135,7 +142,7 @@ def _locked(disk: Disk) -> Generator[None]:
             lock = disk.lock(LOCK)
         except BlockingIOError:
             raise ConfigurationError(
-                f"{disk.path} is in use: stop the node, or ask it (totora log --nodes)"
+                f"{disk.path} is in use: stop the node, or ask it (totora state, log or backup with --nodes)"
             ) from None
         except OSError as error:
             if error.errno not in _NOT_LOCKABLE:

@@ -8,8 +8,10 @@ from pathlib import Path
 import click
 
 from ...aio import upgrade_check
+from ...aio.missing_declarations import Conflicts
+from ..support.exits import Failed
 from ..support.options import json_option
-from ..support.text import escape, to_json
+from ..support.text import count, escape, to_json
 from ..support.user_code import import_objects
 from .state import objects_option, source_option
 
@@ -25,11 +27,23 @@ from .state import objects_option, source_option
 @json_option
 def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool) -> None:
     """Start your objects on a temporary copy of the data, without a network, and run their migrations. Fails
-    with what to declare unless they start with the acknowledged state.
+    unless they start with the acknowledged state. Then it prints all changes that the data does not allow, and the missing
+    declarations as code to paste.
 
-    --json: an object with index, unchecked (a reason or null) and warnings.
+    --json: an object with index, unchecked (a reason or null) and warnings. If the data does not allow some changes: with
+    conflicts, version (that of the declarations) and code.
     """
-    report = upgrade_check.check_upgrade(source, import_objects(name), allow_unchecked=allow_unchecked)
+    try:
+        report = upgrade_check.check_upgrade(source, import_objects(name), allow_unchecked=allow_unchecked)
+    except Conflicts as found:
+        if as_json:
+            click.echo(
+                to_json({"conflicts": found.texts, "version": found.version, "code": "\n".join(found.code)})
+            )
+        else:
+            click.echo("\n".join(map(escape, found.lines)))
+        more = f" (and {count(len(found.texts) - 1, 'other change')})" if found.texts[1:] else ""
+        raise Failed(f"{source} holds data of another type: {found.texts[0]}{more}") from found
     if as_json:
         click.echo(to_json(asdict(report)))
         return

@@ -37,18 +37,20 @@ _EMPTY: Final = frozenset(map(_ENCODE, (None, False, 0, 0.0, "", b"", (), {})))
 """Encoded empty values. If a class has no attribute for such a value, no data is lost."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class Edits:
     """How this program differs from the one that wrote a snapshot (`stored_types`).
 
     extended: the names of the objects and attributes whose records lack fields that were added since.
     unchanged: those that the snapshot itself describes with the schema that they have now.
     unmarked_conversions: a sentence for each class that has become transactional without a new version.
+    version: the program version that was in force.
     """
 
     extended: set[tuple[str, str]] = field(default_factory=set)
     unchanged: set[tuple[str, str]] = field(default_factory=set)
     unmarked_conversions: list[str] = field(default_factory=list)
+    version: int | None = None
 
 
 def removals(objects: Mapping[str, Replicated]) -> list[int]:
@@ -141,8 +143,9 @@ def restore(
             corrections += decode_corrections(stored)
         elif stored.startswith(UNCOMPARED):
             uncompared[name] = decode_uncompared(stored)
-        elif stored not in state.removed and writer <= program_of(newest) and bytes(value) not in _EMPTY:
-            raise attribute_gone(kind.__name__, stored, program_of(newest) + 1)
+        elif stored not in state.removed and writer <= program_of(newest) and has_data(value):
+            in_force = edits.version or program_of(newest)
+            raise attribute_gone(kind.__name__, stored, max(in_force + 1, program_of(newest)))
     correct(objects, [each for each in corrections if _applies(objects, each)], first_parts, trees.unfilled)
     for name, attribute in edits.extended:
         if attribute not in stores_of(objects[name]):
@@ -154,6 +157,11 @@ def restore(
     for name, replica in objects.items():
         restored = {stored for owner, stored in first_parts if owner == name}
         prepare_restored(name, replica, restored, uncompared.get(name))
+
+
+def has_data(value: msgspec.Raw) -> bool:
+    """Whether data would be lost without this value of a part."""
+    return bytes(value) not in _EMPTY
 
 
 def _applies(objects: Mapping[str, Replicated], correction: Correction) -> bool:

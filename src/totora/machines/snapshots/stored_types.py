@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Final
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final, NoReturn
 
 import msgspec
 
@@ -12,6 +12,7 @@ from ...core.version_numbers import program_of
 from ...errors import ConfigurationError
 from ...schema.catalog import Catalog, ObjectTypes
 from ...schema.compatibility import Difference, SchemaComparison, Use
+from ...schema.conflicts import Conflict, Missing
 from ...schema.defaults import are_equal
 from ...schema.schema import Compound, Record, Schema
 from ...schema.translation import Rewriter, ToStored, is_default
@@ -21,7 +22,8 @@ from ..encoding.unset_fields import has_added_fields
 from ..migrations import migrations_of
 from ..own import is_ready_made
 from ..replicated import Replicated
-from .contents import Edits, attribute_gone
+from .contents import Edits, attribute_gone, has_data
+from .cycles import MARKER
 
 _PREFIX: Final = "$"
 """The catalog is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
@@ -76,21 +78,96 @@ def checked(
 
     Raises ConfigurationError if a stored value would be lost or change its meaning.
     """
-    former = assumed
-    adapters = dict(_adapters(former, objects, own.version))
+    former, version = assumed, own.version
+    adapters = dict(_adapters(former, objects, version, version + 1))
     for part in parts:
         name, stored, value = PART.decode(part)
         if stored.startswith(_PREFIX):
             former, version = _compatible_catalog(stored, own)
-            adapters = dict(_adapters(former, objects, version))
+            edits.version, next_version = version, max(version + 1, own.version)
+            adapters = dict(_adapters(former, objects, version, next_version))
             edits.unchanged.update(_unchanged(former, objects))
-            edits.unmarked_conversions.extend(_unmarked_conversions(former, objects, version))
+            edits.unmarked_conversions.extend(
+                each.text for each in _unmarked_conversions(former, objects, version, next_version)
+            )
         elif adapter := adapters.get((name, stored)):
             if adapter.has_added_fields:
                 edits.extended.add((name, adapter.attribute))
             yield _ENCODE((name, stored, msgspec.Raw(adapter.adapt(bytes(value)))))
-        elif name not in objects or not _is_discarded(objects[name], stored, value, former, own):
+        elif name not in objects or not _is_gone(objects[name], stored, former):
             yield part
+        elif _may_be_renamed(objects[name], stored, value, former, own):
+            raise attribute_gone(type(objects[name]).__name__, stored, max(version + 1, own.version))
+        elif not _is_discarded(objects[name], stored, value, former):
+            yield part
+
+
+def conflicts_in(
+    parts: Iterable[bytes],
+    objects: Mapping[str, Replicated],
+    own: Catalog,
+    assumed: Catalog,
+    next_version: int,
+) -> list[Conflict]:
+    """All changes of attributes for which a restore refuses a snapshot, or warns. This changes nothing.
+
+    assumed: as in `checked`.
+    next_version: the version for the declarations.
+    """
+    found: dict[Conflict, None] = {}
+    former, version = assumed, own.version
+    adapters: dict[tuple[str, str], _Adapter | None] = {}
+    renamed: dict[tuple[str, str], Attribute] | None = None
+    for part in parts:
+        name, stored, value = ("", "", msgspec.Raw()) if part == MARKER else PART.decode(part)
+        if stored.startswith(_PREFIX):
+            former, version = _catalog_in(stored)
+            found |= dict.fromkeys(_unmarked_conversions(former, objects, version, next_version))
+        if name not in objects or name not in former.objects or stored not in former.objects[name].attributes:
+            continue
+        replica, schema = objects[name], former.objects[name].attributes[stored]
+        renamed = dict(_probable_renames(former, objects)) if renamed is None else renamed
+        attribute = state_of(type(replica)).stored.get(stored) or renamed.get((name, stored))
+        if _is_gone(replica, stored, former):
+            is_lost = has_data(value) and not _is_discarded(replica, stored, value, former)
+            if is_lost or _may_be_renamed(replica, stored, value, former, own):
+                found[_gone(replica, stored, attribute, next_version)] = None
+        if (name, stored) not in adapters:
+            adapters[name, stored] = (
+                _Adapter(schema, attribute, version, next_version, found.setdefault)
+                if attribute is not None and attribute.schema != schema
+                else None
+            )
+        if adapter := adapters[name, stored]:
+            adapter.adapt(bytes(value))
+    return list(found)
+
+
+def _gone(replica: Replicated, stored: str, successor: Attribute | None, next_version: int) -> Conflict:
+    """successor: the attribute that it has probably become."""
+    kind, name = type(replica).__name__, replica.__totora__.name
+    choices, missing = f"removed={ {stored: next_version} }", Missing("class", name, "removed", stored)
+    if successor is not None:
+        choices = f"renamed={ {successor.public: stored} } or {choices}"
+        missing = Missing("class", name, "renamed", successor.public, stored)
+    text = f"the snapshot contains {kind}.{stored}, and the class has no such attribute: write {choices} in its header"
+    return Conflict(text, (missing,))
+
+
+def _probable_renames(
+    former: Catalog, objects: Mapping[str, Replicated]
+) -> Iterator[tuple[tuple[str, str], Attribute]]:
+    """Pair the attributes that are gone with new ones: those of the same type, then those that declarations make readable."""
+    for name in former.objects.keys() & objects.keys():
+        replica, schemas = objects[name], former.objects[name].attributes
+        gone = [stored for stored in schemas if _is_gone(replica, stored, former)]
+        left = _new_attributes(replica, former)
+        for is_alike in (Schema.__eq__, _accepts_with_declarations):
+            for stored in tuple(gone):
+                if new := next((each for each in left if is_alike(each.schema, schemas[stored])), None):
+                    gone.remove(stored)
+                    left.remove(new)
+                    yield (name, stored), new
 
 
 def may_refuse(parts: Iterable[bytes], own: Catalog, assumed: Catalog) -> bool:
@@ -119,21 +196,39 @@ def formerly_recursive(first_part: bytes, objects: Mapping[str, Replicated]) -> 
                 yield f"{name}.{stored}"
 
 
-def _is_discarded(
+def _is_gone(replica: Replicated, stored: str, former: Catalog) -> bool:
+    """Whether this was an attribute, and the class lacks it without a declaration."""
+    state, types = state_of(type(replica)), former.objects.get(replica.__totora__.name)
+    is_known = stored in state.stored or stored in state.removed
+    return not is_known and types is not None and stored in types.attributes
+
+
+def _new_attributes(replica: Replicated, former: Catalog) -> list[Attribute]:
+    known = former.objects[replica.__totora__.name].attributes
+    return [each for each in state_of(type(replica)).attributes.values() if each.stored not in known]
+
+
+def _may_be_renamed(
     replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog, own: Catalog
 ) -> bool:
-    """Whether a part is the unchanged initial value of an attribute that the class lacks, as after going back.
+    """Whether an attribute that is gone may have another name now, with which it would get another value."""
+    schema = former.objects[replica.__totora__.name].attributes[stored]
+    initial = (
+        each.encoded_initial for each in _new_attributes(replica, former) if _accepts(each.schema, schema)
+    )
+    return former.version <= own.version and any(
+        each and not are_equal(each, bytes(value)) for each in initial
+    )
 
-    Raises ConfigurationError if the attribute may have been renamed, and would get another value.
-    """
-    state, types = state_of(type(replica)), former.objects.get(replica.__totora__.name)
-    if stored in state.stored or stored in state.removed or types is None or stored not in types.attributes:
-        return False
-    new = [each for each in state.attributes.values() if each.stored not in types.attributes]
-    initial = [each.encoded_initial for each in new if _accepts(each.schema, types.attributes[stored])]
-    if former.version <= own.version and any(each and not are_equal(each, bytes(value)) for each in initial):
-        raise attribute_gone(type(replica).__name__, stored, own.version + 1)
-    return not new and are_equal(types.initial.get(stored), bytes(value))
+
+def _is_discarded(replica: Replicated, stored: str, value: msgspec.Raw, former: Catalog) -> bool:
+    """Whether an attribute that is gone has its unchanged initial value, as after going back."""
+    initial = former.objects[replica.__totora__.name].initial.get(stored)
+    return not _new_attributes(replica, former) and are_equal(initial, bytes(value))
+
+
+def _accepts_with_declarations(now: Schema, former: Schema) -> bool:
+    return all(each.missing for each in SchemaComparison(former, now, Use.STATE).conflicts)
 
 
 def _accepts(now: Schema, former: Schema) -> bool:
@@ -149,7 +244,7 @@ def _compatible_catalog(text: str, own: Catalog) -> tuple[Catalog, int]:
     """The catalog and the version of a snapshot. Raises ConfigurationError if its commands or values conflict."""
     former, version = _catalog_in(text)
     for conflict in Upgrade(former, own, version).snapshot_conflicts():
-        raise ConfigurationError(f"the snapshot holds data of another type: {conflict}")
+        raise ConfigurationError(f"the snapshot holds data of another type: {conflict.text}")
     return former, version
 
 
@@ -160,19 +255,22 @@ def _unchanged(former: Catalog, objects: Mapping[str, Replicated]) -> Iterator[t
                 yield name, attribute.name
 
 
-def _unmarked_conversions(former: Catalog, objects: Mapping[str, Replicated], version: int) -> Iterator[str]:
+def _unmarked_conversions(
+    former: Catalog, objects: Mapping[str, Replicated], version: int, next_version: int
+) -> Iterator[Conflict]:
     for name in sorted(former.objects.keys() & objects.keys()):
         kind = type(objects[name])
         is_converted = kind.__totora_transactional__ and not former.objects[name].is_transactional
         if is_converted and kind.__totora_converted__ <= version:
-            yield (
+            yield Conflict(
                 f"{kind.__name__} was a plain class, so a command that fails after a change has another effect on members that "
-                f"are not upgraded yet: write `class {kind.__name__}(Transactional, converted={version + 1})`"
+                f"are not upgraded yet: write `class {kind.__name__}(Transactional, converted={next_version})`",
+                (Missing("class", name, "converted"),),
             )
 
 
 def _adapters(
-    former: Catalog, objects: Mapping[str, Replicated], version: int
+    former: Catalog, objects: Mapping[str, Replicated], version: int, next_version: int
 ) -> Iterator[tuple[tuple[str, str], _Adapter]]:
     """An adapter for each attribute whose type has changed, with the names of the object and the attribute."""
     for name in former.objects.keys() & objects.keys():
@@ -182,11 +280,15 @@ def _adapters(
             if each.name != each.stored and {each.name, each.stored} <= schemas.keys():
                 raise ConfigurationError(
                     f"{each.label} is declared as renamed, but the snapshot has both {each.name!r} and "
-                    f"{each.stored!r}: write removed={ {each.stored: version + 1} } instead"
+                    f"{each.stored!r}: write removed={ {each.stored: next_version} } instead"
                 )
         for stored, schema in schemas.items():
             if stored in attributes and schema != attributes[stored].schema:
-                yield (name, stored), _Adapter(schema, attributes[stored], version + 1)
+                yield (name, stored), _Adapter(schema, attributes[stored], version, next_version, _refuse)
+
+
+def _refuse(conflict: Conflict) -> NoReturn:
+    raise ConfigurationError(f"the snapshot holds data of another type: {conflict.text}")
 
 
 class _Adapter(Rewriter):
@@ -194,11 +296,23 @@ class _Adapter(Rewriter):
 
     A field may disappear without a declaration while it has its default everywhere. So the previous program can read
     the snapshots of one that has added a field. If a default has changed or is gone, omitted fields get the former one.
+
+    version: the one that was in force. next_version: the one to suggest.
+    report: gets each change that the values do not allow.
     """
 
-    def __init__(self, former: Schema, attribute: Attribute, next_version: int) -> None:
-        self._label, self._next_version = attribute.label, next_version
-        self._comparison = SchemaComparison(former, attribute.schema, Use.STATE, next_version)
+    def __init__(
+        self,
+        former: Schema,
+        attribute: Attribute,
+        version: int,
+        next_version: int,
+        report: Callable[[Conflict], object],
+    ) -> None:
+        self._label, self._next_version, self._report = attribute.label, next_version, report
+        self._comparison = SchemaComparison(
+            former, attribute.schema, Use.STATE, next_version, in_force=version
+        )
         self.attribute = attribute.name
         self.has_added_fields = bool(self._comparison.added) and has_added_fields(attribute.hint)
         self._rounding = self._comparison.rounded.get(None)
@@ -218,12 +332,11 @@ class _Adapter(Rewriter):
         super().__init__(former)
 
     def adapt(self, data: bytes) -> bytes:
-        conflict = self._comparison.conflict
         # A record that omits its defaults may be encoded like an empty collection.
         if data in _NO_DATA and (data == _NO_DATA[0] or not any(each.root for each in self._schema.members)):
             return data
-        if conflict is not None:
-            raise self._refusal(conflict)
+        for conflict in self._comparison.conflicts:
+            self._refuse(conflict)
         try:
             return self(data)
         except RecursionError:
@@ -231,13 +344,11 @@ class _Adapter(Rewriter):
                 f"{self._label} is nested too deeply for this change of its type: keep the former fields and defaults"
             ) from None
 
-    def _refusal(self, found: Difference) -> ConfigurationError:
+    def _refuse(self, found: Difference) -> None:
         remedy = (
             f"keep the former type, and fill a new field or attribute in a @migration({self._next_version})"
         )
-        return ConfigurationError(
-            f"the snapshot holds data of another type: {found.message(self._label, remedy)}"
-        )
+        self._report(found.conflict(self._label, remedy))
 
     def _selects(self, kind: Record | Compound | str) -> bool:
         if isinstance(kind, Record):
@@ -247,10 +358,10 @@ class _Adapter(Rewriter):
 
     def _check(self, kind: Compound | str, value: object) -> None:
         if self._rounding is not None and isinstance(value, int) and float(value) != value:
-            raise self._refusal(self._rounding)
+            self._refuse(self._rounding)
         for constant, found in self._comparison.lost.get(kind, {}).items():
             if constant.is_in(value):
-                raise self._refusal(found)
+                self._refuse(found)
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         dropped, outer = self._comparison.dropped.get(record, {}), self._rounding
@@ -265,6 +376,6 @@ class _Adapter(Rewriter):
                 continue
             value, loss = values.pop(field.name), dropped[field.name]
             if loss is not None and not (is_default(field, value) or are_equal(value, field.default)):
-                raise self._refusal(loss)
+                self._refuse(loss)
         self._rounding = outer
         return values

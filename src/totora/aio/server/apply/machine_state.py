@@ -37,6 +37,11 @@ _BETWEEN: Final = b""
 """The part of a snapshot between the kept results and the parts of the state machine."""
 
 
+def parts_of_machine(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    """The parts of the state machine in a snapshot, whatever its version."""
+    return islice(dropwhile(_BETWEEN.__ne__, parts_of(pieces)), 1, None)
+
+
 class MachineState:
     """What a snapshot or a checkpoint contains of one state machine.
 

@@ -1,0 +1,32 @@
+"""`Conflict`: a change of a program that its stored data does not allow, and the declarations that would allow it."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple, TypeAlias
+
+Place: TypeAlias = Literal["type", "command", "class", "migration", "objects"]
+"""Where a declaration stands: in `@evolved`, `@command`, the header of a replicated class, `@migration`, or `objects=`."""
+
+
+class Missing(NamedTuple):
+    """A declaration that the program lacks.
+
+    name: of the record or enum, the command, or the object.
+    keyword: such as "since", "added" or "Removed".
+    key: the field, member, parameter or attribute, if the keyword takes a dictionary.
+    value: the first name for "renamed", the version for "Baseline", and the declared version of a migration.
+        None: the version of the new release.
+    """
+
+    place: Place
+    name: str
+    keyword: str
+    key: str = ""
+    value: str | int | None = None
+
+
+class Conflict(NamedTuple):
+    """text: the change and its remedy, for users. missing: empty if the remedy is another edit."""
+
+    text: str
+    missing: tuple[Missing, ...] = ()
