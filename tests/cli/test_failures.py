@@ -146,7 +146,7 @@ def test_cluster_with_other_entry_type_is_refused() -> None:
     append, log, status = run(scenario())
     why = "this cluster has no log of text: its nodes run totora serve, or a program of their own"
     assert append.failed() == f"totora append: line 1: {why}; nothing was appended"
-    assert log.failed() == f"totora log: {why}"
+    assert log.out.split() == ["2", "1", "\\xff"], "reading does no harm"
     assert status.objects[0]["role"] == "leader", "its state is the same for all"
 
 

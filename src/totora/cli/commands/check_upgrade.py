@@ -17,7 +17,7 @@ from .state import objects_option, source_option
 
 
 @click.command("check-upgrade")
-@source_option
+@source_option(required=True)
 @objects_option
 @click.option(
     "--allow-unchecked",

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import click
 
 from ...aio.client import Client
+from ...core.batch import Kind
 from ...errors import Compacted
-from ...types import Entry, LogIndex
+from ...machines.objects import Objects
+from ...schema.entry_types import plain_types
+from ...types import LogIndex, Term
+from ..inspection.entries import EntryPrinter
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX
-from ..support.running import ask
-from ..support.text import begins_later, escape, is_colorful, to_json
-from .offline import print_offline
+from ..support.running import ask, is_of_another_type
+from ..support.text import begins_later
+from ..support.user_code import import_objects
 
 
 @click.command()
@@ -27,12 +32,30 @@ from .offline import print_offline
 @click.option(
     "--follow", "-f", is_flag=True, help="Also print new entries as they are committed, until Ctrl-C."
 )
-@click.option("--offline", is_flag=True, help="Read the directory --data, without a cluster.")
+@click.option("--offline", is_flag=True, help="Fail unless --data is given, which needs no cluster.")
 @click.option(
     "--data",
     type=click.Path(path_type=Path),
-    metavar="DIRECTORY",
-    help="With --offline: data directory of a stopped node.",
+    metavar="DIRECTORY|FILE",
+    help="Read the data directory of a stopped node, or a backup. It is not changed.",
+)
+@click.option(
+    "--objects", "name", metavar="MODULE:NAME", help="Decode calls with your Service or list of objects."
+)
+@click.option(
+    "--object", "owners", metavar="NAME", multiple=True, help="Only calls of this object. Can be repeated."
+)
+@click.option(
+    "--command",
+    "commands",
+    metavar="NAME",
+    multiple=True,
+    help="Only calls of this command. Can be repeated.",
+)
+@click.option(
+    "--key",
+    metavar="KEY",
+    help="Only calls with this idempotency key or argument. Write one that is no text as JSON.",
 )
 @cluster_options(5.0, nodes_required=False)
 def log(
@@ -42,8 +65,13 @@ def log(
     follow: bool,
     offline: bool,
     data: Path | None,
+    name: str | None,
+    owners: Sequence[str],
+    commands: Sequence[str],
+    key: str | None,
 ) -> None:
-    """Print the committed entries: index, term and text, with control characters escaped.
+    """Print the committed entries: index, term and content, with control characters escaped. Entries that are not text are
+    printed as JSON, and with --objects as calls with decoded arguments.
 
     Indexes may skip, because the cluster adds entries of its own. If a snapshot has replaced the beginning of the log, --from an
     earlier index fails and names the first entry that is kept.
@@ -51,23 +79,56 @@ def log(
     --follow keeps waiting while the cluster is unavailable, and then continues. It fails if entries are removed from the log
     before it could read them.
 
-    --offline prints everything in the data directory of a stopped node, committed or not, and changes nothing there. Entries that
-    are not text are printed as JSON.
+    --data prints everything in the data directory of a stopped node, committed or not.
 
-    --json: objects with index, term and value.
+    --json: objects with index, term and value. A call of an object also has call, with object, command, and if it has them
+    arguments, key and timer.
     """
     if first is not None and last is not None and last < first:
         raise click.UsageError(f"--to {last} is before --from {first}")
-    if follow and (last is not None or offline):
-        raise click.UsageError("--follow has no end: leave out --to and --offline")
-    if offline != (data is not None):
+    if follow and (last is not None or offline or data is not None):
+        raise click.UsageError(
+            f"--follow has no end: leave out --to and {'--offline' if data is None else '--data'}"
+        )
+    if offline and data is None:
         raise click.UsageError("--data and --offline belong together: stop the node, then read its directory")
-    if data is not None:
-        print_offline(data, first, last, as_json=options.as_json)
-        return
-    options.require_nodes()
+    if data is None:
+        options.require_nodes()
+    whole = None if name is None else Objects(import_objects(name))
+    printer = EntryPrinter(whole, owners, commands, key, as_json=options.as_json)
+    if data is None:
+        _print_cluster(options, printer, first, last, follow=follow)
+    else:
+        _print_files(data, printer, first, last)
 
-    async def printing(client: Client[Any]) -> None:
+
+def _print_files(source: Path, printer: EntryPrinter, first: LogIndex | None, last: LogIndex | None) -> None:
+    from ...aio.past import open_past  # A client does not need the modules of a node.
+
+    with open_past(source) as past:
+        if first is not None and first < past.first_index:
+            raise Failed(begins_later(Compacted(past.first_index)))
+        first, last = first or past.first_index, past.last_index if last is None else last
+        is_text = past.fingerprint in (plain_types(str).fingerprint, plain_types(bytes).fingerprint)
+        show = printer.print_text if is_text and not printer.needs_calls else printer.print_encoded
+        for batch in past.batches(first, last):
+            if batch.first_index > last:
+                break
+            payloads = batch.payloads() if batch.kind == Kind.ENTRIES else ()
+            for index, payload in enumerate(payloads, batch.first_index):
+                if first <= index <= last:
+                    show(index, batch.term, bytes(payload))
+
+
+def _print_cluster(
+    options: ClusterOptions,
+    printer: EntryPrinter,
+    first: LogIndex | None,
+    last: LogIndex | None,
+    *,
+    follow: bool,
+) -> None:
+    async def print_entries(client: Client[Any], show: Callable[[LogIndex, Term, Any], None]) -> None:
         try:
             start = first or 1
             if follow:
@@ -75,25 +136,23 @@ def log(
             async for entry in client.entries(first):
                 if last is not None and entry.index > last:
                     break
-                show(entry)
+                show(entry.index, entry.term, entry.value)
                 start = max(start, entry.index + 1)
             if follow:
                 sys.stdout.flush()
                 async for entry in client.watch(start):
-                    show(entry)
+                    show(entry.index, entry.term, entry.value)
                     sys.stdout.flush()
         except Compacted as error:
             raise Failed(begins_later(error)) from error
         sys.stdout.flush()
 
-    def show(entry: Entry[str]) -> None:
-        if options.as_json:
-            write(f"{to_json(entry)}\n")
-        else:
-            write(f"{prefix.format(entry.index, entry.term)}{escape(entry.value)}\n")
-
-    write = sys.stdout.write
-    prefix = "{:>8} {:>5}  "
-    if is_colorful(sys.stdout):
-        prefix = f"\x1b[2m{prefix}\x1b[0m"
-    ask(options, printing, entry_type=str)
+    # Only a handshake tells whether the entries are text, bytes or MessagePack.
+    for entry_type in () if printer.needs_calls else (str, bytes):
+        try:
+            ask(options, lambda client: print_entries(client, printer.print_text), entry_type=entry_type)
+            return
+        except Failed as failed:
+            if not is_of_another_type(failed.__cause__):
+                raise
+    ask(options, lambda client: print_entries(client, printer.print_encoded))

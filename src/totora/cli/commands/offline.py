@@ -1,64 +1,22 @@
-"""`totora verify` and `totora log --offline`: read the data directory of a stopped node."""
+"""`totora verify`: reads the data directory of a stopped node."""
 
 from __future__ import annotations
 
 import random
-import sys
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
 import click
-import msgspec
 
 from ...aio.system.disk import RealDisk
-from ...core.batch import Kind
-from ...errors import Compacted, StorageError
+from ...errors import StorageError
 from ...storage.frozen import Frozen, frozen
-from ...storage.identity import Identity
 from ...storage.segment import number_of
-from ...types import Entry, LogIndex
-from ...wire.entries import EntryCodec
 from ..support.exits import Failed
 from ..support.options import json_option
-from ..support.text import begins_later, count, escape, is_colorful, to_json
+from ..support.text import count, escape, to_json
 
 SOUND: Final = "nothing is missing, all checksums match"
-
-
-def print_offline(data_dir: Path, first: LogIndex | None, last: LogIndex | None, *, as_json: bool) -> None:
-    """Print the entries of a directory, committed or not. Raises Failed, OSError, RaftError."""
-    with frozen(_disk(data_dir), random.SystemRandom()) as found:
-        kept = found.recovered.base_index + 1
-        if first is None:
-            first = kept
-        elif first < kept:
-            raise Failed(begins_later(Compacted(kept)))
-        decode = _decoder(found.identity)
-        prefix = "{:>8} {:>5}  "
-        if is_colorful(sys.stdout):
-            prefix = f"\x1b[2m{prefix}\x1b[0m"
-        for batch in found.batches(first, found.recovered.last_index if last is None else last):
-            if batch.kind != Kind.ENTRIES:
-                continue
-            for index, payload in enumerate(batch.payloads(), batch.first_index):
-                if index < first or (last is not None and index > last):
-                    continue
-                value = decode(payload)
-                if as_json:
-                    print(to_json(Entry(index, batch.term, value)))
-                else:
-                    shown = value if isinstance(value, str) else msgspec.json.encode(value).decode()
-                    print(f"{prefix.format(index, batch.term)}{escape(shown)}")
-
-
-def _decoder(identity: Identity) -> Callable[[memoryview], Any]:
-    """Decodes text, and bytes as text. Entries of other types are decoded without their type."""
-    if identity.fingerprint == EntryCodec(str).fingerprint.hex():
-        return lambda payload: str(payload, "utf-8", "backslashreplace")
-    if identity.fingerprint == EntryCodec(bytes).fingerprint.hex():
-        return lambda payload: bytes(payload).decode("utf-8", "backslashreplace")
-    return msgspec.msgpack.decode
 
 
 @click.command()

@@ -1,34 +1,42 @@
-"""`totora state`: prints the state of your objects as it was after any entry."""
+"""`totora state`: prints the state of your objects, now or as it was after any entry."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 import click
-import msgspec
 
 from ...aio.past import execute
 from ...machines.encoding.state import state_of
-from ...machines.encoding.unset_fields import completed
 from ...machines.objects import Objects
-from ...machines.replicated import Replicated
-from ...machines.tables.table import Table
-from ...schema.models import is_model
+from ...machines.own import is_ready_made
 from ...types import LogIndex
-from ..support.options import INDEX, json_option
+from ..inspection.attributes import AttributeReader, View
+from ..inspection.names import is_selected, require_known
+from ..inspection.values import WantedKey
+from ..support.cluster_copy import copy_of_cluster
+from ..support.cluster_options import ClusterOptions, cluster_options
+from ..support.exits import Failed
+from ..support.options import INDEX
 from ..support.text import escape, to_json
 from ..support.user_code import import_objects
 
-source_option = click.option(
-    "--data",
-    "--data-dir",
-    "source",
-    type=click.Path(path_type=Path),
-    metavar="DIRECTORY|FILE",
-    required=True,
-    help="Data directory of a stopped node, or a backup. It is not changed.",
-)
+
+def source_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    return click.option(
+        "--data",
+        "--data-dir",
+        "source",
+        type=click.Path(path_type=Path),
+        metavar="DIRECTORY|FILE",
+        required=required,
+        help="Data directory of a stopped node, or a backup. It is not changed.",
+    )
+
+
 objects_option = click.option(
     "--objects",
     "name",
@@ -39,47 +47,94 @@ objects_option = click.option(
 
 
 @click.command()
-@source_option
+@objects_option
+@source_option(required=False)
 @click.option(
     "--at", "index", type=INDEX, metavar="N", help="Last entry to execute. Default: the last one in the log."
 )
-@objects_option
-@json_option
-def state(source: Path, index: LogIndex | None, name: str, as_json: bool) -> None:
-    """Execute the log up to an entry on your own objects, and print their state.
+@click.option("--object", "owners", metavar="NAME", multiple=True, help="Only this object. Can be repeated.")
+@click.option(
+    "--attribute", "attributes", metavar="NAME", multiple=True, help="Only this attribute. Can be repeated."
+)
+@click.option(
+    "--key",
+    metavar="KEY",
+    help="Only the item with this key, ID or position, or this member of a set. Write a key that is no text as JSON.",
+)
+@cluster_options(30.0, nodes_required=False)
+def state(
+    options: ClusterOptions,
+    name: str,
+    source: Path | None,
+    index: LogIndex | None,
+    owners: Sequence[str],
+    attributes: Sequence[str],
+    key: str | None,
+) -> None:
+    """Print the state of your objects, with decoded values, jobs, timers, events and idempotency keys.
 
-    --json: an object with index, and objects, which has the attributes of each object by name.
+    Without --data it reads the running cluster: it takes a temporary backup, so it shows one consistent state with every
+    acknowledged command. It fails if nothing has the --key.
+
+    --json: an object with index, decoded and objects. Both have the attributes of each object by name. In objects they are as
+    stored, with bytes as base64.
     """
+    if source is None and not options.nodes:
+        raise click.UsageError("give --nodes for a running cluster, or --data for a backup or a stopped node")
     whole = Objects(import_objects(name))
-    reached = execute(source, whole, index)
-    states = {key: _attributes(each) for key, each in whole.in_use().items()}
-    if as_json:
-        click.echo(to_json({"index": reached, "objects": states}))
+    require_known("--object", owners, whole.objects)
+    selected = (each for owner, each in whole.objects.items() if is_selected(owner, owners))
+    known = {
+        each.public: None for replica in selected for each in state_of(type(replica)).attributes.values()
+    }
+    require_known("--attribute", attributes, known)
+    with copy_of_cluster(options) if source is None else nullcontext(source) as path:
+        reached = execute(path, whole, index)
+    views = _views(whole, owners, attributes, key)
+    if key is not None and not views:
+        raise Failed(f"nothing has the key {key!r} after entry {reached:,}")
+    if options.as_json:
+        stored, decoded = (
+            {
+                owner: {attribute: form(view) for attribute, view in each.items()}
+                for owner, each in views.items()
+            }
+            for form in (View.stored, View.decoded)
+        )
+        print(to_json({"index": reached, "objects": stored, "decoded": decoded}))
         return
-    click.echo(f"after entry {reached:,}:")
-    for key, attributes in states.items():
-        for attribute, value in attributes.items():
-            click.echo(f"{escape(key)}.{attribute} = {escape(msgspec.json.encode(value).decode())}")
+    print(f"after entry {reached:,}:")
+    for owner, each in views.items():
+        for attribute, view in each.items():
+            for line in _lines(escape(f"{owner}.{attribute}"), view):
+                print(line)
 
 
-def _attributes(replica: Replicated) -> dict[str, Any]:
-    attributes = state_of(type(replica)).attributes.values()
-    return {each.public: _plain(each.shown(getattr(replica, each.name))) for each in attributes}
+def _views(
+    whole: Objects, owners: Sequence[str], attributes: Sequence[str], key: str | None
+) -> dict[str, dict[str, View]]:
+    """The selected attributes by object. The user's classes come first, and the timers and idempotency keys last."""
+    reader = AttributeReader(whole, None if key is None else WantedKey(key))
+    objects = whole.objects if owners or attributes else whole.in_use()
+    found = {}
+    for owner in sorted(
+        objects, key=lambda owner: (owner not in whole.listed, is_ready_made(type(objects[owner])))
+    ):
+        if not is_selected(owner, owners):
+            continue
+        views = {
+            each.public: view
+            for each in state_of(type(objects[owner])).attributes.values()
+            if (not attributes or each.public in attributes) and (view := reader.view(objects[owner], each))
+        }
+        if views or (key is None and not attributes):
+            found[owner] = views
+    return found
 
 
-def _other(value: Any) -> object:
-    return dict(value) if is_model(type(value)) else str(value)
-
-
-def _plain(value: Any) -> Any:
-    """The value in the form of JSON. Bytes that are text become text."""
-    if isinstance(value, Table):
-        value = {_key_text(key): completed(row) for key, row in value.items()}
-    return msgspec.to_builtins(
-        dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=_other
-    )
-
-
-def _key_text(key: object) -> str:
-    """The key of a table as a key of JSON. A tuple is the text of an array."""
-    return msgspec.json.encode(key).decode() if isinstance(key, tuple) else str(key)
+def _lines(label: str, view: View) -> Iterator[str]:
+    """One line for each row, so that tools such as grep find it with its key."""
+    if not view.rows:
+        yield f"{label} = {to_json(view.decoded())}"
+    for key, row in view.decoded_rows():
+        yield f"{label}[{to_json(key)}] = {to_json(row)}"

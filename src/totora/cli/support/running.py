@@ -118,12 +118,17 @@ def ask(options: ClusterOptions, question: Callable[[Client[Any]], Awaitable[T]]
     return run(asking, "at once", use_uvloop=False)  # Its import takes longer than it would save.
 
 
+def is_of_another_type(error: BaseException | None) -> bool:
+    """Whether a node has refused a client because of the type of its entries."""
+    return "another entry type" in str(error)
+
+
 async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: bool = False) -> str:
     """Why a request failed, in one sentence. If it was not answered, the nodes are asked for the reason.
 
     of_objects: the request was for the objects of `totora serve`, not for a log of text.
     """
-    if "another entry type" in str(error):
+    if is_of_another_type(error):
         if of_objects:
             return "this cluster has no keys and no locks: start its nodes with totora serve"
         return "this cluster has no log of text: its nodes run totora serve, or a program of their own"

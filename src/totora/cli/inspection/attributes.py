@@ -1,0 +1,185 @@
+"""Decodes the attributes of objects, with the values, jobs, timers and outcomes that they keep as bytes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, NamedTuple, get_args
+
+import msgspec
+
+from ...machines.builtin.dead_letters import DeadLetters
+from ...machines.builtin.dictionary import Dictionary
+from ...machines.builtin.plain import Members
+from ...machines.builtin.queues import Queue
+from ...machines.encoding.state import Attribute
+from ...machines.encoding.unset_fields import completed
+from ...machines.events import event_logs_of
+from ...machines.idempotency import ID_BYTES, Keys
+from ...machines.objects import Objects
+from ...machines.replicated import Replicated
+from ...machines.tables.table import Table
+from ...machines.timers import Timers
+from ...schema.models import is_model
+from ...schema.schema import Schema
+from ...schema.translation import FromStored
+from ...wire.entries import EntryReader
+from ...wire.results import Results
+from .calls import CallReader
+from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, shown_as, values_of
+
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+
+
+class View(NamedTuple):
+    """An attribute, or the selected items of one.
+
+    value: as the object has it.
+    show: gives the JSON form of the value, or of an item if there are rows.
+    rows: the items by their keys; None: the attribute is shown as a whole.
+    show_key: gives the JSON form of a key.
+    """
+
+    value: Any
+    show: Callable[[Any], Any]
+    rows: Mapping[Any, Any] | None = None
+    show_key: Callable[[Any], Any] = UNTYPED.shown
+
+    def decoded_rows(self) -> Iterator[tuple[Any, Any]]:
+        return ((self.show_key(key), self.show(row)) for key, row in (self.rows or {}).items())
+
+    def decoded(self) -> Any:
+        if self.rows is None:
+            return self.show(self.value)
+        return {key_text(key): row for key, row in self.decoded_rows()}
+
+    def stored(self) -> Any:
+        """The JSON form in which bytes are base64, and the records of totora are arrays."""
+        value = self.value
+        if isinstance(value, Table):
+            value = _rows_of_table(value)
+        try:
+            return msgspec.to_builtins(
+                dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=_other
+            )
+        except (TypeError, RecursionError):  # It has keys that are no text, or a cycle.
+            return self.decoded()
+
+
+def _rows_of_table(rows: Mapping[Any, Any]) -> dict[str, Any]:
+    return {
+        key_text(key) if isinstance(key, tuple) else str(key): completed(row) for key, row in rows.items()
+    }
+
+
+def _other(value: Any) -> object:
+    return dict(value) if is_model(type(value)) else str(value)
+
+
+class AttributeReader:
+    """Reads the attributes of these objects. wanted: selects items; None: all attributes are read completely."""
+
+    def __init__(self, whole: Objects, wanted: WantedKey | None) -> None:
+        self._whole, self._wanted, self._calls = whole, wanted, CallReader(whole)
+        self._results: Final[dict[bytes, Callable[[bytes], Any]]] = {}
+
+    def view(self, replica: Replicated, attribute: Attribute) -> View | None:
+        """None: the attribute does not have the wanted key."""
+        value = getattr(replica, attribute.name)
+        for log in event_logs_of(replica):
+            if log.attribute == attribute.name:
+                events, history = value
+                positions = (position for run, _ in history.runs(len(events)) for position in run)
+                found = self._rows(dict(zip(positions, events, strict=True)), shown_as(log.event_type))
+                return found and found._replace(value=log.shown((list(found.value.values()), history)))
+        if isinstance(replica, Members) and (decode := values_of(replica)):
+            return self._members(value, decode)
+        if isinstance(replica, Dictionary) and attribute.name == "changes":
+            show = _with_value(values_of(replica))
+            changes = [each for each in value if self._wanted is None or self._wanted.matches(each.key)]
+            return (
+                View(changes, lambda items: list(map(show, items))) if changes or not self._wanted else None
+            )
+        if show_row := self._stored_row(replica, attribute.name):
+            return self._rows(value, show_row, shown_as(get_args(attribute.hint)[0]))
+        if isinstance(value, Table) or (self._wanted is not None and isinstance(value, Mapping)):
+            key, row = get_args(attribute.hint) if len(get_args(attribute.hint)) == 2 else (Any, Any)
+            return self._rows(value, shown_as(row), shown_as(key))
+        if self._wanted is not None and isinstance(value, set | frozenset):
+            return self._members(
+                value, UNTYPED.shown if not (of := get_args(attribute.hint)) else shown_as(of[0])
+            )
+        return None if self._wanted else View(attribute.shown(value), shown_as(attribute.hint))
+
+    def _rows(
+        self,
+        rows: Mapping[Any, Any],
+        show: Callable[[Any], Any],
+        show_key: Callable[[Any], Any] = UNTYPED.shown,
+    ) -> View | None:
+        if self._wanted is None:
+            return View(rows, show, rows, show_key)
+        found = {key: rows[key] for key in rows if self._wanted.matches(show_key(key))}
+        value = _rows_of_table(found) if isinstance(rows, Table) else found
+        return View(value, show, found, show_key) if found else None
+
+    def _members(self, members: Any, show: Callable[[Any], Any]) -> View | None:
+        if self._wanted is not None:
+            found = [each for each in members if self._wanted.matches(show(each))]
+            members = dict.fromkeys(found) if isinstance(members, dict) else found
+        return View(members, lambda items: list(map(show, items))) if members or not self._wanted else None
+
+    def _stored_row(self, replica: Replicated, name: str) -> Callable[[Any], Any] | None:
+        """The function that shows an item, if this attribute of totora's own objects has encoded items."""
+        match replica, name:
+            case (Dictionary(), "items") | (Queue(), "jobs") | (DeadLetters(), "letters"):
+                return _with_value(values_of(replica))
+            case Timers(), "calls":
+                return lambda data: self._calls.read(data) or decode_untyped(data)
+            case Timers(), "dues":
+                return _time_of
+            case Keys(), "keys":
+                return lambda kept: {"fingerprint": kept[0].hex(), "age_ns": kept[1]}
+            case Keys() as keys, "outcomes":
+                return lambda kept: self._outcome(keys, kept)
+            case Keys(), "result_types":
+                return lambda schema: str(msgspec.msgpack.decode(schema, type=Schema)) if schema else None
+            case _:
+                return None
+
+    def _outcome(self, keys: Keys, kept: bytes) -> dict[str, Any]:
+        results = msgspec.msgpack.decode(kept[ID_BYTES:], type=Results)
+        for raised in results.raised:
+            return {"error": raised.kind.rpartition(":")[2], "message": raised.text}
+        (value,) = msgspec.msgpack.decode(results.values, type=list[msgspec.Raw])
+        schema = keys.result_types.get(kept[:ID_BYTES], b"")
+        if schema not in self._results:
+            self._results[schema] = self._result_reader(schema)
+        return {"result": self._results[schema](bytes(value))}
+
+    def _result_reader(self, schema: bytes) -> Callable[[bytes], Any]:
+        """An outcome names the schema of its result, not its command."""
+        stored = self._whole.stored
+        for name, kind in stored.commands.items() if schema else ():
+            if stored.result_type(msgspec.msgpack.encode([name])) == schema:
+                translate = FromStored(msgspec.msgpack.decode(schema, type=Schema))
+                return decoded_by(EntryReader[Any](kind.returns, translate).decode, kind.returns)
+        return decode_untyped
+
+
+def _with_value(decode: Callable[[bytes], Any] | None) -> Callable[[Any], dict[str, Any]]:
+    """Returns a function that shows an item, a job or a dead letter."""
+
+    def show(record: Any) -> dict[str, Any]:
+        fields = msgspec.structs.asdict(record)
+        is_gone = fields.get("is_gone", False)
+        return fields | {"value": None if is_gone else (decode or UNTYPED.shown)(record.value)}
+
+    return show
+
+
+def _time_of(utc_ns: int) -> object:
+    try:
+        return msgspec.to_builtins(_EPOCH + timedelta(microseconds=utc_ns // 1_000))
+    except OverflowError:
+        return utc_ns

@@ -1,0 +1,99 @@
+"""`EntryPrinter`: selects and prints the entries of a log of any type."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from ...machines.objects import Objects
+from ...types import LogIndex, Term
+from ..support.exits import Failed
+from ..support.text import escape, is_colorful, to_json
+from .calls import Call, CallReader
+from .names import is_selected, require_known
+from .values import WantedKey, decode_untyped
+
+
+class EntryPrinter:
+    """Raises BadParameter if the objects lack a selected name.
+
+    whole: the user's objects, if they are given.
+    owners, commands, key: with one of these, only the calls that match all are printed.
+    """
+
+    def __init__(
+        self,
+        whole: Objects | None,
+        owners: Sequence[str],
+        commands: Sequence[str],
+        key: str | None,
+        *,
+        as_json: bool,
+    ) -> None:
+        if whole is not None:
+            require_known("--object", owners, whole.objects)
+            tags = (tag.rpartition(".") for tag in whole.stored.commands)
+            require_known(
+                "--command", commands, {name: None for owner, _, name in tags if is_selected(owner, owners)}
+            )
+        self._calls: Final = CallReader(whole)
+        self._has_objects, self._as_json = whole is not None, as_json
+        self._owners, self._commands = owners, commands
+        self._has_read_call = False
+        self._key: Final = None if key is None else WantedKey(key)
+        self.needs_calls: Final = bool(whole or owners or commands or self._key)
+        """Whether the options are for a log of calls."""
+        self._prefix: Final = "\x1b[2m{:>8} {:>5}  \x1b[0m" if is_colorful(sys.stdout) else "{:>8} {:>5}  "
+
+    def print_text(self, index: LogIndex, term: Term, value: str | bytes) -> None:
+        """Print an entry of a log of text or bytes."""
+        text = value if isinstance(value, str) else value.decode("utf-8", "backslashreplace")
+        line = (
+            to_json({"index": index, "term": term, "value": text})
+            if self._as_json
+            else self._line(index, term, text)
+        )
+        sys.stdout.write(f"{line}\n")
+
+    def print_encoded(self, index: LogIndex, term: Term, data: bytes) -> None:
+        """Print an entry in MessagePack, if it is selected. Raises Failed if the options need calls, and the log has none."""
+        call = self._calls.read(data)
+        if call is None and self.needs_calls and not self._has_read_call:
+            raise Failed(
+                "this log has no calls of objects: leave out --objects, --object, --command and --key"
+            )
+        self._has_read_call = True
+        if not self._is_selected(call):
+            return
+        if self._as_json:
+            entry = {"index": index, "term": term, "value": _without_type(data)}
+            line = to_json(entry if call is None else entry | {"call": call})
+        elif call is not None and (self._has_objects or call.key is not None):
+            line = self._line(index, term, str(call))
+        else:
+            value = _without_type(data)
+            line = self._line(index, term, value if isinstance(value, str) else to_json(value))
+        sys.stdout.write(f"{line}\n")
+
+    def _line(self, index: LogIndex, term: Term, text: str) -> str:
+        return f"{self._prefix.format(index, term)}{escape(text)}"
+
+    def _is_selected(self, call: Call | None) -> bool:
+        if call is None:
+            return not (self._owners or self._commands or self._key)
+        return (
+            is_selected(call.object, self._owners)
+            and (not self._commands or call.command in self._commands)
+            and (self._key is None or call.has(self._key))
+        )
+
+
+def _without_type(data: bytes) -> Any:
+    """An entry as arrays and objects, with bytes as base64."""
+    try:
+        return msgspec.to_builtins(msgspec.msgpack.decode(data), str_keys=True)
+    except (TypeError, ValueError, RecursionError):  # JSON cannot have its keys, or it is no MessagePack.
+        return decode_untyped(data)

@@ -1,0 +1,76 @@
+"""Turns values into JSON for people. A value that cannot be decoded is marked, and does not hide the others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+
+from ...machines.builtin.dead_letters import DeadLetters
+from ...machines.builtin.delays import Delays
+from ...machines.replicated import Replicated
+from ...schema.json_scalars import write_bytes
+from ...schema.json_values import JsonForm
+from ...wire.entries import EntryCodec
+from ..support.text import to_json
+
+UNTYPED: Final = JsonForm(Any)
+
+
+def shown_as(hint: Any) -> Callable[[Any], Any]:
+    """Returns a function that gives the JSON form of a value of this type."""
+    try:
+        form = JsonForm(hint)
+    except (TypeError, NameError):  # The state of a plain class may have any annotation.
+        form = UNTYPED
+
+    def show(value: Any) -> Any:
+        try:
+            return form.shown(value)
+        except RecursionError:
+            return {"$error": "it has a cycle, or is nested too deeply"}
+
+    return show
+
+
+def decoded_by(decode: Callable[[bytes], Any], hint: Any) -> Callable[[bytes], Any]:
+    """Returns a function that gives the JSON form of an encoded value of this type."""
+    show = shown_as(hint)
+
+    def read(data: bytes) -> Any:
+        try:
+            return show(decode(data))
+        except (ValueError, RecursionError) as error:
+            return {"$error": str(error), **write_bytes(data, may_be_text=False)}
+
+    return read
+
+
+decode_untyped: Final = decoded_by(msgspec.msgpack.decode, Any)
+
+
+def values_of(replica: Replicated) -> Callable[[bytes], Any] | None:
+    """Returns a function that decodes the values of a dictionary, a set or a queue; None: the object is none of these."""
+    own = (replica.queue if isinstance(replica, DeadLetters | Delays) else replica).__totora__
+    return None if own.values is None else decoded_by(EntryCodec(own.value_hint).decode, own.value_hint)
+
+
+def key_text(key: Any) -> str:
+    """The JSON form of a key as the key of an object."""
+    return key if isinstance(key, str) else msgspec.json.encode(key).decode()
+
+
+class WantedKey:
+    """The value of --key. It selects this text, and the number, array or object that it is as JSON."""
+
+    def __init__(self, text: str) -> None:
+        self._text: Final = text
+        try:
+            self._json = to_json(msgspec.json.decode(text))
+        except (ValueError, RecursionError):
+            self._json = ""
+
+    def matches(self, key: Any) -> bool:
+        """key: in its JSON form."""
+        return key == self._text if isinstance(key, str) else to_json(key) == self._json
