@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.session.cluster import MS, Cluster, TrackedRequest, is_kind, is_to
+from tests.session.cluster import MS, Cluster, S, TrackedRequest, is_kind, is_to
+from totora.core.batch import join_payloads
 from totora.core.messages import AppendEntries, Propose, ProposeRejected
 from totora.session.arrivals import HELD_BYTES_MAX, HOLD_NS
 
@@ -50,6 +51,17 @@ def test_idle_leader_appends_without_delay(cluster: Cluster) -> None:
     cluster.write(1)
     arrive(cluster, 1)
     assert batches_to(cluster, 2) == [1]
+
+
+def test_only_active_session_does_not_wait_for_a_flush(cluster: Cluster) -> None:
+    cluster.settle()
+    engine, client, waited = cluster.engine(1), cluster.client(1), []
+    for session, sequence in (5, 1), (5, 2), (6, 1), (5, 3), (5, 4):
+        engine.client_message(client, Propose(1, session, sequence, 1, 0, S, join_payloads([b"x"])))
+        waited.append(engine.has_arrivals)
+        engine.flush()
+        cluster.write(1)
+    assert waited == [True, False, True, True, False]
 
 
 def test_slow_disk_of_the_leader_delays_replication_only_briefly(cluster: Cluster) -> None:

@@ -30,12 +30,18 @@ class Arrivals:
         self.held: list[Proposed] = []
         self.due_ns = FAR_NS
         self._size_bytes = 0
+        self._last_session = 0
 
-    def add(self, proposal: Proposed) -> bool:
-        """Keep a proposal. Returns whether the group is complete."""
+    def add(self, proposal: Proposed, *, is_writing: bool) -> bool:
+        """Keep a proposal. Returns whether the group is complete.
+
+        A session that also sent the previous proposal is probably the only active one, so it does not wait for others.
+        """
+        is_alone = proposal.session == self._last_session and not self.held and not is_writing
+        self._last_session = proposal.session
         self.held.append(proposal)
         self._size_bytes += HEADER_BYTES + len(proposal.body)
-        return self._size_bytes >= HELD_BYTES_MAX
+        return is_alone or self._size_bytes >= HELD_BYTES_MAX
 
     def wait_for_write(self, began_ns: int, now: int) -> bool:
         """Let the group wait for the write that began at this time. False: it has lasted too long."""

@@ -459,7 +459,8 @@ class Requests:
             self._redirect(client, message.request_id, is_appended=False)
         else:
             self._lifecycle.guard(self._engine.client_message, client, message)
-            self._flush_soon()
+            if self._engine.has_arrivals:
+                self._flush_soon()
 
     def _redirect(self, client: Client, request_id: int, *, is_appended: bool) -> None:
         """Have a client send its commands to another node, because the results of this one are wrong."""
