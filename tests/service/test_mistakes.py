@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from functools import partial
 from time import time as seconds
+from typing import Final
 from uuid import UUID, uuid4
 
 import msgspec
@@ -321,6 +322,7 @@ class Waiting(Replicated):
 
 class Caching(Transactional):
     count: int
+    cache: Final[dict[int, int]]
 
     def __init__(self):
         super().__init__()

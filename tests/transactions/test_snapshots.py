@@ -5,19 +5,21 @@ import random
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
+from itertools import pairwise
 from typing import Annotated, Any
 
 import msgspec
 import pytest
 
 from tests.transactions.machines import Running, holder, with_table
-from totora import ConfigurationError, Replicated, Table, migration
+from totora import ConfigurationError, Replicated, Since, Table, Transactional, command, migration
 from totora.aio.api.execution import marked
 from totora.core.rules import Rule
+from totora.core.version_numbers import program_of
 from totora.machines import Buckets
 from totora.machines.containers import rows
 from totora.machines.snapshots import tables
-from totora.machines.steps import Unfinished, advance
+from totora.machines.steps import STEP_ITEMS, Unfinished, advance
 from totora.objects import Queue
 
 DECODED = []
@@ -128,17 +130,18 @@ def convert(self, key, item):
 
 
 def test_migration_of_a_table_runs_in_steps():
-    machine, count = migrating(convert), 0
-    steps = machine.objects.migrate_in_steps(1, 2)
-    while count < 100:
+    machine, done = migrating(convert), [0]
+    replica, steps = machine.replica, machine.objects.migrate_in_steps(1, 2)
+    while len(done) < 100:
         try:
             with machine.entry():
                 advance(steps)
             break
         except Unfinished:
-            count += 1
-    replica = machine.replica
-    assert count == 3
+            continue
+        finally:
+            done.append(replica.total + len(replica.jobs.machine.ready))
+    assert max(after - before for before, after in pairwise(done)) == STEP_ITEMS
     assert [each.size for each in replica.rows.values()] == list(range(1, 1_001))
     assert len(replica.index) == replica.total == len(replica.jobs.machine.ready) == 1_000
 
@@ -158,6 +161,25 @@ def test_failed_migration_changes_nothing(last):
     with pytest.raises(ConfigurationError, match=r"unexpected in the row Holder\.rows\[\d+\]"):
         machine.migrate(1, 2)
     assert machine.parts() == before
+
+
+def test_row_that_a_migration_returns_is_not_dropped_silently():
+    machine = migrating(lambda self, key, item: Item(item.size + 1), count=1)
+    with pytest.raises(ConfigurationError, match=r"returned a value.*assign"):
+        machine.migrate(1, 2)
+
+
+@pytest.mark.parametrize(
+    ("hint", "initial", "other"),
+    [(float, 0, 1), (list[float], [1], []), (set[int], set((8, 0, 16, 1, 2)), {1}), (Item, Item(), Item(1))],  # noqa: C405
+)
+def test_object_of_a_later_version_is_unused_while_it_has_its_initial_values(hint, initial, other):
+    later = type(holder(members={"value": initial}, value=hint))("later")
+    machine = Running(holder(), Since(2, later))
+    machine.objects.use_version(1)
+    assert program_of(machine.objects.needed_version()) < 2
+    machine.change(lambda _: setattr(later, "value", other))
+    assert program_of(machine.objects.needed_version()) == 2
 
 
 def test_migration_may_give_rows_other_keys():
@@ -269,3 +291,21 @@ def test_conversion_without_a_version_is_reported(keywords, count):
     found = after.restore(plain(dict[str, int], {})).objects.unmarked_conversions
     assert ["Transactional, converted=2" in each for each in found] == [True] * count
     assert not after.restore(after).objects.unmarked_conversions
+
+
+@pytest.mark.parametrize("returns", [int, None, list[int], Any])
+@pytest.mark.parametrize("result", [None, "text", [1]])
+def test_result_is_checked_as_in_the_plain_class_while_members_have_that(returns, result):
+    def add(self) -> returns:
+        self.total += 1
+        return result
+
+    def outcome(base, keywords):
+        machine = Running(holder(base, {"add": command(add)}, keywords, total=int))
+        machine.objects.use_version(1)
+        try:
+            return machine.call(machine.replica.add), machine.replica.total
+        except ConfigurationError as error:
+            return str(error), machine.replica.total
+
+    assert outcome(Transactional, {"converted": 2}) == outcome(Replicated, {})

@@ -2,11 +2,13 @@
 
 import copy
 import enum
-from collections import defaultdict
+from collections import defaultdict, deque
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, time, timedelta, timezone
 from decimal import Decimal
-from typing import Annotated, Any, NamedTuple
+from functools import cached_property
+from typing import Annotated, Any, ClassVar, Final, Literal, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -16,7 +18,16 @@ import pytest
 from typing_extensions import TypedDict
 
 from tests.transactions.machines import Running, holder, with_table
-from totora import ConfigurationError, InvalidRequest, Replicated, Table, Transactional, command, evolved
+from totora import (
+    ConfigurationError,
+    InvalidRequest,
+    Replicated,
+    Table,
+    Transactional,
+    command,
+    evolved,
+    query,
+)
 from totora.machines import Buckets
 
 NAN = float("nan")
@@ -201,15 +212,33 @@ class ModelLink(pydantic.BaseModel):
     next: "ModelLink | None" = None
 
 
-@pytest.mark.parametrize("kind", [Link, ModelLink])
+class End(pydantic.BaseModel):
+    tag: Literal["end"] = "end"
+
+
+class UnionLink(pydantic.BaseModel):
+    tag: Literal["link"] = "link"
+    next: "UnionLink | End | None" = None
+
+
+@evolved(renamed={"next": "after"})
+@dataclass
+class RenamedLink:
+    next: "RenamedLink | None" = None
+
+
+@pytest.mark.parametrize("kind", [Link, ModelLink, UnionLink, RenamedLink])
 def test_recursive_record_may_have_200_levels(kind):
-    value = kind(next=None)
-    for _ in range(199):
-        value = kind(next=value)
+    def link(value):  # The unset fields of a model would be one more level.
+        return kind(tag="link", next=value) if kind is UnionLink else kind(next=value)
+
+    value = None
+    for _ in range(200):
+        value = link(value)
     machine = with_table(int, kind, {1: value})
     assert machine.checksums()
     with pytest.raises(InvalidRequest, match="200 levels"):
-        machine.change(lambda self: self.rows.update({2: kind(next=self.rows.pop(1))}))
+        machine.change(lambda self: self.rows.update({2: link(self.rows.pop(1))}))
 
 
 def test_one_record_cannot_be_two_rows():
@@ -263,6 +292,7 @@ def test_result_that_cannot_be_sent_undoes_the_command(returns, result):
         ({"items": list[int], "members": {"items": (1,)}}, "start with a list"),
         ({"members": {"prepare": lambda self: None}}, "keep an index in another Table"),
         ({"members": {"pass_time": lambda self, age_ns: None}}, "use a timer"),
+        ({"members": {"total": cached_property(len)}}, "use @property"),
         ({"keywords": {"converted": 1}}, "converted="),
     ],
 )
@@ -289,3 +319,48 @@ def test_initial_values_belong_to_each_class():
     assert (Parent.limit, parent.limit, parent.names) == (1, 1, ["a"])
     assert (Child.limit, child.limit, child.names, Child.names) == (2, 2, ["a", "b"], ["a"])
     assert repr(copy.deepcopy(child)) == "<Child limit=2, names=['a', 'b']>"
+
+
+def test_room_on_the_stack_does_not_decide_about_an_untyped_result():
+    def add(self):
+        self.count += 1
+        value = None
+        for _ in range(210):
+            value = Link(value)
+        return value
+
+    def call(frames):
+        return call(frames - 1) if frames else machine.call(machine.replica.add)
+
+    machine = Running(holder(members={"add": command(add)}, count=int))
+    assert msgspec.msgpack.encode(call(0)) == msgspec.msgpack.encode(call(400))
+    assert machine.replica.count == 2
+
+
+@pytest.mark.parametrize("mark", [command, query])
+@pytest.mark.parametrize("returns", [Mapping[str, int], dict[str, int], Any])
+def test_table_is_returned_as_a_dictionary(mark, returns):
+    def rest(self, start: str) -> returns:
+        return self.rows.range(start) if start else self.rows
+
+    machine = Running(holder(members={"rest": mark(rest)}, rows=Table[str, int]))
+    machine.change(lambda self: self.rows.update(a=1, b=2))
+    results = [machine.call(machine.replica.rest, start) for start in ("", "b")]
+    assert repr(results) == "[{'a': 1, 'b': 2}, {'b': 2}]"
+
+
+def assigning(value):
+    def start(self):
+        Transactional.__init__(self)
+        self.seen = value
+
+    return {"__init__": start}
+
+
+@pytest.mark.parametrize("place", [assigning, lambda value: {"seen": value}], ids=["object", "class"])
+@pytest.mark.parametrize("kind", [list, dict, set, deque, defaultdict, bytearray])
+def test_collection_outside_of_the_state_must_be_declared_as_a_constant(place, kind):
+    with pytest.raises(ConfigurationError, match=r"Holder\.seen is not annotated.*Final"):
+        holder(members=place(kind()))
+    for constant in Final[kind], ClassVar[kind]:
+        assert holder(members=place(kind()), seen=constant).seen == kind()

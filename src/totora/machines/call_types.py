@@ -40,6 +40,8 @@ from .own import is_ready_made
 from .replicated import Method, Replicated
 from .running import running_here
 from .steps import Steps, advance, steps_of
+from .tables.table import Table, TableView
+from .transaction import CURRENT
 from .transactional import transaction_of
 
 RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
@@ -98,12 +100,15 @@ class CallType:
             function = _with_names(function, names)
         if self.schema is not None and has_added_fields(self.message):
             function = _with_added_fields(function)
+        if replica.__totora_transactional__ and may_change(self.returns):
+            function = _with_table_as_dict(function)
         if self.schema is not None and may_be_incomplete(self.returns):
             function = _with_complete_result(function)
-        if replica.__totora_transactional__ and method.changes:
-            function = _checking_result(function, self.returns, tag)
-        elif steps is None and may_change(self.returns):
+        unchecked = function
+        if steps is None and may_change(self.returns):
             function = _copying_result(function, self.returns, tag, changes=method.changes)
+        if replica.__totora_transactional__ and method.changes:
+            function = _checking_result(unchecked, function, self.returns, tag)
         if not is_ready_made(owner):
             function = _with_stored_result(function, self.returns)
         if replica.__totora_transactional__:
@@ -124,25 +129,50 @@ def _in_transaction(function: Callable[..., Any], *, writes: bool) -> Callable[.
     return run
 
 
-def _checking_result(function: Callable[..., Any], returns: Any, name: str) -> Callable[..., Any]:
-    """Wrap a transactional command so that it fails if its caller could not get its result, and returns a copy otherwise."""
+def _with_table_as_dict(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a method so that it can return a table, or a range of one, as a plain class returns a dictionary."""
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        return dict(result.items()) if type(result) in (Table, TableView) else result
+
+    return run
+
+
+def _checking_result(
+    function: Callable[..., Any], as_plain: Callable[..., Any], returns: Any, name: str
+) -> Callable[..., Any]:
+    """Wrap a transactional command so that it fails if its caller could not get its result, and returns a copy otherwise.
+
+    as_plain: the command with the checks of a plain class. They apply while members have that class.
+    """
     decode = None if returns is Any else _result_decoder(returns, name)
     allows_none = returns in (Any, NoneType)
 
     def run(*values: Any) -> Any:
+        if (transaction := CURRENT.get()) is not None and not transaction.is_atomic:
+            return as_plain(*values)
         result = function(*values)
         if result is None and allows_none:
             return None
         try:
             if is_too_deep(encoded := encode(result), RESULT_DEPTH_MAX):
                 raise ValueError(f"it has more than {RESULT_DEPTH_MAX} levels")
-            return deepcopy(result) if decode is None else decode(encoded)
+            return _untyped_copy(result, encoded) if decode is None else decode(encoded)
         except Exception as error:
             raise ConfigurationError(
                 f"{name} failed, because its result cannot be sent as {format_type(returns)}: {error}"
             ) from error
 
     return run
+
+
+def _untyped_copy(result: Any, encoded: bytes) -> Any:
+    """A copy of a result. The room on the stack differs between replicas, so it must not decide whether the command fails."""
+    try:
+        return deepcopy(result)
+    except RecursionError:
+        return msgspec.msgpack.decode(encoded)
 
 
 def _with_added_fields(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import inspect
+from collections import deque
 from collections.abc import Callable, Mapping
-from functools import partial, wraps
+from functools import cached_property, partial, wraps
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 from ..core.rules import Rule
@@ -12,6 +13,7 @@ from ..errors import ConfigurationError
 from ..schema.evolution import require_version
 from .encoding.state import Attribute, state_of
 from .migrations import migrations_of, table_of
+from .parameters import own_annotations
 from .replicated import Call, Replicated
 from .running import running_here
 from .tables.attribute import RowAttribute, row_attributes
@@ -49,14 +51,17 @@ class Transactional(Replicated):
     the state. A value that would not be read back as it is fails the command that wrote it.
 
     The state is the set of annotated attributes. It is kept as encoded rows: one for each item of a `Table`, and one for each
-    other attribute. A call decodes the rows that it uses, so put whatever grows into a `Table`.
+    other attribute. A call decodes the rows that it uses, so put whatever grows into a `Table`. Only the fields of a record are
+    stored, not other attributes that a command gives it. A list, dictionary or set that is no state needs `Final` or `ClassVar`.
 
     Only the state and the arguments may decide what a command does: no clock, no random numbers, no order of a set.
     `Context(self)` has a time, IDs and random numbers that are the same on all replicas, and timers.
 
     If the class derived from `Replicated` before, declare the version of your program that converts it:
     `class Ledger(Transactional, converted=2)`. Until all members run that version, a failed command keeps its changes, as it does
-    on the members with the former class. `name`, `renamed` and `removed` are as in `Replicated`.
+    on the members with the former class. Meanwhile both classes execute each command, so first make sure that no command depends
+    on the order of a dictionary that becomes a table, or writes a value that a row cannot keep, such as a record that is also in
+    another place. Otherwise the replicas diverge. `name`, `renamed` and `removed` are as in `Replicated`.
     """
 
     __totora_attribute__: ClassVar[type[Attribute]] = RowAttribute
@@ -77,6 +82,13 @@ class Transactional(Replicated):
             if getattr(cls, name) is not getattr(Transactional, name):
                 raise ConfigurationError(
                     f"{cls.__name__} is transactional, so it cannot have {name}(): {remedy}"
+                )
+        members = {name: each for base in reversed(cls.__mro__) for name, each in vars(base).items()}
+        for name, member in members.items():
+            if isinstance(member, cached_property):
+                raise ConfigurationError(
+                    f"{cls.__name__}.{name} is a cached_property, which would keep a value of an earlier state or of a "
+                    "failed command: use @property"
                 )
         if cls.__init__ is not Transactional.__init__:
             setattr(cls, "__init__", _as_transaction(cls.__init__, is_constructor=True))  # noqa: B010
@@ -133,6 +145,7 @@ class Transactional(Replicated):
             store = stores_of(self).get(name)
             if store is None:
                 _require_outside_of_calls(self, name)
+                _require_declared(type(self), name, value)
                 super().__setattr__(name, value)
             elif store.keys is None:
                 store.put(ONLY_KEY, value)
@@ -171,6 +184,9 @@ def _value_of(replica: Transactional, name: str) -> object:
 def _add_stores(replica: Transactional, attributes: list[RowAttribute]) -> None:
     kind, members = type(replica), vars(replica)
     stores = {each.name: each.new_store(replica.__totora__) for each in attributes}
+    for base in kind.__mro__:
+        for name, member in vars(base).items():
+            _require_declared(kind, name, member)
     for name in migrations_of(kind):
         table = table_of(getattr(kind, name))
         if table is not None and (table not in stores or stores[table].keys is None):
@@ -195,6 +211,21 @@ def _require_outside_of_calls(replica: Transactional, name: str) -> None:
     if not inspect.isdatadescriptor(inspect.getattr_static(type(replica), name, None)):
         raise ConfigurationError(
             f"{type(replica).__name__}.{name} is not part of the state, so a restart would lose it: annotate it in the class"
+        )
+
+
+def _require_declared(kind: type, name: str, value: object) -> None:
+    """Raises ConfigurationError for a collection without an annotation.
+
+    A transaction cannot see a change of it, and no check of a node would notice that checkpoints lack its data.
+    """
+    if not isinstance(value, list | dict | set | deque | bytearray) or name.startswith("__"):
+        return
+    is_annotated = any(name in own_annotations(base) for base in kind.__mro__)
+    if not is_annotated and not inspect.isdatadescriptor(inspect.getattr_static(kind, name, None)):
+        raise ConfigurationError(
+            f"{kind.__name__}.{name} is not annotated, so a restart would lose what commands put into it: annotate it in "
+            f"the class to make it part of the state, or write `{name}: Final[{type(value).__name__}]` there if it never changes"
         )
 
 

@@ -91,20 +91,25 @@ def _marked(kind: Any, data: Any) -> Any:
 
 
 def _custom(kind: Any, data: Any, hook: _Hook | None = None) -> Any:
-    """Decode a type that msgspec does not know. hook: decodes such types inside it; None: this function."""
+    """Decode a type that msgspec does not know. hook: decodes such types inside it; None: this function.
+
+    Without a hook, each level of a value needs only two frames of Python. More would exceed the stack before `DEPTH_MAX`.
+    """
+    if isinstance(kind, ModelUnion):
+        if not isinstance(data, dict) and kind.others:
+            return _others_decoder(kind, hook or _custom)(_ENCODE(data))
+        kind = _member(kind, data)
+        if hook is not None:
+            return hook(kind, data)
     if is_model(kind):
         return _restore(kind, data, hook or _custom)
-    if isinstance(kind, ModelUnion):
-        return _member(kind, data, hook or _custom)
     return kind.parse(data) if isinstance(kind, Scalar) else data
 
 
-def _member(union: ModelUnion, data: Any, hook: _Hook) -> Any:
-    if isinstance(data, dict):
-        if model := union.models.get(data.get(union.tag_field)):
-            return hook(model, data)
-    elif union.others:
-        return _others_decoder(union, hook)(_ENCODE(data))
+def _member(union: ModelUnion, data: Any) -> Any:
+    """The model that the tag in the data names."""
+    if isinstance(data, dict) and (model := union.models.get(data.get(union.tag_field))):
+        return model
     raise ValueError(f"Expected `{union!r}`")
 
 

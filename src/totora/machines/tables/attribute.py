@@ -19,6 +19,7 @@ from ..encoding.builder import Builder
 from ..encoding.state import Attribute
 from ..own import Metadata
 from .codec import RowCodec
+from .comparison import Comparison
 from .keys import KeyType
 from .store import ONLY_KEY, Store, stores_of
 from .table import Table
@@ -70,7 +71,9 @@ class RowAttribute(Attribute):
     def is_at_beginning(self, value: Any) -> bool:
         if self.keys is not None:
             return not value
-        return self.codec.encode(value) == self.codec.encode(self._default)
+        initial = self.codec.decode(self.codec.encode(self._default))
+        # Equal values may have different bytes, as 0 and 0.0 do, or two sets.
+        return Comparison(self.layout).difference(initial, value, self.layout) is None
 
     def _decode(self, data: Any, tree: Builder | None) -> Any:
         """Unlike a plain attribute, this one has no record that its own class rejects."""

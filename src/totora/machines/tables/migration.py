@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -28,7 +29,11 @@ def migrate_rows(group: Group, table: Store, migrate: Callable[[Any, Any], objec
         if table.rows.get(key) is None:
             return
         try:
-            migrate(key, table.get(key))
+            result = migrate(key, value := table.get(key))
+            if result is not None and result is not value:
+                raise TypeError(
+                    "it returned a value, which would be lost: change the record in place, or assign the row of the table"
+                )
         except Exception as error:
             error.add_note(f"in the row {table.name_of(key)}")
             raise
@@ -37,4 +42,12 @@ def migrate_rows(group: Group, table: Store, migrate: Callable[[Any, Any], objec
         for key in keys:
             transaction.run(migrate_row, (key,), is_last=False)
             yield 1
-    transaction.run(lambda: None)
+    # Each row may have added a job or a timer. Even freeing so many functions would take too long for one step.
+    effects = deque(transaction.effects.values())
+    transaction.effects.clear()
+    while effects:
+        effects.popleft()()
+        yield 1
+    while transaction.undo:
+        transaction.undo.pop()
+        yield 1
