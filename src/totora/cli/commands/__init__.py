@@ -14,38 +14,56 @@ from ..support.exits import Commands
 
 __all__ = ["totora"]
 
-COMMANDS: Final = {
-    "append": "Append lines of text, each exactly once, in order.",
-    "backup": "Copy everything committed to a file, or check such a file.",
-    "certs": "Create and renew certificates for TLS.",
-    "check-history": "Check whether a history is linearizable.",
-    "check-trace": "Check a trace against Raft's specification.",
-    "check-upgrade": "Check a new release of your program on its data.",
-    "demo": "Run a failover demo with three nodes.",
-    "elect": "Run a command on the host that wins an election.",
-    "etcd": "Run a node with etcd's flags and configuration.",
-    "finalize": "Make a held release final, or retry a migration.",
-    "health": "Check whether a node is ready.",
-    "kv": "Get, put, delete, swap, list and watch keys.",
-    "lock": "Run a command while holding a lock.",
-    "log": "Print the entries of the log.",
-    "members": "List and change the members of the cluster.",
-    "node": "Run a node.",
-    "once": "Run a command once per period among all hosts.",
-    "recover": "Recover a cluster that lost a majority for good.",
-    "repair": "Replace the state of a node that has diverged.",
-    "replay": "Show a trace step by step in the browser.",
-    "restore": "Make a new cluster from a backup.",
-    "run": "Run a node for your objects, and your web server.",
-    "serve": "Run a node with keys, locks and a job queue.",
-    "simulate": "Test clusters under simulated faults.",
-    "snapshot": "Take snapshots now.",
-    "state": "Show the state of your objects after any entry.",
-    "status": "Show the state of each node, and problems.",
-    "transfer": "Transfer leadership to another node.",
-    "verify": "Check the data directory of a stopped node.",
+GROUPS: Final = {
+    "Run your program": {
+        "run": "Run a node for your objects, and your web server.",
+        "demo": "Run a failover demo with three nodes.",
+        "certs": "Create and renew certificates for TLS.",
+    },
+    "Release a new version": {
+        "check-upgrade": "Check a new release of your program on its data.",
+        "finalize": "Make a held release final, or retry a migration.",
+    },
+    "Read and correct data": {
+        "state": "Show the state of your objects, now or after any entry.",
+        "log": "Print the calls or other entries of the log.",
+    },
+    "Operate a cluster": {
+        "status": "Show the state of each node, and problems.",
+        "health": "Check whether a node is ready.",
+        "members": "List and change the members of the cluster.",
+        "transfer": "Transfer leadership to another node.",
+        "snapshot": "Take snapshots now.",
+    },
+    "Back up and recover": {
+        "backup": "Copy everything committed to a file, or check such a file.",
+        "restore": "Make a new cluster from a backup.",
+        "verify": "Check the data directory of a stopped node.",
+        "repair": "Replace the state of a node that has diverged.",
+        "recover": "Recover a cluster that lost a majority for good.",
+    },
+    "Use keys, locks and jobs without a program": {
+        "serve": "Run a node with keys, locks and a job queue.",
+        "etcd": "Run a node with etcd's flags and configuration.",
+        "kv": "Get, put, delete, swap, list and watch keys.",
+        "lock": "Run a command while holding a lock.",
+        "elect": "Run a command on the host that wins an election.",
+        "once": "Run a command once per period among all hosts.",
+    },
+    "Replicate a log of text": {
+        "node": "Run a node for a log of text.",
+        "append": "Append lines of text, each exactly once, in order.",
+    },
+    "Test and debug": {
+        "simulate": "Test clusters under simulated faults.",
+        "check-trace": "Check a trace against Raft's specification.",
+        "check-history": "Check whether a history is linearizable.",
+        "replay": "Show a trace step by step in the browser.",
+    },
 }
-"""The description of each command in the help."""
+"""The commands by task, with their descriptions, in the order of the help."""
+
+COMMANDS: Final = {name: text for commands in GROUPS.values() for name, text in commands.items()}
 
 _MODULES: Final = {
     "demo": "..demo.command",
@@ -62,19 +80,13 @@ _MODULES: Final = {
 _HELP: Final = """Replicate your Python objects, a log of text, or keys, locks and jobs.
 
 \b
-totora demo                          kill a leader, lose no data
 totora run MODULE:NAME --dev         run a node for your own objects
+totora demo                          kill a leader, lose no data
 export TOTORA_NODES=1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003
-totora node --id 1 --data data/1     run a node; likewise 2 and 3
-totora append FILE                   append lines
-totora log                           print them
-totora serve --id 1 --data data/1    run a node with keys, locks and jobs
-totora kv put KEY VALUE              write a key there
-totora lock NAME -- COMMAND          run a command on one host at a time
+totora run MODULE:NAME --id 1 --data data/1   and likewise 2 and 3
 totora status                        show the state of each node
-totora members list                  show the members
+totora state --objects MODULE:NAME   show the state of your objects
 totora backup FILE                   copy everything committed to a file
-totora simulate                      test clusters under simulated faults
 """
 
 _ENDING: Final = """\b
@@ -102,8 +114,10 @@ class _LazyCommands(Commands):
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl(list(COMMANDS.items()))
+        width = max(map(len, COMMANDS))
+        for title, commands in GROUPS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), text) for name, text in commands.items()])
 
 
 @click.group(

@@ -21,6 +21,7 @@ from ..support.listeners import ListenerOptions
 from ..support.log_printer import LogPrinter
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal, reporting, until_stopped
+from ..support.option_groups import GroupedCommand
 from ..support.options import Security, require_encryption
 from ..support.running import run
 from ..support.served_objects import served_objects
@@ -46,7 +47,7 @@ peer, term, leader, address and cause.
 """
 
 
-@click.command(help=_RUNS + DISCOVERY_AND_JSON_HELP)
+@click.command(cls=GroupedCommand, help=_RUNS + DISCOVERY_AND_JSON_HELP)
 @node_options
 def node(**values: Any) -> None:
     """See `_RUNS`."""
@@ -55,7 +56,7 @@ def node(**values: Any) -> None:
         run_node(options, None, Settings())
 
 
-@click.command(help=_RUNS + _SERVES + DISCOVERY_AND_JSON_HELP)
+@click.command(cls=GroupedCommand, help=_RUNS + _SERVES + DISCOVERY_AND_JSON_HELP)
 @node_options
 @etcd_options
 @click.option(

@@ -24,6 +24,7 @@ from ..support.exits import Failed
 from ..support.inherited import inherited
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal
+from ..support.option_groups import GroupedCommand
 from ..support.options import Seconds
 from ..support.reloader import DevDirectory, run_with_reloads
 from ..support.server_start import addresses_for_clients, until_ready
@@ -71,7 +72,7 @@ def _import_service(name: str) -> Service:
     return found
 
 
-@click.command(help=_HELP + DISCOVERY_AND_JSON_HELP)
+@click.command(cls=GroupedCommand, help=_HELP + DISCOVERY_AND_JSON_HELP)
 @click.argument("service", metavar="MODULE:NAME", callback=_load)
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
 @click.option(

@@ -1,0 +1,42 @@
+"""`GroupedCommand`: a command whose help lists its options by task."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+NODE_OPTION_GROUPS: Final = {
+    "Development": ("--dev",),
+    "This node": ("--id", "--data", "--bind", "--grace"),
+    "Members": ("--nodes", "--join", "--discover", "--expect", "--advertise"),
+    "Encryption": ("--tls-cert", "--tls-key", "--tls-ca", "--insecure-plaintext"),
+    "Monitoring": ("--http", "--http-cert", "--http-key", "--http-ca", "--http-plaintext", "--json"),
+    "Releases and emergencies": ("--hold", "--accept-replay", "--skip-entry"),
+    "Tuning": ("--priority", "--snapshot-bytes", "--transport"),
+    "The API of etcd": (
+        "--etcd",
+        "--etcd-cert",
+        "--etcd-key",
+        "--etcd-ca",
+        "--etcd-plaintext",
+        "--etcd-advertise",
+        "--etcd-name",
+        "--etcd-token-ttl",
+    ),
+}
+"""The options of the commands that run a node, in the order of the help."""
+
+
+class GroupedCommand(click.Command):
+    """A command that runs a node. Options without a group come last, which is meant only for --help."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        options = (each for each in self.get_params(ctx) if isinstance(each, click.Option))
+        left = {max(each.opts, key=len): row for each in options if (row := each.get_help_record(ctx))}
+        for title, names in NODE_OPTION_GROUPS.items():
+            if rows := [left.pop(name) for name in names if name in left]:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
+        with formatter.section("Other options"):
+            formatter.write_dl(list(left.values()))
