@@ -71,11 +71,13 @@ class Rows:
         chunk.rows.insert(at, row)
         self.count += 1
         if len(chunk.keys) > CHUNK_MAX:
-            half = len(chunk.keys) // 2
-            self._bounds.insert(index, chunk.keys[half])
+            # Ascending keys leave full chunks behind, because each chunk has a fixed cost in a snapshot.
+            is_last = at == CHUNK_MAX and index == len(self._bounds)
+            first_count = at if is_last else len(chunk.keys) // 2
+            self._bounds.insert(index, chunk.keys[first_count])
             self._chunks[index : index + 1] = (
-                _Chunk(chunk.keys[:half], chunk.rows[:half], self._token),
-                _Chunk(chunk.keys[half:], chunk.rows[half:], self._token),
+                _Chunk(chunk.keys[:first_count], chunk.rows[:first_count], self._token),
+                _Chunk(chunk.keys[first_count:], chunk.rows[first_count:], self._token),
             )
 
     def remove(self, key: Any) -> None:

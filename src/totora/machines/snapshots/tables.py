@@ -57,8 +57,9 @@ class TableCapture:
     def _part(self, keys: list[Any], rows: list[bytes]) -> bytes:
         if self._sort_sets:
             rows = list(map(self._store.codec.with_sorted_sets, rows))
-        items = chain.from_iterable(zip(map(encode, keys), rows, strict=True))
-        return b"".join((self._head, collection_head(True, len(keys)), *items))
+        items = [self._head, collection_head(True, len(keys))] * (len(keys) + 1)
+        items[2::2], items[3::2] = map(encode, keys), rows
+        return b"".join(items)
 
     def _compare(self, span: Span, start: Any, stop: Any) -> None:
         """Update the checksums with the rows between two keys that differ from those of the base."""

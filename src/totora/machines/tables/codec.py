@@ -47,7 +47,7 @@ class RowCodec:
 
     def __init__(self, hint: Any) -> None:
         self._layout: Final = layout_of(hint)
-        self._difference: Final = Comparison(self._layout).difference
+        self._difference: Final = Comparison(self._layout).of_row
         schema = schema_of(hint, allows_custom=True)
         self._to_stored: Final = ToStored(schema)
         self._decode: Final = decoder_of(hint)
@@ -70,7 +70,7 @@ class RowCodec:
         if len(row) > DEPTH_MAX and is_too_deep(row):
             raise Unstorable(_without_encoding(value))
         try:
-            difference = self._difference(value, self._decode(row), self._layout)
+            difference = self._difference(value, self._decode(row))
             if difference is None:
                 return self._to_stored(row) if self._to_stored.is_needed else row
         except MemoryError:

@@ -47,6 +47,23 @@ class Comparison:
         self._special: Final = {each for each in variants if any(map(_is_special, each.within))}
         """The variants for which `==` is not enough."""
         self._records: Final = {each: self._record(each) for each in variants if _is_record(each)}
+        self._flat: Final = {
+            each.kind: record.plain_fields
+            for each in layout.values()
+            if (record := self._records.get(each)) is not None and not record.others
+        }
+        """The `plain_fields` of the rows that have no other fields."""
+        self._layout: Final = layout
+
+    def of_row(self, written: Any, read: Any) -> Difference | None:
+        """The first difference between two whole rows; None: there is none."""
+        if (fields := self._flat.get(type(written))) is not None:
+            try:
+                if fields(written) == fields(read):
+                    return None
+            except AttributeError:
+                pass
+        return self.difference(written, read, self._layout)
 
     def _record(self, variant: Variant) -> _Record:
         others = tuple(
