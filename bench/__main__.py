@@ -35,6 +35,7 @@ CASES: Final = {
     "simulation": ("--seeds 0:3 --seconds 100", "--seeds 0:1 --seconds 10"),
     "operations": ("", "--items 1000,2000 --waiters 10 --calls 2"),
     "timers": ("", "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3"),
+    "transactions": ("", "--rows 2000 --transfers 400 --rounds 1"),
     "join": ("--state-mb 100", "--state-mb 20"),
 }
 """The arguments of each benchmark in a real run and in a trial run."""

@@ -9,6 +9,7 @@ from typing import Final
 
 from bench.harness.loads import Load
 from bench.report.results import Case, Results, Samples, format_number
+from bench.report.transactions import COSTS, SCANS
 
 __all__ = ["BLOCKS"]
 
@@ -241,6 +242,24 @@ def timers(results: Results) -> str:
     return f"{writes}\n\n{_table(['timers', 'elections', *titles.values()], rows)}" if rows else writes
 
 
+def transactions(results: Results) -> str:
+    case = results["transactions"]
+    header = [
+        f"the large table has {case.samples('rows').median} rows",
+        "plain",
+        "transactional",
+        "ratio",
+        "target",
+    ]
+    return _table(header, [[*figure.cells(case), figure.target(case)] for figure in COSTS if case.lines])
+
+
+def scans(results: Results) -> str:
+    case = results["transactions"]
+    header = ["a scan of all rows, µs for each", "plain", "transactional", "ratio"]
+    return _table(header, [figure.cells(case) for figure in SCANS if case.lines])
+
+
 def others(results: Results) -> str:
     block_s = results["handover"].samples("block_s").median
     state_mb = results["join"].samples("state_mb").median
@@ -344,6 +363,8 @@ BLOCKS: Final[dict[str, Callable[[Results], str]]] = {
         restart,
         snapshots,
         timers,
+        transactions,
+        scans,
         others,
         operations,
         bulk_operations,

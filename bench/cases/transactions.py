@@ -1,0 +1,242 @@
+"""Measure a transactional class beside a plain one: transfers, scans, a large table, and its migration.
+
+    python -m bench.transactions [--rows 1000000] [--parts scans calls large migration]
+
+Prints one JSON line for each figure, class and round. docs/performance.md has the method.
+Exits with 1 if a figure misses its target.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from importlib import import_module
+from itertools import cycle
+from pathlib import Path
+from typing import Any, Final
+
+from bench.harness.folders import ROOT, scratch
+from bench.harness.options import argument_parser
+from bench.harness.output import emit
+from bench.harness.usage import Usage, memory_bytes
+from bench.report.results import Case
+from bench.report.transactions import missed_targets
+from bench.workloads.ledgers import CLASSES, MIGRATED, SETTINGS, Ledger, key_of
+from support.ports import free_addresses
+from support.processes import Processes
+from totora import Address, Client, Node, NodeStatus, Service
+
+__all__ = ["main"]
+
+PARTS: Final = ("scans", "calls", "large", "migration")
+ACCOUNTS: Final = 1_000
+"""The number of rows while transfers are measured, and of the changed rows of a large table."""
+IN_FLIGHT: Final = 64
+POLL_S: Final = 0.05
+
+
+class _Recorder:
+    """Prints the measurements, and keeps them for the comparison with the targets."""
+
+    def __init__(self) -> None:
+        self.case = Case()
+
+    def add(self, kind: str, **figures: float) -> None:
+        self.case.lines.append({"kind": kind, **figures})
+        emit(kind=kind, **figures)
+
+
+def _pairs(rows: int) -> list[tuple[str, str]]:
+    """Sources and targets of transfers: up to `ACCOUNTS` different keys, spread over the table."""
+    keys = [key_of(number) for number in range(0, rows, max(1, rows // ACCOUNTS))][:ACCOUNTS]
+    return list(zip(keys[::2], keys[1::2], strict=False))
+
+
+def _start(processes: Processes, service: str, nodes: dict[int, Address], folder: Path, *ids: int) -> None:
+    listed = ",".join(f"{id}={host}:{port}" for id, (host, port) in nodes.items())
+    run = [
+        sys.executable,
+        "-m",
+        "totora.cli",
+        "run",
+        f"bench.workloads.ledgers:{service}",
+        f"--nodes={listed}",
+    ]
+    for id in ids:
+        processes.start(id, [*run, f"--id={id}", f"--data={folder / str(id)}"])
+
+
+# -- transfers and scans
+
+
+def measure_service(recorder: _Recorder, transfers: int, rounds: int, folder: Path) -> None:
+    """A closed service still checks the attributes of its classes, so this comes after the measurements in this process."""
+    nodes, ledgers = free_addresses(3), {kind: ledger(kind) for kind, ledger in CLASSES.items()}
+    service, pairs = Service(*ledgers.values(), nodes=nodes, settings=SETTINGS), cycle(_pairs(ACCOUNTS))
+    with Processes(folder) as processes:
+        _start(processes, "both", nodes, folder, *nodes)
+        try:
+            for ledger in ledgers.values():
+                ledger.load.wait(0, ACCOUNTS)
+            for kind, ledger in [*ledgers.items()] * rounds:
+                usage = Usage([os.getpid(), *processes.pids])
+                for _ in range(transfers):
+                    ledger.transfer.wait(*next(pairs), 1)
+                recorder.add(kind, service_us=usage.cpu_us(transfers))
+        finally:
+            service.close()
+
+
+async def measure_node(recorder: _Recorder, transfers: int, rounds: int, folder: Path) -> None:
+    ledgers, pairs = {kind: ledger(kind) for kind, ledger in CLASSES.items()}, cycle(_pairs(ACCOUNTS))
+
+    async def repeat(ledger: Ledger, numbers: Iterator[int]) -> None:
+        for _ in numbers:
+            await ledger.transfer(*next(pairs), 1)
+
+    async with Node(1, free_addresses(1), objects=[*ledgers.values()], data_dir=folder, settings=SETTINGS):
+        for ledger in ledgers.values():
+            await ledger.fill(ACCOUNTS)
+        for kind, ledger in [*ledgers.items()] * rounds:
+            usage, numbers = Usage([os.getpid()]), iter(range(transfers))
+            await asyncio.gather(*(repeat(ledger, numbers) for _ in range(IN_FLIGHT)))
+            recorder.add(kind, node_us=usage.cpu_us(transfers))
+
+
+async def measure_scans(recorder: _Recorder, module: str, rows: int, rounds: int, folder: Path) -> None:
+    """module: the one in `bench.workloads` that has the classes."""
+    ledgers = {
+        kind: ledger(kind) for kind, ledger in import_module(f"bench.workloads.{module}").CLASSES.items()
+    }
+    objects = [*ledgers.values()]
+    async with Node(1, free_addresses(1), objects=objects, data_dir=folder, settings=SETTINGS) as node:
+        for ledger in objects:
+            await ledger.fill(rows)
+        await node.snapshot()  # Otherwise a checkpoint would run during the scans.
+        for kind, ledger in [*ledgers.items()] * rounds:
+            for name, scan in (("query", ledger.total), ("command", ledger.total_in_command)):
+                began_s = time.thread_time()
+                total = await scan()
+                recorder.add(kind, **{f"{module}_{name}_us": 1e6 * (time.thread_time() - began_s) / rows})
+                assert total == 1_000 * rows, "the scan has read each row"
+
+
+# -- a large table
+
+
+async def _checkpoints(kind: str, rows: int, folder: Path) -> dict[str, float]:
+    """A snapshot saves the state in the same way as a checkpoint, and can be requested."""
+    ledger, pairs, longest_s = CLASSES[kind](kind), _pairs(rows), 0.0
+    async with Node(1, free_addresses(1), objects=[ledger], data_dir=folder, settings=SETTINGS) as node:
+        await ledger.fill(rows)
+        snapshot, repeated = node.snapshot(), cycle(pairs)
+        while not snapshot.done():
+            began_s = time.monotonic()
+            await ledger.transfer(*next(repeated), 1)
+            longest_s = max(longest_s, time.monotonic() - began_s)
+        await snapshot
+        await asyncio.gather(*(ledger.transfer(*pair, 1) for pair in pairs))
+        began_s = time.process_time()
+        await node.snapshot()
+        return {"pause_ms": 1e3 * longest_s, "checkpoint_s": time.process_time() - began_s}
+
+
+async def _restart(kind: str, rows: int, folder: Path) -> dict[str, float]:
+    before_bytes, began_s = memory_bytes(os.getpid()), time.process_time()
+    ledger = CLASSES[kind](kind)
+    async with Node(1, free_addresses(1), objects=[ledger], data_dir=folder, settings=SETTINGS):
+        assert await ledger.size() == rows, "the restart has restored each row"
+        ready_s, grown_mib = time.process_time(), (memory_bytes(os.getpid()) - before_bytes) / (1 << 20)
+        return {"restart_s": ready_s - began_s, "process_s": ready_s, "memory_mib": grown_mib}
+
+
+STEPS: Final = {"checkpoints": _checkpoints, "restart": _restart}
+
+
+def measure_large(recorder: _Recorder, kind: str, rows: int, folder: Path) -> None:
+    """Each step has a new process, so that it inherits no memory."""
+    for step in STEPS:
+        options = ["--step", step, kind, f"--rows={rows}", f"--folder={folder}"]
+        output = subprocess.check_output([sys.executable, "-m", "bench.transactions", *options], cwd=ROOT)
+        recorder.add(kind, rows=rows, **json.loads(output))
+
+
+# -- a migration
+
+
+async def _term_when_applied(client: Client[Any], count: int) -> int:
+    """Wait until this number of nodes have a leader, and have executed the same entries. Returns their term."""
+    while True:
+        statuses = [each for each in (await client.statuses()).values() if isinstance(each, NodeStatus)]
+        positions = {(each.term, each.applied_index) for each in statuses}
+        if len(statuses) == count and len(positions) == 1 and any(each.role == "leader" for each in statuses):
+            return statuses[0].term
+        await asyncio.sleep(POLL_S)
+
+
+async def measure_migration(recorder: _Recorder, kind: str, rows: int, folder: Path) -> None:
+    nodes, ledger, last = free_addresses(3), CLASSES[kind](kind), key_of(rows - 1)
+    with Processes(folder) as processes:
+        _start(processes, kind, nodes, folder, *nodes)
+        async with Client(nodes, objects=[ledger], settings=SETTINGS) as client:
+            await ledger.fill(rows)
+            await _term_when_applied(client, 3)
+        processes.kill_all(signal.SIGTERM)
+        # The migration begins when the last member runs the new version.
+        _start(processes, f"{kind}_migrated", nodes, folder, 1, 2)
+        ledger = MIGRATED[kind](kind)
+        async with Client(nodes, objects=[ledger], settings=SETTINGS) as client:
+            assert await ledger.currency(last) == "EUR", "the migration has not run yet"
+            term, began_s = await _term_when_applied(client, 2), time.monotonic()
+            _start(processes, f"{kind}_migrated", nodes, folder, 3)
+            while await ledger.currency(last) != "eur":  # noqa: ASYNC110 - other processes change it
+                await asyncio.sleep(POLL_S)
+            elections = await _term_when_applied(client, 3) - term
+    recorder.add(kind, elections=elections, migration_s=time.monotonic() - began_s)
+
+
+def main(arguments: list[str] | None = None) -> int:
+    parser = argument_parser(__doc__, folder=True)
+    parser.add_argument("--rows", type=int, default=1_000_000, help="a scan reads a fiftieth of them")
+    parser.add_argument(
+        "--transfers", type=int, default=10_000, help="in a round; a fortieth through Service"
+    )
+    parser.add_argument("--rounds", type=int, default=7, help="scans have at most three")
+    parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
+    parser.add_argument("--step", nargs=2, help=argparse.SUPPRESS)
+    options = parser.parse_args(arguments)
+    if options.rows < 50 or options.transfers < 40 or options.rounds < 1:
+        parser.error("use at least 50 rows, 40 transfers and one round")
+    rows, transfers, rounds, recorder = options.rows, options.transfers, options.rounds, _Recorder()
+    if options.step:
+        step, kind = options.step
+        print(json.dumps(asyncio.run(STEPS[step](kind, rows, options.folder))))
+        return 0
+    for module in ("ledgers", "model_ledgers") if "scans" in options.parts else ():
+        with scratch(options.folder) as folder:
+            asyncio.run(measure_scans(recorder, module, rows // 50, min(rounds, 3), folder))
+    if "calls" in options.parts:
+        with scratch(options.folder) as folder:
+            asyncio.run(measure_node(recorder, transfers, rounds, folder / "node"))
+            measure_service(recorder, transfers // 40, rounds, folder)
+    for kind in CLASSES if "large" in options.parts else ():
+        with scratch(options.folder) as folder:
+            measure_large(recorder, kind, rows, folder)
+    for kind in CLASSES if "migration" in options.parts else ():
+        with scratch(options.folder) as folder:
+            asyncio.run(measure_migration(recorder, kind, rows, folder))
+    missed = missed_targets(recorder.case)
+    for title in missed:
+        print(f"missed: {title}", file=sys.stderr)
+    return int(bool(missed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
