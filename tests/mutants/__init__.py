@@ -26,6 +26,7 @@ from .bugs import (
     snapshots,
     storage,
     timers,
+    transactions,
     transfers,
 )
 
@@ -46,6 +47,7 @@ AREAS: Final = {
     "machine_versions": machine_versions.BUGS,
     "holding": holding.BUGS,
     "timers": timers.BUGS,
+    "transactions": transactions.BUGS,
 }
 
 BUGS: Final = {bug.name: bug for bugs in AREAS.values() for bug in bugs}

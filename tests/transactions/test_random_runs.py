@@ -1,0 +1,36 @@
+"""Random runs of a transactional ledger with jobs, timers, events and failing commands."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.levels import by_level
+from totora.machines.own import is_ready_made
+from totora.sim.simulation import Plan, simulate
+from totora.sim.workloads.accounts import Bank
+
+# A run that ends early leaves coroutines that are never awaited.
+pytestmark = [
+    pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning"),
+    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
+]
+
+
+def check(plan: Plan) -> None:
+    report = simulate(plan)
+    assert report.violation is None, f"at {report.at_s} s: {report.violation}"
+    assert all(report.operations.get(outcome) for outcome in ("ok", "undone", "timer", "read"))
+
+
+def test_ledger_is_checked_like_the_class_of_a_user() -> None:
+    assert not is_ready_made(Bank)
+
+
+def test_single_node_has_the_effects_of_successful_commands() -> None:
+    check(Plan(seed=0, workload="accounts", seconds=5, rate_per_s=20, faults=(), size=1))
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
+def test_transactions_hold_under_all_faults(seed: int) -> None:
+    check(Plan(seed=seed, workload="accounts", seconds=30))
