@@ -1,0 +1,133 @@
+"""A plain class becomes transactional in a running cluster, and a table is migrated while nodes crash."""
+
+import random
+from contextlib import suppress
+from functools import partial
+
+import pytest
+
+from tests.levels import by_level
+from tests.upgrades.deployment import WINDOW_S, Deployment
+from tests.upgrades.edits import method
+from tests.upgrades.transactional_edits import FAILING, FIRST, PLAIN, changed, conversion
+from totora import ConfigurationError, RaftError
+
+OLD = changed(PLAIN, FAILING)
+NEW = conversion(OLD)
+
+
+async def fail(cluster):
+    """Send the failing command. Returns whether it has kept its changes, which all nodes must agree on."""
+    await cluster.world.elected()
+    before = await cluster.view(1)
+    with pytest.raises(LookupError):
+        await cluster.objects[1][0].fail()
+    (after,) = {await cluster.view(id) for id in cluster.hosts}
+    return after != before
+
+
+def run(scenario):
+    cluster = Deployment()
+    cluster.world.run(lambda world: scenario(cluster))
+
+
+@pytest.mark.parametrize("order", by_level(quick=[(3, 2, 1)], ci=[(3, 2, 1), (1, 2, 3)]))
+def test_failed_commands_are_undone_once_all_members_are_converted(order):
+    async def scenario(cluster):
+        await cluster.start(OLD, 1, 2, 3)
+        await cluster.work("Ann")
+        for id in order:
+            assert await fail(cluster)
+            await cluster.work(f"guest {id}")
+            await cluster.world.sleep(WINDOW_S)
+            assert not any(status.diverged for status in cluster.statuses())
+            await cluster.start(NEW, id)
+        await cluster.world.sleep(WINDOW_S)
+        assert not await fail(cluster)
+        acknowledged = await cluster.work("Bob")
+        for host in cluster.hosts.values():
+            host.kill()
+        await cluster.start(NEW, 1, 2, 3)
+        await cluster.kept(acknowledged)
+
+    run(scenario)
+
+
+def test_conversion_can_be_taken_back_until_all_members_have_it():
+    async def scenario(cluster):
+        await cluster.start(OLD, 1, 2, 3)
+        await cluster.work("Ann")
+        await cluster.start(NEW, 1, 2)
+        assert await fail(cluster)
+        for id in (1, 2):
+            await cluster.hosts[id].running.snapshot()
+        acknowledged = await cluster.work("Bob")
+        await cluster.start(OLD, 2, 1)
+        await cluster.kept(acknowledged)
+        assert await fail(cluster)
+
+        await cluster.start(NEW, 1, 2, 3)
+        await cluster.world.sleep(WINDOW_S)
+        assert not await fail(cluster)
+        with pytest.raises(ConfigurationError, match="version"):
+            await cluster.start(OLD, 3)
+
+    run(scenario)
+
+
+ROWS = 2_000
+FILLED = changed(
+    FIRST,
+    method(
+        "@command",
+        f"fill(self) -> None: self.rows.update((key, Row('', key)) for key in range(1, {ROWS + 1}))",
+    ),
+)
+MIGRATED = changed(
+    FILLED,
+    method(
+        '@migration(2, table="rows")',
+        "charge(self, key: int, row: Row) -> None: row.paid += key; spend_command_time()",
+    ),
+    {"import enum\n": "import enum\nfrom totora.sim.env.gate import spend_command_time\n"},
+)
+"""A row that is migrated twice, or not at all, has another amount."""
+
+
+async def snapshot(node):
+    with suppress(RaftError):
+        await node.snapshot()
+
+
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
+def test_each_row_is_migrated_once_despite_crashes_and_snapshots(seed):
+    async def scenario(cluster):
+        world, rng = cluster.world, random.Random(seed)
+        await cluster.start(FILLED, 1, 2, 3)
+        await world.elected()
+        await cluster.objects[1][0].fill()
+        for host in cluster.hosts.values():
+            host.command_ns = 100_000
+        await cluster.start(MIGRATED, 1, 2, 3)
+
+        def migrating():
+            tables = {id: objects[0].rows for id, objects in cluster.objects.items()}
+            return [
+                id for id, rows in tables.items() if ROWS in rows and rows[1].paid and not rows[ROWS].paid
+            ]
+
+        for end in (*rng.choices(("kill", "lose_power"), k=3), "stop"):
+            ids = await world.until(migrating)
+            for host in (cluster.hosts[id] for id in ids):
+                host.gate.enter(partial(world.task, snapshot(host.running)))
+            await world.sleep(0.02 * rng.random())
+            id = rng.choice(ids)
+            if end != "stop":
+                getattr(cluster.hosts[id], end)()
+            await cluster.start(MIGRATED, id)
+        await world.sleep(WINDOW_S)
+        view, _ = acknowledged = await cluster.view(1)
+        assert view.startswith(f"({ {key: ('', key, key) for key in range(1, ROWS + 1)} }")
+        await cluster.kept(acknowledged)
+
+    run(scenario)
