@@ -236,8 +236,12 @@ class _Replica:
 class _Restorable(_Replica):
     """Wraps a state machine with snapshots. Each snapshot also contains the number of executed commands."""
 
+    def _head(self) -> bytes:
+        """That number, in the form of the parts of objects, because a node reads the name in the first one."""
+        return msgspec.msgpack.encode(("", "", self.applied))
+
     def snapshot(self) -> Iterator[bytes]:
-        head = self.applied.to_bytes(8, "big")
+        head = self._head()
         if isgeneratorfunction(self.machine.snapshot):
             return chain((head,), list(self.machine.snapshot()))
         return chain((head,), self.machine.snapshot())
@@ -245,14 +249,14 @@ class _Restorable(_Replica):
     def capture(self) -> Capture:
         """Only called for replicated objects. A run must not depend on the hash seed, so sets are sorted."""
         capture: Capture = self.machine.capture(sort_sets=True)
-        capture.prepend(self.applied.to_bytes(8, "big"))
+        capture.prepend(self._head())
         return capture
 
     def capture_for_trial(self) -> Capture:
         """Only called for replicated objects. The state may differ from the others until the next `use_version`."""
         self.is_on_trial = True
         capture: Capture = self.machine.capture_for_trial()
-        capture.prepend(self.applied.to_bytes(8, "big"))
+        capture.prepend(self._head())
         return capture
 
     @property
@@ -294,7 +298,7 @@ class _Restorable(_Replica):
         return self.machine.stored
 
     def restore(self, parts: Iterator[bytes]) -> None:
-        self.applied = int.from_bytes(next(parts), "big")
+        self.applied = msgspec.msgpack.decode(next(parts))[2]
         self.machine.restore(parts)
 
 
