@@ -83,6 +83,12 @@ def final_rules(state: State) -> int:
     return max(library_of(summary.machine_version), min(known, default=0))
 
 
+def is_change_due(state: State) -> bool:
+    """Whether the next entry of the leader itself would have another version or other rules than the last one."""
+    summary = state.log.summary
+    return next_version(state) > summary.machine_version or next_rules(state) != summary.rules
+
+
 def needed_version(state: State, machine_version: int) -> int:
     """Return the version for the next entry if the state of the state machines needs `machine_version`.
 
