@@ -6,7 +6,7 @@ from contextlib import suppress
 import pydantic
 import pytest
 
-from tests.transactions.machines import Running, holder
+from tests.transactions.machines import Running, holder, with_table
 from totora import (
     ConfigurationError,
     Context,
@@ -81,6 +81,103 @@ def test_query_cannot_change_the_state(body):
     before = machine.parts()
     with pytest.raises(ConfigurationError):
         machine.ask(body)
+    assert machine.parts() == before
+
+
+CHANGES_IN_PLACE = {
+    "attribute in place": lambda self: self.names.sort(),
+    "row in place": lambda self: self.rows["a"].append(2),
+    "row of a scan": lambda self: [each.clear() for each in self.rows.values()],
+    "before an error": lambda self: (self.names.pop(), self.rows["missing"]),
+    "without an encoding": lambda self: self.names.append(object()),
+}
+
+
+def asking(machine, body, before=lambda self: None):
+    """Run `body` as a query that a command calls."""
+
+    def change(self):
+        before(self)
+        type(self).body = body
+        with suppress(KeyError):
+            results.append(self.ask.direct())
+
+    results = []
+    machine.change(change)
+    return results[0]
+
+
+@pytest.mark.parametrize("name", CHANGES | CHANGES_IN_PLACE)
+@pytest.mark.parametrize("read", [lambda self: None, lambda self: (self.names, self.rows["a"])])
+def test_query_that_a_command_calls_cannot_change_the_state(name, read):
+    machine = everything()
+    before = machine.parts()
+    with pytest.raises(ConfigurationError):
+        asking(machine, (CHANGES | CHANGES_IN_PLACE)[name], read)
+    assert machine.parts() == before
+
+
+def test_query_that_a_command_calls_gives_it_the_rows_of_the_command():
+    def change(self):
+        self.rows["b"] = [2]
+        type(self).body = lambda self: list(self.rows.values())
+        for each in self.ask.direct():
+            each.append(0)
+
+    machine = everything()
+    machine.change(change)
+    assert dict(machine.replica.rows) == {"a": [1, 0], "b": [2, 0]}
+
+
+def test_query_that_a_command_calls_may_leave_a_set_in_another_order():
+    def reorder(self):
+        self.tags.clear()
+        self.tags.update((16, 8, 0))
+        return list(self.tags)
+
+    machine = Running(holder(tags=set[int]))
+    assert asking(machine, reorder, lambda self: self.tags.update((0, 8, 16))) != list(set((0, 8, 16)))  # noqa: C405
+
+
+def test_command_of_a_class_in_conversion_keeps_the_changes_of_a_nested_transaction():
+    def change(self):
+        counts.count.direct("a")
+        held = self.rows["new"] = [1]
+        reader.change.direct()
+        held.append(counts.count.direct("a"))
+
+    counts, reader = Counts(), type(holder())("reader")
+    type(reader).body = lambda _: [counts.add.direct("a") for _ in machine.replica.rows["new"]]
+    machine = Running(holder(keywords={"converted": 2}, rows=Table[str, list[int]]), counts, reader)
+    machine.call(counts.add, "a")
+    machine.objects.use_version(1)
+    machine.change(change)
+    assert (counts.counts["a"], machine.replica.rows["new"]) == ([1, 1], [1, 2])
+
+
+@pytest.mark.parametrize("order", [iter, reversed])
+@pytest.mark.parametrize("items", [lambda table: table, lambda table: table.items()], ids=["keys", "items"])
+def test_loop_ends_after_clear_however_the_rows_are_divided(order, items):
+    def change(self):
+        for item in order(items(self.rows)):
+            seen.append(item)
+            self.rows.clear()
+
+    seen = []
+    with_table(int, int, dict.fromkeys(range(600), 0)).change(change)
+    assert len(seen) == 1
+
+
+def test_failed_command_undoes_what_a_query_did_with_its_context():
+    def change(self):
+        ctx = Context(self)
+        type(self).body = lambda self: ctx.after(1, self.change)
+        raise LookupError(self.ask.direct())
+
+    machine = everything()
+    before = machine.parts()
+    with pytest.raises(LookupError):
+        machine.change(change)
     assert machine.parts() == before
 
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 from ..errors import ConfigurationError, InvalidRequest
@@ -29,6 +30,8 @@ class RowStore(Protocol):
 
     def encode(self, key: Any, value: Any) -> bytes: ...
 
+    def content_of(self, value: Any) -> bytes | None: ...
+
 
 class Transaction:
     """Everything that one call has changed so far, so that it takes effect completely or not at all.
@@ -44,6 +47,7 @@ class Transaction:
     is_running: whether the call is being executed. A callback that it has scheduled inherits `CURRENT`, and must ignore it.
     loaded: the decoded value of each row that the call has read or assigned, so that it gets the same object each time.
     key_undo: the reverses of the keys that were added and removed since the rows were last stored.
+    lender: the command that has called this query with `.direct`; None: it is no such query.
     """
 
     __slots__ = (
@@ -54,6 +58,7 @@ class Transaction:
         "is_constructor",
         "is_running",
         "key_undo",
+        "lender",
         "loaded",
         "undo",
         "writes",
@@ -66,6 +71,7 @@ class Transaction:
         self.key_undo: list[Callable[[], object]] = []
         self.undo: list[Callable[[], object]] = []
         self.effects: dict[object, Callable[[], object]] = {}
+        self.lender: Lender | None = None
         self._failure: tuple[str, BaseException] | None = None
 
     def run(self, function: Callable[..., R], values: tuple[Any, ...] = (), *, is_last: bool = True) -> R:
@@ -102,6 +108,27 @@ class Transaction:
                 self._failure = name, error
             raise
 
+    def ask(self, name: str, function: Callable[[], R]) -> R:
+        """Run a query within this command. If it changes a row in place, the command fails."""
+        query = Transaction(self.group, writes=False)
+        query.lender = lender = Lender(self)
+        try:
+            result = query.run(function, is_last=False)
+            self.undo += query.undo  # The command may have passed its `Context` to the query.
+            self.effects |= query.effects
+            return result
+        finally:
+            self.call(name, partial(lender.require_unchanged, name))
+
+    def give_up(self, stores: Container[RowStore]) -> None:
+        """Prepare for another transaction within this one, which is not atomic.
+
+        That one must see the changes so far. It may change these stores, so no copy from them may be stored after it.
+        """
+        self._store_rows()
+        for place in [each for each in self.loaded if each[0] in stores]:
+            del self.loaded[place]
+
     def _store_rows(self) -> None:
         if self._failure is not None:
             name, error = self._failure
@@ -132,6 +159,30 @@ class Transaction:
                 return
         for undo in reversed(self.undo + self.key_undo):
             undo()
+
+
+class Lender:
+    """Gives the values of a command to a query that it calls, and notices if the query changes them.
+
+    Copies would not do: a command may change a record that the query returns, and that change would be lost without an error.
+    """
+
+    def __init__(self, command: Transaction) -> None:
+        self.loaded: Final = command.loaded
+        self._contents: Final[dict[tuple[RowStore, Any], bytes | None]] = {}
+
+    def lend(self, store: RowStore, key: Any, value: Any) -> None:
+        """The query gets this value for the first time."""
+        self.loaded[store, key] = value
+        self._contents[store, key] = store.content_of(value)
+
+    def require_unchanged(self, name: str) -> None:
+        for (store, key), content in self._contents.items():
+            if store.content_of(self.loaded[store, key]) != content:
+                raise ConfigurationError(
+                    f"a query cannot change the state, as {name} does with {store.name_of(key)} when a command calls it: "
+                    "change a copy, or use @command"
+                )
 
 
 CURRENT: Final[ContextVar[Transaction | None]] = ContextVar("transaction", default=None)

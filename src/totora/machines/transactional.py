@@ -13,12 +13,13 @@ from ..errors import ConfigurationError
 from ..schema.evolution import require_version
 from .encoding.state import Attribute, state_of
 from .migrations import migrations_of, table_of
+from .own import group_of
 from .parameters import own_annotations
 from .replicated import Call, Replicated
 from .running import running_here
 from .tables.attribute import RowAttribute, row_attributes
 from .tables.column import Column
-from .tables.store import ONLY_KEY, STORES, is_in_use, stores_of
+from .tables.store import ONLY_KEY, STORES, Store, is_in_use, stores_of
 from .tables.table import Table
 from .transaction import Transaction, current
 
@@ -48,7 +49,8 @@ class Transactional(Replicated):
                 self.accounts[target].cents += cents  # If this raises, nothing has happened.
 
     A command takes effect completely or not at all, with its timers, events and jobs. A query gets copies, so it cannot change
-    the state. A value that would not be read back as it is fails the command that wrote it.
+    the state. If a command calls a query with `.direct`, both use the same records, and a change by the query fails the
+    command. A value that would not be read back as it is fails the command that wrote it.
 
     The state is the set of annotated attributes. It is kept as encoded rows: one for each item of a `Table`, and one for each
     other attribute. A call decodes the rows that it uses, so put whatever grows into a `Table`. Only the fields of a record are
@@ -133,9 +135,11 @@ class Transactional(Replicated):
                     f"{name}.direct would change only the state in this process: call {name} without .direct"
                 )
         elif not changes:
-            return method()
+            return outer.ask(name, method) if outer.writes and outer.is_atomic else method()
         elif outer.is_atomic or not is_atomic(self):
             return outer.call(name, method)
+        else:
+            outer.give_up(_atomic_stores(self))
         # Within a plain command, or one that members still execute as such, this one succeeds or fails by itself.
         return transaction_of(self, changes).run(method)
 
@@ -174,6 +178,13 @@ def is_atomic(replica: Transactional) -> bool:
 def transaction_of(replica: Transactional, writes: bool) -> Transaction:
     """A new transaction for a command or a query of this object."""
     return Transaction(replica.__totora__.group, writes, not writes or is_atomic(replica))
+
+
+def _atomic_stores(replica: Transactional) -> set[Store]:
+    """The stores of the objects in its group whose commands are transactions at the current entry."""
+    objects = group_of(replica).objects.values()
+    atomic = [each for each in objects if isinstance(each, Transactional) and is_atomic(each)]
+    return {store for each in atomic for store in stores_of(each).values()}
 
 
 def _value_of(replica: Transactional, name: str) -> object:

@@ -57,6 +57,7 @@ class RowCodec:
         )
         self.mutable: Final = frozenset(each.kind for each in self._layout.values() if each.is_mutable)
         self.may_change: Final = any(each.may_change for each in self._layout.values())
+        self._has_sets: Final = any(each.kind in (set, frozenset) for each in self._layout.within())
         self.may_be_deep: Final = self._layout.is_recursive
 
     def encode(self, value: Any) -> bytes:
@@ -80,6 +81,15 @@ class RowCodec:
         except Exception as error:  # `__post_init__` may raise anything.
             raise Unstorable(Difference("", f"{type(error).__name__}: {error}")) from error
         raise Unstorable(difference)
+
+    def content_of(self, value: Any) -> bytes | None:
+        """Bytes that differ after a change of the value, but not for another order of a set. None: it has no encoding."""
+        try:
+            return encode(in_order(value) if self._has_sets else value)
+        except MemoryError:
+            raise
+        except Exception:  # A command may hold any value until it returns.
+            return None
 
     def with_sorted_sets(self, row: bytes) -> bytes:
         """An equal row that does not depend on the hash seed."""

@@ -84,6 +84,9 @@ class Store:
             running.large_attribute(self._label)
         return row
 
+    def content_of(self, value: Any) -> bytes | None:
+        return self.codec.content_of(value)
+
     def reset(self, rows: Rows) -> None:
         """Begin again with these rows, and free the former ones."""
         self.replace_rows(rows)
@@ -122,12 +125,16 @@ class Store:
             transaction = self._reading()
         elif (value := transaction.loaded.get((self, key), _MISSING)) is not _MISSING:
             return value
-        row = self.rows.get(key)
-        if row is None:
-            raise KeyError(key)
-        value = self.codec.decode(row)
+        lender = None if transaction is None else transaction.lender
+        if lender is None or (value := lender.loaded.get((self, key), _MISSING)) is _MISSING:
+            row = self.rows.get(key)
+            if row is None:
+                raise KeyError(key)
+            value = self.codec.decode(row)
         if transaction is not None and self.codec.may_change:
             transaction.loaded[self, key] = value
+            if lender is not None:
+                lender.lend(self, key, value)
         return value
 
     def each_key(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[Any]:
@@ -135,8 +142,10 @@ class Store:
 
         Raises RuntimeError if one is added meanwhile, as a dictionary does, because the loop might never end.
         """
-        added = self._added
-        for keys, _ in self.rows.spans(start, stop, reverse=reverse):
+        added, rows = self._added, self.rows
+        for keys, _ in rows.spans(start, stop, reverse=reverse):
+            if self.rows is not rows:  # The table was cleared.
+                return
             removed = self._removed
             for key in keys:
                 if self._removed == removed or self.rows.get(key) is not None:
@@ -149,7 +158,7 @@ class Store:
     def each_item(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[tuple[Any, Any]]:
         """The same with the values."""
         transaction = self._reading()
-        if transaction is None or transaction.writes:
+        if transaction is None or transaction.writes or transaction.lender is not None:
             return ((key, self.get(key)) for key in self.each_key(start, stop, reverse=reverse))
         spans = self.rows.spans(start, stop, reverse=reverse)
         return chain.from_iterable(self._scanned(*span, transaction.loaded) for span in spans)
