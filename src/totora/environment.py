@@ -71,6 +71,11 @@ def _nodes(environ: Mapping[str, str], name: str) -> dict[NodeId, Address] | Non
         raise ConfigurationError(f"{name}: {error}") from None
 
 
+def holds_upgrades(environ: Mapping[str, str]) -> bool:
+    """Whether the variable of `--hold` is set. Raises ConfigurationError if it is invalid."""
+    return _flag(environ, variable_of("--hold"))
+
+
 def _flag(environ: Mapping[str, str], name: str) -> bool:
     text = environ.get(name, "").strip().lower()
     if text not in (*_TRUE, *_FALSE):

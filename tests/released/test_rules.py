@@ -27,10 +27,12 @@ class Shelf:
     source: the package of the release. None: the current package.
     """
 
+    module = "tests.released.shelf"
+
     def __init__(self, stack: ExitStack, source: Path | None, *words: object) -> None:
         environment = dict(os.environ) | ({} if source is None else {"PYTHONPATH": str(source)})
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.released.shelf", *map(str, words)],
+            [sys.executable, "-m", self.module, *map(str, words)],
             cwd=ROOT,
             env=environment,
             stdin=subprocess.PIPE,
@@ -38,7 +40,7 @@ class Shelf:
             stderr=subprocess.DEVNULL,
             text=True,
         )
-        stack.callback(self._kill)
+        stack.callback(self.kill)
         assert self._read() == "runs"
 
     def _read(self) -> str:
@@ -55,7 +57,7 @@ class Shelf:
         self._process.communicate("")
         assert self._process.returncode == 0
 
-    def _kill(self) -> None:
+    def kill(self) -> None:
         self._process.kill()
         self._process.communicate()
 

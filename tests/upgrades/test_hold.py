@@ -1,5 +1,6 @@
 """A release can be held, taken back and finalized, and a failed migration changes nothing (docs/design/rules.md)."""
 
+import asyncio
 from contextlib import suppress
 from dataclasses import replace
 
@@ -9,6 +10,7 @@ from tests import probe
 from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from totora import Client, ConfigurationError, RaftError, Unavailable, VersionTooNew
+from totora.cli.commands.status import report
 from totora.core import versions
 from totora.core.version_numbers import program_of
 from totora.session import engine
@@ -102,7 +104,7 @@ class Site(Deployment):
         await self.world.sleep(3)
 
     async def view(self, id):
-        users, audit, _ = self.objects[id]
+        users, audit, *_ = self.objects[id]
         for _ in range(WINDOW_S):
             try:
                 return await users.view(), await audit.view()
@@ -181,7 +183,6 @@ def test_finalize_needs_the_release_on_all_members():
 def test_going_back_after_snapshots_loses_only_new_attributes_and_fields():
     extended = (
         CORRECTED.replace("    mail: str\n", "    mail: str\n    source: str = ''\n")
-        .replace("@dataclass\n", "from totora import evolved\n@evolved(added={'source': 2})\n@dataclass\n")
         .replace("User(mail)", "User(mail, 'web')")
         .replace("    calls: int\n", "    calls: int\n    last: str\n")
         .replace("self.lines.append(line)", "self.lines.append(line); self.last = line")
@@ -240,6 +241,74 @@ def test_failed_migration_changes_nothing(hold):
     run(scenario)
 
 
+def test_failed_attempt_leaves_no_timers_events_or_jobs():
+    first = (
+        FIRST.replace("import Removed,", "import Context, Events, Removed,")
+        .replace("import Counter", "import Counter, Queue")
+        .replace("    migrations: int\n", "    migrations: int\n    added = Events(str)\n")
+        .replace('Counter("visits")', 'Counter("visits"), JOBS')
+        .replace("def objects():\n", "def objects():\n    JOBS = Queue(str, 'jobs')\n")
+        .replace("Users()", "Users(JOBS)")
+        .replace(
+            "    @command\n",
+            "    def __init__(self, jobs): super().__init__(); self.jobs = jobs\n    @command\n",
+            1,
+        )
+    )
+    effects = """
+    @migration(2)
+    def announce(self) -> None:
+        Context(self).after(1, self.add, "late")
+        self.added.emit("migrated")
+        self.jobs.put.direct("welcome")
+
+    @migration(2)
+    def fail(self) -> None:
+        raise KeyError("\\ud83d" * 5_000)
+"""
+    site = Deployment()
+
+    def content(id):
+        return probe.applier(site.hosts[id].running).machine.checksums()
+
+    async def scenario(world):
+        await site.start(first, 1, 2, 3)
+        await site.objects[1][0].add("a")
+        before = content(1)
+        await site.start(first.replace("# users", effects), 1, 2, 3)
+        await world.sleep(WINDOW_S)
+        assert [content(id) for id in site.hosts] == [before] * 3
+        assert all("Users.fail" in status.upgrade.failed_migration for status in site.statuses())
+
+    site.world.run(scenario)
+
+
+def test_member_that_joins_learns_of_the_hold_and_the_failure():
+    async def scenario(site):
+        await site.roll(BROKEN, hold=True)
+        with pytest.raises(ConfigurationError, match=FAILURE):
+            await site.finalize()
+        await site.hosts[3].stop()
+        await site.hosts[1].running.members.remove(3)
+        for _ in range(3):
+            for _ in range(2):
+                await site.objects[1][1].write("x" * 40_000)
+            for id in (1, 2):
+                await site.hosts[id].running.snapshot()
+        site.hosts[3].wipe()
+        site.hosts[3].joins = True
+        await site.start(BROKEN, 3)
+        await site.hosts[1].running.members.add(3, site.hosts[3].address)
+        await site.expect(await site.view(1))
+        assert site.events("snapshot_installed")
+        assert site.failures() == [True] * 3
+        assert {(each.held, each.rules_in_force) for each in site.upgrades()} == {
+            (True, versions.known_rules())
+        }
+
+    run(scenario)
+
+
 def test_only_an_operator_repeats_a_failed_migration():
     """The failure is known after its entry was compacted, and a leader with the corrected program waits for the others."""
 
@@ -248,7 +317,9 @@ def test_only_an_operator_repeats_a_failed_migration():
         for host in site.hosts.values():
             await host.running.snapshot()
         await site.roll(CORRECTED, 1, 2)
-        await site.hosts[1].running.transfer(1)
+        for id in (2, 1):
+            await site.hosts[id].running.transfer(id)
+            await site.world.sleep(2)
         with pytest.raises(ConfigurationError, match="node 3 has other source code"):
             await site.finalize()
         await site.roll(CORRECTED, 3)
@@ -288,7 +359,7 @@ def test_first_call_after_a_restart_of_all_nodes_sees_the_migration():
     async def scenario(site):
         await site.world.stop_all()
         await site.start(CORRECTED, 1, 2, 3)
-        assert await site.view(2) == AFTER
+        assert await asyncio.gather(*map(site.view, site.hosts)) == [AFTER] * 3
 
     run(scenario)
 
@@ -370,3 +441,32 @@ def test_leader_is_lost_during_a_trial(seed, source):
             await site.expect(AFTER)
 
     run(scenario, seed)
+
+
+def test_status_shows_versions_and_whether_going_back_is_possible():
+    async def scenario(site):
+        def shown():
+            found = {status.id: status for status in site.statuses()}
+            head, *lines = report(found, site.world.addresses, width=None, colorful=False)
+            column = head.split().index("version")
+            return [line.split()[column] for line in lines[:3]], "\n".join(lines[3:])
+
+        await site.roll(BROKEN, 1, 2, hold=True)
+        numbers, text = shown()
+        assert numbers == ["2", "2", "1"]
+        assert "version 1 and rules" in text
+        assert "going back to version 1 is possible until `totora finalize`" in text
+        await site.roll(BROKEN, 3, hold=True)
+        with pytest.raises(ConfigurationError, match=FAILURE):
+            await site.finalize()
+        await site.world.sleep(1)
+        assert FAILURE in shown()[1]
+        metrics = {each.name: each.samples for each in site.hosts[2].running.metrics()}
+        assert metrics["totora_migration_failed"][0].value == metrics["totora_upgrade_pending"][0].value == 1
+        await site.objects[1][0].drop(1)
+        await site.finalize()
+        await site.world.sleep(1)
+        assert "going back to version 1 is not possible" in shown()[1]
+        assert FAILURE not in shown()[1]
+
+    run(scenario)

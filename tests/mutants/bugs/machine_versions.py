@@ -5,9 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from tests.mutants.bug import Bug
+from totora.aio.server.apply.applier import Applier
 from totora.aio.server.apply.migration import Migrator
-from totora.core import replication, versions
+from totora.aio.server.replica.trial import Trial
+from totora.aio.server.upgrader import Upgrader
+from totora.core import proposals, reads, replication, versions
 from totora.core.raft import Raft
+from totora.machines.objects import Objects
 
 __all__ = ["BUGS"]
 
@@ -34,7 +38,7 @@ BUGS: Final = (
         "design/rules.md",
         [
             (
-                versions.next_version,
+                versions.final_version,
                 "joined(state.log.summary.machine_version, common_version(state))",
                 "common_version(state)",
             )
@@ -70,6 +74,86 @@ BUGS: Final = (
         "design/rules.md",
         [(Migrator._know_version, "self._codec.of_version(version)", "self._codec")],
         tests=["test_premature_command_is_invalid_on_all_nodes"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "hold_of_a_follower_ignored",
+        "One member that holds upgrades holds the cluster.",
+        "design/rules.md",
+        [(versions.is_held, "member.id in state.holding", "state.id in state.holding")],
+        tests=["test_held_release_waits_for_finalize"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "rules_raised_during_a_hold",
+        "A hold also keeps the rules.",
+        "design/rules.md",
+        [(versions.next_rules, "min(rules, state.log.summary.rules)", "rules")],
+        tests=["test_hold_covers_the_rules"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "version_raised_without_a_trial",
+        "A version with migrations rises only after they have succeeded.",
+        "design/rules.md",
+        [(versions.next_version, " or needs_trial(state, version)", "")],
+        tests=["test_failed_migration_changes_nothing"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "failed_migration_not_undone",
+        "A failed attempt leaves the state as it was.",
+        "design/rules.md",
+        [(Trial._restore, "self._objects.restore(parts_of(self._files.parts(checkpoint)))", "pass")],
+        tests=["test_failed_migration_changes_nothing"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "commands_appended_during_a_trial",
+        "The entry that raises the version follows the state of the trial.",
+        "design/rules.md",
+        [(proposals._append_proposal, " or leader.upgrade is not None", "")],
+        tests=["test_command_cannot_pass_between_a_trial_and_its_entry"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "reads_confirmed_during_a_trial",
+        "Reads wait for the outcome of an upgrade.",
+        "design/rules.md",
+        [(reads._is_upgraded, "state.commit_index >= leader.upgrade_index", "True")],
+        tests=["test_first_call_after_a_restart_of_all_nodes_sees_the_migration"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "trial_kept_without_a_commit",
+        "The state of a trial is kept only if its entry is committed.",
+        "design/rules.md",
+        [(Trial.review, "self._restore(checkpoint)", "self._end()")],
+        tests=["test_leader_is_lost_during_a_trial"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "trial_saved_before_its_entry",
+        "A migrated state is not saved under the previous version.",
+        "design/rules.md",
+        [(Applier._step, " and self.migrator.tried is None", "")],
+        tests=["test_state_of_a_trial_is_not_saved_under_the_previous_version"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "failed_migration_not_in_snapshots",
+        "A failure is still known when its entry is compacted.",
+        "design/rules.md",
+        [(Objects.restore, "next(iter(failures), None)", "None")],
+        tests=["test_only_an_operator_repeats_a_failed_migration"],
+        unlikely=ONE,
+    ),
+    Bug(
+        "failed_migration_repeated_by_a_new_leader",
+        "Only an operator repeats a failed attempt.",
+        "design/rules.md",
+        [(Upgrader._try, "self._failure and self._resolve is None", "False")],
+        tests=["test_only_an_operator_repeats_a_failed_migration"],
         unlikely=ONE,
     ),
 )

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import logging
+import os
 import ssl
 from dataclasses import dataclass, replace
 from typing import Final
 
 from ...config import SECONDS_MAX, Settings
+from ...environment import holds_upgrades
 from ...etcd.server.compaction import Retention
 from ...etcd.server.listener import Port
 from ...etcd.server.sender import REQUEST_BYTES_MAX
@@ -67,7 +69,7 @@ def translate(flags: Flags) -> Configuration:
         name=flags.text("name", "default"),
         binds=[url.bind for url in peers],
         tls=peer_contexts(flags) if peers[0].is_encrypted else None,
-        settings=_settings(flags),
+        settings=replace(_settings(flags), hold=holds_upgrades(os.environ)),
         ports=_ports(flags),
         advertise=",".join(map(str, flags.urls("advertise-client-urls"))) or None,
         quota_bytes=NUMBER_MAX if quota_bytes < 0 else quota_bytes or QUOTA_BYTES,

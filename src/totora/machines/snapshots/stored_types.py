@@ -85,7 +85,9 @@ def checked(
         if stored.startswith(_PREFIX):
             former, version = _compatible_catalog(stored, own)
             edits.version, next_version = version, max(version + 1, own.version)
-            adapters = dict(_adapters(former, objects, version, next_version))
+            adapters = dict(
+                _adapters(former, objects, version, next_version, is_later=former.version > own.version)
+            )
             edits.unchanged.update(_unchanged(former, objects))
             edits.unmarked_conversions.extend(
                 each.text for each in _unmarked_conversions(former, objects, version, next_version)
@@ -270,7 +272,12 @@ def _unmarked_conversions(
 
 
 def _adapters(
-    former: Catalog, objects: Mapping[str, Replicated], version: int, next_version: int
+    former: Catalog,
+    objects: Mapping[str, Replicated],
+    version: int,
+    next_version: int,
+    *,
+    is_later: bool = False,
 ) -> Iterator[tuple[tuple[str, str], _Adapter]]:
     """An adapter for each attribute whose type has changed, with the names of the object and the attribute."""
     for name in former.objects.keys() & objects.keys():
@@ -284,7 +291,10 @@ def _adapters(
                 )
         for stored, schema in schemas.items():
             if stored in attributes and schema != attributes[stored].schema:
-                yield (name, stored), _Adapter(schema, attributes[stored], version, next_version, _refuse)
+                yield (
+                    (name, stored),
+                    _Adapter(schema, attributes[stored], version, next_version, _refuse, is_later=is_later),
+                )
 
 
 def _refuse(conflict: Conflict) -> NoReturn:
@@ -297,6 +307,8 @@ class _Adapter(Rewriter):
     A field may disappear without a declaration while it has its default everywhere. So the previous program can read
     the snapshots of one that has added a field. If a default has changed or is gone, omitted fields get the former one.
 
+    is_later: a program with a later version has written the values. Its new fields are discarded, like its new attributes.
+
     version: the one that was in force. next_version: the one to suggest.
     report: gets each change that the values do not allow.
     """
@@ -308,7 +320,10 @@ class _Adapter(Rewriter):
         version: int,
         next_version: int,
         report: Callable[[Conflict], object],
+        *,
+        is_later: bool = False,
     ) -> None:
+        self._is_later = is_later
         self._label, self._next_version, self._report = attribute.label, next_version, report
         self._comparison = SchemaComparison(
             former, attribute.schema, Use.STATE, next_version, in_force=version
@@ -374,7 +389,7 @@ class _Adapter(Rewriter):
                 self._rounding = self._comparison.rounded.get(field)
                 values[field.name] = self.rewrite(field.kind, values[field.name])
                 continue
-            value, loss = values.pop(field.name), dropped[field.name]
+            value, loss = values.pop(field.name), None if self._is_later else dropped[field.name]
             if loss is not None and not (is_default(field, value) or are_equal(value, field.default)):
                 self._refuse(loss)
         self._rounding = outer
