@@ -59,6 +59,8 @@ class Rule(IntEnum):
 
     TRANSACTIONS = 6
     """There are transactional objects."""
+    IMPORTS = 6
+    """An entry can write records directly, for `totora import`."""
     CLOCK_REQUESTS = 6
     """Members exchange `RequestClock` and `ClockAnswer`."""
     CALL_TIMEOUTS = 6

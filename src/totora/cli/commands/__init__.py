@@ -27,6 +27,9 @@ GROUPS: Final = {
     "Read and correct data": {
         "state": "Show the state of your objects, now or after any entry.",
         "log": "Print the calls or other entries of the log.",
+        "call": "Run a command or a query of your objects.",
+        "export": "Write the records of your objects as JSON Lines.",
+        "import": "Write the records in a file to the cluster.",
     },
     "Operate a cluster": {
         "status": "Show the state of each node, and problems.",
@@ -101,7 +104,7 @@ class _LazyCommands(Commands):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        name = cmd_name.replace("-", "_")
+        name = "import_records" if cmd_name == "import" else cmd_name.replace("-", "_")
         command = getattr(import_module(_MODULES.get(name, f".{name}"), __package__), name)
         assert isinstance(command, click.Command), "a module has a command of the name in the table"
         return command

@@ -12,8 +12,8 @@ from ...aio.missing_declarations import Conflicts
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json
-from ..support.user_code import import_objects
-from .state import objects_option, source_option
+from ..support.user_code import import_objects, objects_option
+from .state import source_option
 
 
 @click.command("check-upgrade")

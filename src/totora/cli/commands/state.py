@@ -22,7 +22,7 @@ from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
 from ..support.options import INDEX
 from ..support.text import escape, to_json
-from ..support.user_code import import_objects
+from ..support.user_code import import_objects, objects_option
 
 
 def source_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
@@ -35,15 +35,6 @@ def source_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[
         required=required,
         help="Data directory of a stopped node, or a backup. It is not changed.",
     )
-
-
-objects_option = click.option(
-    "--objects",
-    "name",
-    metavar="MODULE:NAME",
-    required=True,
-    help="Your Service, a list of objects, or a function that returns either.",
-)
 
 
 @click.command()

@@ -14,6 +14,14 @@ import click
 from ...aio.service import Service
 from .exits import Failed
 
+objects_option = click.option(
+    "--objects",
+    "name",
+    metavar="MODULE:NAME",
+    required=True,
+    help="Your Service, a list of objects, or a function that returns either.",
+)
+
 
 def import_named(name: str) -> Any:
     """Import a value, also from the current directory. A function is called. Raises UsageError, Failed."""
@@ -30,7 +38,11 @@ def import_named(name: str) -> Any:
 
 def import_objects(name: str) -> list[Any]:
     """Import a `Service`, a list of objects or a single one. Raises UsageError, Failed."""
-    found = import_named(name)
+    return objects_in(import_named(name))
+
+
+def objects_in(found: Any) -> list[Any]:
+    """The objects in a result of `import_named`."""
     if isinstance(found, Service):
         return list(found.objects)
     return list(found) if isinstance(found, Iterable) else [found]

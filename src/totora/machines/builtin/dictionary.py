@@ -213,7 +213,7 @@ class Dictionary(Replicated):
 
         after: the last key of the previous page; None: begin with the first key.
         """
-        return tuple(page_of((self.items[key] for key in self._keys_after(prefix, after)), _size))
+        return tuple(page_of((self.items[key] for key in self.keys_after(prefix, after)), _size))
 
     @query
     def unchanged_page(
@@ -223,7 +223,7 @@ class Dictionary(Replicated):
 
         Returns the items, which may be none, and `after` for the next page; None: this is the last one.
         """
-        keys, last = self._keys_after(prefix, after), after
+        keys, last = self.keys_after(prefix, after), after
 
         def unchanged() -> Iterator[Item]:
             nonlocal last
@@ -235,7 +235,8 @@ class Dictionary(Replicated):
         page = tuple(page_of(unchanged(), _size))
         return page, None if next(keys, None) is None else last
 
-    def _keys_after(self, prefix: str, after: str | None) -> Iterator[str]:
+    def keys_after(self, prefix: str, after: str | None) -> Iterator[str]:
+        """The keys that begin with `prefix`, in order. after: the last key to leave out; None: none."""
         keys = self._keys.after(prefix, inclusive=True) if after is None else self._keys.after(after)
         return takewhile(lambda key: key.startswith(prefix), keys)
 

@@ -99,6 +99,13 @@ class Buckets(MutableMapping[str, V]):
         for number in range(BUCKETS):
             self._buckets[number], self._shared[number] = {}, 0
 
+    def shared(self) -> Buckets[V]:
+        """A copy that shares all buckets with this mapping, until one of the two changes them."""
+        copy: Buckets[V] = object.__new__(Buckets)
+        copy._buckets = self._buckets.copy()
+        copy._shared, self._shared = bytearray(b"\1" * BUCKETS), bytearray(b"\1" * BUCKETS)
+        return copy
+
     def frozen(self) -> Iterator[dict[str, V]]:
         """The buckets with their content at this call, in order, without empty ones. Do not change them."""
         self._shared = bytearray(b"\1" * BUCKETS)

@@ -1,0 +1,123 @@
+"""`totora export`: writes the records of a running cluster as JSON Lines."""
+
+from __future__ import annotations
+
+import os
+import sys
+import tempfile
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+import click
+
+from ...machines.builtin.leases import Leases
+from ...machines.objects import Objects
+from ...machines.records.sources import Source, sources_of
+from ..records.cluster import connected
+from ..records.line_format import Formats
+from ..support.cluster_options import ClusterOptions, cluster_options
+from ..support.exits import Failed
+from ..support.progress import Progress
+from ..support.running import run
+from ..support.text import count, escape
+from ..support.user_code import import_objects, objects_option
+
+
+@click.command()
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default="-")
+@objects_option
+@click.option(
+    "--only",
+    "labels",
+    metavar="OBJECT[.ATTRIBUTE]",
+    multiple=True,
+    help="Export only this. May be repeated. Default: all records.",
+)
+@click.option("--force", is_flag=True, help="Replace FILE if it exists, once the export is complete.")
+@cluster_options(30.0, has_json=False)
+def export(options: ClusterOptions, file: str, name: str, labels: tuple[str, ...], force: bool) -> None:
+    """Write the records of transactional objects and of Dict, Set and Counter to FILE, one line of JSON for each. Without
+    FILE, they are printed. totora import reads them.
+
+    All records are from one state, which includes every write that was acknowledged before. The cluster keeps serving.
+    FILE appears when it is complete.
+    """
+    whole = Objects(import_objects(name))
+    _require_known(labels, list(sources_of(whole.listed.values())))
+
+    async def exporting(output: BinaryIO) -> int:
+        async with connected(options, whole) as cluster:
+            sources = [each for each in cluster.sources if _is_selected(each, labels, cluster.version)]
+            for source in sources:
+                cluster.require_readable(source)
+            formats, progress, done = Formats(sources, cluster.id, cluster.version), Progress(), 0
+            async with cluster.export(sources) as (total, pages):
+                step = f"exporting {count(total, 'record')}"
+                progress(step, 0)
+                async for page in pages:
+                    output.write(
+                        "".join([f"{formats[source].write(record)}\n" for source, record in page]).encode()
+                    )
+                    done += len(page)
+                    if not output.isatty():
+                        progress(step, done / total)
+            return done
+
+    with _output(file, may_replace=force) as output:
+        done = run(lambda: exporting(output), "in order", use_uvloop=False)
+    if not labels and (others := _without_records(whole)):
+        print(
+            f"not exported: {escape(', '.join(others))}; use totora backup or totora state", file=sys.stderr
+        )
+    print(f"exported {count(done, 'record')}", file=sys.stderr)
+
+
+def _is_selected(source: Source, labels: Sequence[str], version: int) -> bool:
+    return source.owner in labels or source.label in labels if labels else source.is_available(version)
+
+
+def _require_known(labels: Sequence[str], sources: Sequence[Source]) -> None:
+    if not sources:
+        raise Failed(
+            "the objects have no records: only transactional objects, Dict, Set and Counter have them"
+        )
+    for label in labels:
+        if not any(label in (each.owner, each.label) for each in sources):
+            known = ", ".join(each.label for each in sources)
+            raise click.BadParameter(
+                f"{label!r} has no records. These have: {escape(known)}.", param_hint="'--only'"
+            )
+
+
+def _without_records(whole: Objects) -> list[str]:
+    return [
+        name
+        for name, each in whole.listed.items()
+        if not isinstance(each, Leases) and not any(sources_of([each]))
+    ]
+
+
+@contextmanager
+def _output(file: str, *, may_replace: bool) -> Generator[BinaryIO]:
+    """A file that only its owner can read. It gets its name when the block has succeeded."""
+    if file == "-":
+        yield sys.stdout.buffer
+        return
+    path = Path(file).resolve()
+    if Path(file).exists() and not path.is_file():
+        raise Failed(f"{file} is no regular file: leave FILE out, and redirect the output")
+    if path.exists() and not may_replace:
+        raise Failed(f"{file} exists: choose another name, or replace it with --force")
+    if not path.parent.is_dir():
+        raise Failed(f"the directory of {file} does not exist")
+    descriptor, part = tempfile.mkstemp(".part", f"{path.name}.", path.parent)
+    try:
+        with os.fdopen(descriptor, "wb") as output:
+            yield output
+            output.flush()
+            os.fsync(descriptor)
+        Path(part).replace(path)
+    finally:
+        Path(part).unlink(missing_ok=True)

@@ -1,0 +1,186 @@
+"""`totora import`: writes the records of a file to a running cluster."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from collections.abc import Iterator
+from io import BufferedReader, UnsupportedOperation
+from typing import Any, Final
+
+import click
+
+from ...aio.service import Service
+from ...config import Settings
+from ...errors import VersionTooNew
+from ...machines.objects import Objects
+from ...machines.records.sources import Source
+from ..records.cluster import connected
+from ..records.differences import differences
+from ..records.importing import Choices, Import, Outcome
+from ..records.line_format import Line
+from ..records.plan import new_plan
+from ..support.cluster_options import ClusterOptions, cluster_options
+from ..support.exits import Failed
+from ..support.lines import CHUNK_BYTES, Splitter
+from ..support.progress import Progress
+from ..support.running import run
+from ..support.text import count, to_json
+from ..support.user_code import import_named, objects_in, objects_option
+
+LINE_BYTES_MAX: Final = 8 << 20
+"""JSON may need several times the bytes of the largest entry."""
+
+CONFLICTS_SHOWN_MAX: Final = 10
+"""A dry run shows all."""
+
+
+@click.command("import")
+@click.argument("file", type=click.File("rb"))
+@objects_option
+@click.option("--dry-run", is_flag=True, help="Check FILE and show the difference, but write nothing.")
+@click.option("--only-edited", is_flag=True, help="Leave out the lines that are as they were exported.")
+@click.option("--force", is_flag=True, help="Also write records that have changed since their export.")
+@cluster_options(30.0)
+def import_records(
+    options: ClusterOptions, file: BufferedReader, name: str, dry_run: bool, only_edited: bool, force: bool
+) -> None:
+    """Write the records in FILE, which has the format of totora export; - is the standard input.
+
+    Nothing is written unless every line has the declared types, and no record has changed since its export. Then the records
+    are written through the log, in batches that take effect completely or not at all. After an interruption, run the same
+    command again.
+
+    An import deletes nothing, and runs no command of yours: it updates no index table, and emits no event.
+
+    --json: an object with the number of lines for add, change, unchanged, not_edited and conflict, and with written. In a dry
+    run, an object for each difference comes first, with line, action, object, attribute, key, before and after.
+    """
+    found = import_named(name)
+    whole, settings = Objects(objects_in(found)), found.settings if isinstance(found, Service) else Settings()
+    choices = Choices(force, only_edited, min(settings.entry_max_bytes, settings.batch_limit_bytes))
+    started: list[Import] = []
+
+    async def importing() -> None:
+        async with connected(options, whole) as cluster:
+            with new_plan(cluster.sources) as plan:
+                started.append(work := Import(cluster, plan, choices))
+                await _check(work, file, dry_run=dry_run, as_json=options.as_json)
+                if work.planned and not dry_run and not work.counts[Outcome.CONFLICT]:
+                    await _write(work)
+
+    def account() -> str:
+        return _account(started[0]) if started else "nothing was written"
+
+    try:
+        run(importing, "in order", account, use_uvloop=False)
+    except Failed as error:
+        raise Failed(f"{error}; {account()}") from error
+    _report(started[0], dry_run=dry_run, as_json=options.as_json)
+
+
+async def _check(work: Import, file: BufferedReader, *, dry_run: bool, as_json: bool) -> None:
+    async for line, outcome, current in work.check(_lines(file)):
+        if dry_run:
+            for text in (
+                _as_json(work, line, outcome, current) if as_json else _as_text(work, line, outcome, current)
+            ):
+                sys.stdout.buffer.write(f"{text}\n".encode())
+        elif outcome is Outcome.CONFLICT and work.counts[outcome] <= CONFLICTS_SHOWN_MAX:
+            print(_conflict(work, line, current), file=sys.stderr)
+    sys.stdout.buffer.flush()
+
+
+async def _write(work: Import) -> None:
+    progress, step = Progress(), f"writing {count(work.planned, 'record')}"
+    progress(step, 0)
+    try:
+        await work.write(lambda done: progress(step, done))
+    except VersionTooNew as error:
+        raise Failed(f"an import needs totora 0.4.0 in force on all members: {error}") from error
+
+
+def _account(work: Import) -> str:
+    if not work.written and not work.is_writing:
+        return "nothing was written"
+    number = f"{'at least ' if work.is_writing else ''}{work.written:,} of {count(work.planned, 'record')}"
+    return f"{number} were written, and another import of this file leaves them out"
+
+
+def _lines(file: BufferedReader) -> Iterator[tuple[int, str]]:
+    """The lines that are not blank, with their numbers. Files that were joined may have a byte-order mark in any line."""
+    splitter, progress, size_bytes, read_bytes = Splitter(LINE_BYTES_MAX), Progress(), _size_bytes(file), 0
+    progress("checking the file", 0)
+    while True:
+        chunk = file.read1(CHUNK_BYTES)
+        for line in splitter.feed(chunk) if chunk else splitter.end():
+            if (text := line.removeprefix("\ufeff")).strip():
+                yield splitter.number, text
+        if not chunk:
+            return
+        read_bytes += len(chunk)
+        if size_bytes:
+            progress("checking the file", read_bytes / size_bytes)
+
+
+def _size_bytes(file: BufferedReader) -> int:
+    """0: it is unknown, as for a pipe."""
+    try:
+        status = os.fstat(file.fileno())
+    except UnsupportedOperation:
+        return 0
+    return status.st_size if stat.S_ISREG(status.st_mode) else 0
+
+
+def _shown(source: Source, value: bytes | None) -> Any:
+    try:
+        return None if value is None else source.form.shown(source.decode(value))
+    except ValueError:
+        return "(a value of another type)"
+
+
+def _conflict(work: Import, line: Line, current: bytes | None) -> str:
+    label = work.formats[line.source].label(line.record[0])
+    if current is None:
+        return f"line {line.number:,}: {label} was deleted since its export"
+    why = "exists with another value" if line.exported is None else "has changed since its export"
+    return f"line {line.number:,}: {label} {why}"
+
+
+def _as_text(work: Import, line: Line, outcome: Outcome, current: bytes | None) -> Iterator[str]:
+    label, after = work.formats[line.source].label(line.record[0]), _shown(line.source, line.record[1])
+    mark = {Outcome.ADD: "+", Outcome.CHANGE: "~", Outcome.CONFLICT: "!"}[outcome]
+    if outcome is Outcome.CONFLICT:
+        yield f"! {_conflict(work, line, current)}"
+    if current is None:
+        yield f"{mark} {label}: {to_json(after)}"
+        return
+    for difference in list(differences(_shown(line.source, current), after)) or [": a secret differs"]:
+        yield f"{mark} {label}{difference}"
+
+
+def _as_json(work: Import, line: Line, outcome: Outcome, current: bytes | None) -> Iterator[str]:
+    data = {"line": line.number, "action": outcome.value} | work.formats[line.source].located(line.record[0])
+    before = {} if current is None else {"before": _shown(line.source, current)}
+    yield to_json(data | before | {"after": _shown(line.source, line.record[1])})
+
+
+def _report(work: Import, *, dry_run: bool, as_json: bool) -> None:
+    counts = work.counts
+    if as_json:
+        print(to_json({each.value: counts[each] for each in Outcome} | {"written": work.written}))
+    if conflicts := counts[Outcome.CONFLICT]:
+        raise Failed(
+            f"{count(conflicts, 'record')} would lose changes that are not in the file; nothing was written: "
+            "export again, leave out the lines that you did not edit with --only-edited, or overwrite with --force"
+        )
+    if not as_json:
+        added, changed = counts[Outcome.ADD], counts[Outcome.CHANGE]
+        summary = (
+            f"would add {added:,} and change {changed:,}"
+            if dry_run
+            else f"added {added:,}, changed {changed:,}"
+        )
+        left_out = f", {counts[Outcome.NOT_EDITED]:,} not edited" if counts[Outcome.NOT_EDITED] else ""
+        print(f"{summary}; {counts[Outcome.UNCHANGED]:,} unchanged{left_out}")

@@ -1,0 +1,131 @@
+"""`Cluster`: a connection to the records of a running cluster, whose types are those of the user's objects here."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from secrets import token_bytes
+from typing import Any, Final
+
+from ...aio.client import Client
+from ...errors import ConfigurationError, InvalidRequest, RaftError
+from ...machines.objects import Objects
+from ...machines.records.records import Change, Description
+from ...machines.records.sources import Record, Source, sources_of
+from ...types import NodeStatus
+from ..support.cluster_options import ClusterOptions
+from ..support.exits import Failed
+from ..support.running import new_client, why_failed
+
+_END_S: Final = 1.0
+"""The timeout for telling a node that an export has ended. Without that, the node frees it later."""
+
+
+@asynccontextmanager
+async def client_of(options: ClusterOptions, whole: Objects) -> AsyncGenerator[Client[Any]]:
+    """A client for these objects. Raises Failed, with the reason, for the errors of totora within the block."""
+    try:
+        async with new_client(options, objects=whole) as client:
+            yield client
+    except ConfigurationError as error:
+        raise Failed(str(error)) from error
+    except RaftError as error:
+        raise Failed(await why_failed(options, error, of_objects=True)) from error
+
+
+@asynccontextmanager
+async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[Cluster]:
+    """Raises Failed like `client_of`."""
+    async with client_of(options, whole) as client:
+        try:
+            description = await whole.records.describe()
+        except InvalidRequest as error:
+            raise Failed(
+                "this node runs an older totora, which cannot export or import: upgrade it"
+            ) from error
+        for timeout in {}, {"timeout_s": options.timeout_s}:
+            found = (await client.statuses(**timeout)).values()
+            if statuses := [each for each in found if isinstance(each, NodeStatus) and each.cluster_id]:
+                yield Cluster(whole, description, statuses)
+                return
+        raise Failed("no node has answered with its status in time")
+
+
+class Cluster:
+    """id: that of the cluster. version: of the program, in force. sources: those of the objects here."""
+
+    def __init__(self, whole: Objects, description: Description, statuses: Sequence[NodeStatus]) -> None:
+        self._records = whole.records
+        self._releases = sorted({each.upgrade.version for each in statuses if each.upgrade is not None})
+        self._described = {each.name: each for each in description.sources}
+        self._latest = description.latest
+        self.id: Final = str(Counter(each.cluster_id for each in statuses).most_common(1)[0][0])
+        self.version: Final = description.version
+        self.sources: Final = list(sources_of(whole.listed.values()))
+
+    def require_readable(self, source: Source) -> None:
+        """Raises Failed unless the node has the same types. Otherwise fields might be left out without an error."""
+        described = self._described.get(source.name)
+        if described is None:
+            raise Failed(f"the cluster has no {source.label} in version {self.version} of the program")
+        if described.types != source.types:
+            raise Failed(
+                f"{source.label} has other types on the node: use --objects of the release that it runs"
+            )
+
+    def require_writable(self, source: Source) -> None:
+        """Raises Failed unless all members can store new records of this source."""
+        self.require_readable(source)
+        if len(self._releases) > 1:
+            versions = " and ".join(map(str, self._releases))
+            raise Failed(
+                f"the members run the versions {versions} of the program: import when all run the same one"
+            )
+        if why := self._described[source.name].waits_for:
+            raise Failed(
+                f"{source.label} cannot be imported before version {self._latest} of the program is in force: {why}"
+            )
+
+    @asynccontextmanager
+    async def export(
+        self, sources: Sequence[Source]
+    ) -> AsyncGenerator[tuple[int, AsyncIterator[list[tuple[Source, Record]]]]]:
+        """The number of records in one state of these sources, and their pages."""
+        id = token_bytes(16)
+        total = await self._records.begin_export(id, tuple(each.name for each in sources))
+
+        async def pages() -> AsyncIterator[list[tuple[Source, Record]]]:
+            number = 1
+            while page := await self._records.page(id, number):
+                yield [(sources[position], record) for position, record in page]
+                number += 1
+
+        try:
+            yield total, pages()
+        finally:
+            with suppress(RaftError):
+                await self._records.end_export.using(timeout_s=_END_S)(id)
+
+    async def read(self, keys: Sequence[tuple[Source, bytes]]) -> list[bytes | None]:
+        """The present values of these records; None: it does not exist."""
+        positions = _positions([source for source, _ in keys])
+        names, asked = tuple(positions), tuple((positions[source.name], key) for source, key in keys)
+        values: list[bytes | None] = []
+        while len(values) < len(asked):
+            values += await self._records.read(names, asked[len(values) :])
+        return values
+
+    async def write(
+        self, changes: Sequence[tuple[Source, Record, bytes | None]], *, is_forced: bool
+    ) -> list[int]:
+        """Write records if they have the expected values. See `Records.write`."""
+        positions = _positions([source for source, _, _ in changes])
+        sent = tuple(
+            Change(positions[source.name], *record, expected) for source, record, expected in changes
+        )
+        return await self._records.write(self.version, tuple(positions), sent, is_forced)
+
+
+def _positions(sources: Sequence[Source]) -> dict[tuple[str, str], int]:
+    return {source.name: position for position, source in enumerate(dict.fromkeys(sources))}

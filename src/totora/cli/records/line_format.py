@@ -1,0 +1,204 @@
+"""`LineFormat`: a record as one line of JSON, and back.
+
+{"object":"Ledger","attribute":"accounts","key":"ann","value":{"cents":500},"exported":"9f3c..."}
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Iterable
+from contextlib import suppress
+from decimal import Decimal
+from difflib import get_close_matches
+from hashlib import blake2b
+from typing import Any, Final, NamedTuple
+
+from ...errors import RaftError
+from ...machines.records.records import TTL_NS_MAX
+from ...machines.records.sources import NO_KEY, DictSource, Record, SetSource, Source
+from ...schema.json_scalars import parse
+from ...schema.json_values import JsonForm
+from ...schema.models import encode
+from ...schema.type_info import has_models
+from ..support.exits import Failed
+from ..support.text import escape, to_json
+
+_STAMP: Final = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})([0-9a-f]{16})")
+"""`exported` has hashes of the cluster, of the place of the record, and of its value."""
+
+_SHOWN_CHARS_MAX: Final = 80
+
+
+class Line(NamedTuple):
+    """A line that has passed the checks of its types.
+
+    digest: of its value. exported: the digest of the value at its export; None: it was not exported under this key.
+    is_from_here: it was exported from the cluster that imports it.
+    """
+
+    number: int
+    source: Source
+    record: Record
+    digest: str
+    exported: str | None
+    is_from_here: bool
+
+
+class LineFormat:
+    """The lines of one source. version: of the program, in force."""
+
+    def __init__(self, source: Source, cluster_id: str, version: int) -> None:
+        self.source: Final = source
+        self._version = version
+        self._cluster = _hashed(cluster_id.encode())
+        self._place = encode(source.name)
+        self._is_set = isinstance(source, SetSource)
+        self._has_models = has_models(source.value_hint)
+        self._keys = None if source.key_hint is None else JsonForm(source.key_hint)
+        self._head = {"object": source.owner} | ({"attribute": source.attribute} if source.attribute else {})
+        self._fields = {*self._head, "value", "exported"}
+        self._fields |= {"key"} if self._keys else {"encoded"} if self._is_set else set()
+        self._fields |= {"ttl_s"} if isinstance(source, DictSource) else set()
+
+    def located(self, key: bytes) -> dict[str, Any]:
+        """The fields of a line that say which record it is."""
+        if self._keys is None:
+            return dict(self._head)
+        return self._head | {"key": self._keys.to_json(self.source.decode_key(key))}
+
+    def label(self, key: bytes) -> str:
+        """The name of a record for people, such as `Ledger.accounts["ann"]`."""
+        if self._keys is None:
+            return escape(self.source.label)
+        text = to_json(self.located(key)["key"])
+        shown = text if len(text) <= _SHOWN_CHARS_MAX else f"{text[:_SHOWN_CHARS_MAX]}..."
+        return f"{escape(self.source.label)}[{shown}]"
+
+    def write(self, record: Record) -> str:
+        """Raises Failed if the value has another type."""
+        key, stored, ttl_ns = record
+        source, data = self.source, self.located(key)
+        try:
+            value = source.decode(stored)
+        except ValueError as error:
+            raise Failed(
+                f"{self.label(key)} has a value of another type: {error}; correct it, or leave the object out with --only"
+            ) from error
+        data["value"] = source.form.to_json(value)
+        if ttl_ns:
+            data["ttl_s"] = -(-ttl_ns // 1_000_000) / 1_000
+        if self._is_set and stored != self._encoded_or_none(value):
+            # A set compares bytes. Encoded in another way, this member would be a second one.
+            data["encoded"] = b64encode(stored).decode()
+        data["exported"] = (
+            self._cluster + _hashed(self._place + key) + source.form.digest(value, data["value"])
+        )
+        return to_json(data)
+
+    def _encoded_or_none(self, value: Any) -> bytes | None:
+        try:
+            return self.source.encode(NO_KEY, value, self._version)
+        except RaftError:
+            return None
+
+    def digest(self, stored: bytes) -> str | None:
+        """The digest of a stored value; None: it has another type."""
+        try:
+            return self.source.form.digest(self.source.decode(stored))
+        except ValueError:
+            return None
+
+    def read(self, number: int, data: dict[str, Any]) -> Line:
+        """Raises ValueError, and the errors of `Source.encode`."""
+        source, form = self.source, self.source.form
+        if unknown := data.keys() - self._fields:
+            raise ValueError(
+                f"a line of {source.label} has no `{min(unknown):.60}`{_hint(min(unknown), self._fields)}"
+            )
+        key = NO_KEY if self._keys is None else encode(_converted(self._keys, data, "key"))
+        value = _converted(form, data, "value")
+        digest, stored = form.digest(value), source.encode(key, value, self._version)
+        if self._is_set:
+            key = stored = self._member(data.get("encoded"), digest) or stored
+        exported, is_from_here = self._stamp(data.get("exported"), key)
+        if self._has_models and digest != exported:
+            # Only as a check: a validator may change a value each time, and stored models have passed it already.
+            _converted(form, data, "value", validate=True)
+        return Line(number, source, (key, stored, _ttl_ns(data.get("ttl_s"))), digest, exported, is_from_here)
+
+    def _member(self, text: Any, digest: str) -> bytes | None:
+        """The bytes of a member as it was exported; None: there are none, or its value was edited."""
+        if text is None:
+            return None
+        with suppress(TypeError, ValueError):
+            stored = b64decode(text, validate=True)
+            return stored if self.digest(stored) == digest else None
+        raise ValueError("`encoded` is damaged: take it from the export again, or remove it")
+
+    def _stamp(self, text: Any, key: bytes) -> tuple[str | None, bool]:
+        if text is None:
+            return None, False
+        if not isinstance(text, str) or not (found := _STAMP.fullmatch(text)):
+            raise ValueError("`exported` is damaged: take it from the export again, or remove it")
+        cluster, place, digest = found.groups()
+        return (digest, cluster == self._cluster) if place == _hashed(self._place + key) else (None, False)
+
+
+def _hashed(data: bytes) -> str:
+    return blake2b(data, digest_size=4).hexdigest()
+
+
+def _hint(name: str, names: Iterable[str]) -> str:
+    close = get_close_matches(name[:60], sorted(names), 1)
+    return f" (did you mean `{close[0]}`?)" if close else ""
+
+
+def _converted(form: JsonForm, data: dict[str, Any], field: str, *, validate: bool = False) -> Any:
+    if field not in data:
+        raise ValueError(f"`{field}` is missing")
+    try:
+        return form.from_json(data[field], validate=validate)
+    except ValueError as error:
+        raise ValueError(f"`{field}` is not valid: {error}") from error
+
+
+def _ttl_ns(seconds: Any) -> int:
+    if seconds is None:
+        return 0
+    if type(seconds) not in (int, Decimal) or not 0 <= seconds <= TTL_NS_MAX // 10**9:
+        raise ValueError(f"`ttl_s` is a number of seconds from 0 to {TTL_NS_MAX // 10**9:,}")
+    return max(int(seconds * 10**9), 1) if seconds else 0
+
+
+class Formats(dict[Source, LineFormat]):
+    """The formats of all sources of a cluster."""
+
+    def __init__(self, sources: Iterable[Source], cluster_id: str, version: int) -> None:
+        super().__init__((each, LineFormat(each, cluster_id, version)) for each in sources)
+        self._named: dict[tuple[str, str | None], LineFormat] = {
+            (source.owner, source.attribute): each for source, each in self.items()
+        }
+
+    def read(self, number: int, text: str) -> Line:
+        """Raises Failed with the number of the line."""
+        try:
+            data = parse(text)
+            if type(data) is not dict:
+                raise ValueError("it is no JSON object")
+            return self._format_of(data).read(number, data)
+        except (ValueError, RaftError) as error:
+            is_indented = text.strip() in ("{", "[")
+            remedy = "; the file needs one whole record on each line" if is_indented or text[0] == "[" else ""
+            raise Failed(f"line {number:,}: {error}{remedy}") from error
+
+    def _format_of(self, data: dict[str, Any]) -> LineFormat:
+        owner, attribute = data.get("object"), data.get("attribute")
+        if not isinstance(owner, str) or not isinstance(attribute, str | None):
+            raise ValueError("`object`, and `attribute` if there is one, must be text")
+        if (found := self._named.get((owner, attribute))) is None:
+            label = owner if attribute is None else f"{owner}.{attribute}"
+            raise ValueError(
+                f"the objects have no records `{label:.80}`{_hint(label, (each.label for each in self))}"
+            )
+        return found

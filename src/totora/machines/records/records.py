@@ -1,0 +1,172 @@
+"""`Records`: the queries of `totora export`, and the command of `totora import`. Every group of objects has one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import chain, repeat
+from typing import Annotated, Final, TypeAlias
+
+import msgspec
+
+from ...core.rules import Rule
+from ...errors import InvalidRequest
+from ..containers.pages import page_of
+from ..encoding.state import state_of
+from ..own import group_of
+from ..replicated import Replicated, command, query
+from ..running import require_moment
+from ..steps import Steps, in_steps
+from .exports import Exports, Page
+from .sources import Record, Source, sources_of
+
+RECORDS: Final = "(records)"
+"""The name of the object. No class can have it."""
+
+CHANGES_MAX: Final = 1_000
+"""The records of one entry. They are checked in steps, and stored in one."""
+
+TTL_NS_MAX: Final = 2**62
+
+_BYTES_PER_ITEM: Final = 32
+"""Checking this much of a value counts as one item of a step."""
+
+Name: TypeAlias = tuple[str, str]
+"""See `Source.name`."""
+
+
+class Described(msgspec.Struct, frozen=True):
+    """A source as a node has it. types, waits_for: see `Source`."""
+
+    name: Name
+    types: bytes
+    waits_for: str | None
+
+
+class Description(msgspec.Struct, frozen=True):
+    """version: of the program, in force. latest: that of this node. sources: those that exist in `version`."""
+
+    version: int
+    latest: int
+    sources: tuple[Described, ...]
+
+
+class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A record to be written.
+
+    source: its position in the names of the entry.
+    expected: the value that the record must still have; None: it must not exist.
+    """
+
+    source: Annotated[int, msgspec.Meta(ge=0)]
+    key: bytes
+    value: bytes
+    ttl_ns: Annotated[int, msgspec.Meta(ge=0, le=TTL_NS_MAX)]
+    expected: bytes | None
+
+
+class Records(Replicated):
+    """It has no replicated state. latest: the version of this program."""
+
+    def __init__(self) -> None:
+        super().__init__(RECORDS)
+        self.exports = Exports()
+        self.latest = 1
+        self._sources: dict[Name, Source] | None = None
+
+    @property
+    def _version(self) -> int:
+        return self.program_version or 1
+
+    def _available(self) -> dict[Name, Source]:
+        if self._sources is None:
+            self._sources = {each.name: each for each in sources_of(group_of(self).objects.values())}
+        return {name: each for name, each in self._sources.items() if each.is_available(self._version)}
+
+    def _find(self, names: tuple[Name, ...]) -> list[Source]:
+        available = self._available()
+        for name in names:
+            if name not in available:
+                raise InvalidRequest(f"the version in force has no records {'.'.join(filter(None, name))}")
+        return [available[name] for name in names]
+
+    @query
+    def describe(self) -> Description:
+        """The sources of this node."""
+        described = (
+            Described(name, each.types, each.waits_for(self._version, self.latest))
+            for name, each in self._available().items()
+        )
+        return Description(self._version, self.latest, tuple(described))
+
+    # -- export
+
+    @query
+    @in_steps
+    def begin_export(self, id: bytes, names: tuple[Name, ...]) -> Steps[int]:
+        """Keep the present records of these sources for `page`. Returns their number."""
+        sources = self._find(names)
+        parts: list[Iterator[tuple[int, Record]]] = []
+        for position, source in enumerate(sources):
+            parts.append(zip(repeat(position), (yield from source.frozen())))
+        self.exports.begin(id, chain.from_iterable(parts))
+        return sum(source.count() for source in sources)
+
+    @query
+    def page(self, id: bytes, number: int) -> Page:
+        """See `Exports.page`."""
+        return self.exports.page(id, number)
+
+    @query
+    def end_export(self, id: bytes) -> None:
+        """Free the records."""
+        self.exports.pop(id, None)
+
+    # -- import
+
+    @query
+    def read(self, names: tuple[Name, ...], keys: tuple[tuple[int, bytes], ...]) -> tuple[bytes | None, ...]:
+        """The values of the first of these keys, as many as fit into a page. None: the record does not exist."""
+        sources = self._find(names)
+        values = (sources[position].get(key) for position, key in keys)
+        return tuple(page_of(values, lambda value: len(value or b"")))
+
+    @command
+    @in_steps
+    def write(
+        self, version: int, names: tuple[Name, ...], changes: tuple[Change, ...], is_forced: bool
+    ) -> Steps[list[int]]:
+        """Write all of these records, or none. Returns the positions of those that have changed; empty: all were written.
+
+        version: that of the program for which the records were checked.
+        is_forced: write the records whatever values they have.
+        """
+        if require_moment("an import").batch.rules < Rule.IMPORTS or version != self._version:
+            raise InvalidRequest("another version is in force than at the start of the import")
+        if len(changes) > CHANGES_MAX:
+            raise InvalidRequest(f"an entry has at most {CHANGES_MAX:,} records")
+        group_of(self).depend_on(Rule.IMPORTS)
+        present = tuple(name for name in names if not self._is_removed(name))
+        sources = dict(zip(present, self._find(present), strict=True))
+        conflicts: list[int] = []
+        writes: list[Callable[[], object]] = []
+        for position, change in enumerate(changes):
+            if (source := sources.get(names[change.source])) is None:
+                continue
+            current = source.get(change.key)
+            if is_forced or source.are_equal(current, change.expected, version):
+                writes.append(source.prepared((change.key, change.value, change.ttl_ns), version))
+            else:
+                conflicts.append(position)
+            yield 1 + (len(change.value) + len(current or b"")) // _BYTES_PER_ITEM
+        if not conflicts:
+            for write in writes:
+                write()
+            for source in sources.values():
+                if source.attribute is not None:
+                    source.replica.__totora__.waiters.wake()
+        return conflicts
+
+    def _is_removed(self, name: Name) -> bool:
+        """Whether this program has removed an attribute. Members with the previous one still write the rest of the entry."""
+        replica = group_of(self).objects.get(name[0])
+        return replica is not None and name[1] in state_of(type(replica)).removed

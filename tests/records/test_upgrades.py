@@ -1,0 +1,84 @@
+"""An import into a cluster whose release is not final."""
+
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually_in_thread
+from tests.cli.in_process import invoke
+from tests.records.shop import Running, saved
+from totora import Node, Settings, Table, Transactional, command, evolved
+
+
+@dataclass
+class First:
+    cents: int
+
+
+@evolved(added={"note": 2})
+@dataclass
+class Second:
+    cents: int
+    note: str = ""
+
+
+def program(kind):
+    class Ledger(Transactional):
+        accounts: Table[str, kind]
+
+        @command
+        def put(self, name: str, cents: int) -> None:
+            self.accounts[name] = kind(cents)
+
+    return [Ledger()]
+
+
+def first():
+    return program(First)
+
+
+def second():
+    return program(Second)
+
+
+def started(stack, nodes, folder, *programs):
+    """Nodes with these programs, under a hold. The commands use the first one."""
+    settings, made = Settings(request_timeout_s=HANG_S, hold=True), [make() for make in programs]
+    for id, objects in zip(nodes, made, strict=True):
+        stack.enter_context(Node(id, nodes, objects=objects, data_dir=folder / str(id), settings=settings))
+    listed = ",".join(f"{id}={host}:{port}" for id, (host, port) in nodes.items())
+    words = f"--nodes={listed}", f"--objects={__name__}:{programs[0].__name__}", f"--timeout={HANG_S}"
+    return Running(made[0], words)
+
+
+@pytest.mark.ci
+def test_the_previous_release_reads_what_was_imported_under_a_hold(tmp_path):
+    nodes, file = free_addresses(1), tmp_path / "records.jsonl"
+    with ExitStack() as stack:
+        cluster = started(stack, nodes, tmp_path, first)
+        cluster.objects[0].put.wait("ann", 5)
+        (ann,) = cluster.records()
+    with ExitStack() as stack:
+        cluster = started(stack, nodes, tmp_path, second)
+        saved(file, [ann | {"value": {"cents": 7, "note": "late"}}])
+        assert "line 1: " in cluster.run("import", file, code=1).stderr
+        cluster.run("import", saved(file, [ann | {"value": {"cents": 7, "note": ""}}]))
+    with ExitStack() as stack:
+        assert [each["value"] for each in started(stack, nodes, tmp_path, first).records()] == [{"cents": 7}]
+
+
+@pytest.mark.ci
+def test_an_import_waits_until_all_members_run_one_version(tmp_path):
+    with ExitStack() as stack:
+        cluster = started(stack, free_addresses(2), tmp_path, first, second)
+        cluster.objects[0].put.wait("ann", 5)
+        line = {"object": "Ledger", "attribute": "accounts", "key": "bob", "value": {"cents": 1}}
+        file = saved(tmp_path / "records.jsonl", [line])
+
+        def refusal():
+            found = invoke("import", str(file), *cluster.words).stderr
+            return None if "other types" in found else found  # The client has reached the other node.
+
+        assert "the members run the versions 1 and 2" in eventually_in_thread("a refusal", refusal)
