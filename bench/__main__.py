@@ -36,6 +36,7 @@ CASES: Final = {
     "operations": ("", "--items 1000,2000 --waiters 10 --calls 2"),
     "timers": ("", "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3"),
     "transactions": ("", "--rows 2000 --transfers 400 --rounds 1"),
+    "records": ("", "--records 2000"),
     "join": ("--state-mb 100", "--state-mb 20"),
 }
 """The arguments of each benchmark in a real run and in a trial run."""

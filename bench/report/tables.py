@@ -260,6 +260,25 @@ def scans(results: Results) -> str:
     return _table(header, [figure.cells(case) for figure in SCANS if case.lines])
 
 
+def records(results: Results) -> str:
+    titles = {
+        "seconds": "time, s",
+        "client_us": "client, µs",
+        "nodes_us": "three nodes, µs",
+        "client_mib": "memory of the client, MiB",
+    }
+    rows = [
+        [
+            f"`totora {line['command']}`",
+            f"{line['records']:,}",
+            *(format_number(line[field]) for field in titles),
+            line["elections"],
+        ]
+        for line in results["records"].lines
+    ]
+    return _table(["command", "records", *titles.values(), "elections"], rows)
+
+
 def others(results: Results) -> str:
     block_s = results["handover"].samples("block_s").median
     state_mb = results["join"].samples("state_mb").median
@@ -363,6 +382,7 @@ BLOCKS: Final[dict[str, Callable[[Results], str]]] = {
         restart,
         snapshots,
         timers,
+        records,
         transactions,
         scans,
         others,
