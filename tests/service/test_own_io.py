@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import signal
 import threading
 from contextlib import closing, suppress
@@ -15,7 +16,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.aio.interrupts import SOURCE, AlarmError, Injector
 from totora import Node, Replicated, Service, Settings, Stale, command, query, tls_contexts
 from totora.aio.api.portal import Portal
-from totora.aio.remote import own_io
+from totora.aio.remote import client_link, own_io
 from totora.aio.system.loops import new_event_loop
 from totora.aio.system.shared_socket import SharedSocket
 from totora.errors import InvalidRequest, NodeStopped, NotYet, RaftError, Unavailable
@@ -75,6 +76,7 @@ class App:
 @pytest.fixture(params=[False, True], ids=["plain", "tls"])
 def app(request, tmp_path, monkeypatch):
     monkeypatch.setattr(own_io, "OWN_WAIT_NS", int(HANG_S * 1e9))
+    monkeypatch.setattr(client_link, "CHECK_NS", int(10 * HANG_S * 1e9))
     app = App(tmp_path, request.param)
     with app.node, closing(app.service):
         app.lend()
@@ -142,14 +144,13 @@ def test_second_thread_does_not_wait_for_the_first(app):
     assert found == ["a"]
 
 
-@pytest.mark.parametrize("step", ["send", "wait", "receive"])
+@pytest.mark.parametrize("step", ["send", "receive"])
 def test_signal_handler_may_call_during_a_call(app, step, monkeypatch):
     method = getattr(SharedSocket, step)
 
     def interrupted(socket, *args):
-        if args != (0,):
-            monkeypatch.setattr(SharedSocket, step, method)
-            signal.raise_signal(signal.SIGUSR1)
+        monkeypatch.setattr(SharedSocket, step, method)
+        signal.raise_signal(signal.SIGUSR1)
         return method(socket, *args)
 
     former = signal.signal(signal.SIGUSR1, lambda *_: app.journal.write.wait("second"))
@@ -159,6 +160,23 @@ def test_signal_handler_may_call_during_a_call(app, step, monkeypatch):
     finally:
         signal.signal(signal.SIGUSR1, former)
     assert app.journal.all.wait() == ["first", "second"]
+
+
+def test_signal_handler_may_call_while_a_call_waits(app):
+    loan, main = app.lend(), threading.get_ident()
+
+    def send_signal():
+        eventually_in_thread("it waits", lambda: len(loan.turn.steps) > 1)
+        signal.pthread_kill(main, signal.SIGUSR1)
+
+    sender = threading.Thread(target=send_signal)
+    former = signal.signal(signal.SIGUSR1, lambda *_: app.journal.write.wait("a"))
+    try:
+        sender.start()
+        assert app.journal.line.wait(1) == "a"
+    finally:
+        sender.join()
+        signal.signal(signal.SIGUSR1, former)
 
 
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, AlarmError, TimeoutError])
@@ -247,9 +265,25 @@ def test_command_after_the_node_has_left_is_known_to_have_failed(tmp_path):
     with closing(app.service):
         with app.node:
             loan = app.lend()
-        assert loan.socket.wait(int(HANG_S * 1e9))
+        assert loan.socket.waiter()(HANG_S * 1e3)
         with pytest.raises(Unavailable):
             app.journal.write.using(timeout_s=0.05).wait("a")
+
+
+@pytest.mark.parametrize(("node_has_tls", "reason"), [(True, "is not accepted"), (False, "(?i)tls")])
+def test_failed_tls_handshake_is_explained(tmp_path, node_has_tls, reason):
+    (tmp_path / "other").mkdir()
+    app, other = App(tmp_path, node_has_tls), App(tmp_path / "other", has_tls=True)
+    journal, (cert, key, ca) = Journal(), other.service.config.tls_files()
+    service = Service(journal, nodes=app.service.config.nodes, tls_cert=cert, tls_key=key, tls_ca=ca)
+    with app.node, closing(service):
+
+        def is_explained():
+            with pytest.raises(Unavailable) as raised:
+                journal.all.using(timeout_s=0.1).wait()
+            return re.search(reason, str(raised.value))
+
+        eventually_in_thread("the error has the reason", is_explained)
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")

@@ -76,6 +76,9 @@ class Socket:
         self._is_lent = not self._is_aborted
         return self._is_lent
 
+    def waiter(self):
+        return lambda timeout_ms: self._unread
+
     def wake(self):
         pass
 

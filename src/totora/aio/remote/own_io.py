@@ -6,10 +6,10 @@ This saves two changes of thread. It is possible while the client has lent its c
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
+from threading import Lock, get_ident
 from typing import Any, Final, Protocol, cast
 
 from ...errors import InvalidRequest, NodeStopped, RaftError
@@ -47,6 +47,7 @@ class OwnIo:
     def __init__(self, link: ClientLink, codec: Codec, portal: Callable[[], Portal], timeout_ns: int) -> None:
         self._link, self._codec, self._portal, self._timeout_ns = link, codec, portal, timeout_ns
         self._loop: Final = asyncio.get_running_loop()
+        self._thread: Final = get_ident()
         self._now_ns: Final = link.clock.now_ns
         self._reader: _Reader | None = None
         self._check_ns = FAR_NS
@@ -88,31 +89,37 @@ class OwnIo:
         turn, now = loan.turn, self._now_ns()
         if turn.steps or now >= loan.until_ns or (changes and turn.position is None):
             return None
-        if cast(SharedSocket, loan.socket).wait(0):
-            return None  # The node may have left. Once a request is sent, its outcome could only be reported as unknown.
         timeout_ns, level = self._timeout_ns, None if changes else LINEARIZABLE
         try:
             if "timeout_s" in options:
                 timeout_ns = timeout_ns_of(options["timeout_s"])
             if "read" in options:
                 level = level_of(options["read"])
-            payload = self._encode(call, changes, options.get("key"))
+            payload = self._codec._encode_call(call, changes, options.get("key"))
+        except InvalidRequest as error:
+            self._raise_interrupt(error, call, changes, options.get("key"))
+            return None
         except RaftError:
             return None
         return OwnRequest(turn, payload, level, now, timeout_ns, respond) if timeout_ns > 0 else None
 
-    def _encode(self, call: object, changes: bool, key: str | None) -> bytes:
+    def _raise_interrupt(self, error: InvalidRequest, call: object, changes: bool, key: str | None) -> None:
+        """The encoder takes each exception for a fault of the arguments. One that does not recur is of a signal handler."""
         try:
-            return self._codec._encode_call(call, changes, key)
-        except InvalidRequest as error:
-            # The encoder takes each exception for a fault of the arguments. One that does not recur is of a signal handler.
             self._codec._encode_call(call, changes, key)
-            raise error.__cause__ or error from None
+        except RaftError:
+            return
+        raise error.__cause__ or error from None
 
     # -- blocking calls
 
     def wait(self, call: object, changes: bool, options: Mapping[str, Any]) -> Any:
-        if (loan := self._free_loan()) is None or current_loop() is self._loop:
+        if (loan := self._free_loan()) is None or get_ident() == self._thread:
+            return NOT_SENT
+        wait_ms = loan.socket.waiter()
+        if wait_ms(
+            0
+        ):  # The node may have left. After sending, the outcome could only be reported as unknown.
             return NOT_SENT
         later = _Outcome()
         if (request := self._request(loan, call, changes, options, later.set)) is None:
@@ -122,7 +129,7 @@ class OwnIo:
             if not loan.claim(request):
                 return NOT_SENT
             if loan.send(request):
-                cast(SharedSocket, loan.socket).wait(min(request.timeout_ns, OWN_WAIT_NS))
+                wait_ms(min(request.timeout_ns, OWN_WAIT_NS) / 1e6)
                 outcome = loan.receive(request)
         except BaseException:
             loan.abandon(request)
@@ -137,7 +144,7 @@ class OwnIo:
     # -- awaited calls
 
     def submit(self, call: object, changes: bool, options: Mapping[str, Any]) -> asyncio.Future[Any] | None:
-        if (loan := self._free_loan()) is None or (loop := current_loop()) is None:
+        if (loan := self._free_loan()) is None or (loop := current_loop()) is None or loan.socket.waiter()(0):
             return None
         future: asyncio.Future[Any] = loop.create_future()
 
@@ -212,7 +219,7 @@ class _Outcome:
 
     def __init__(self) -> None:
         self._value: object = None
-        self._is_missing = threading.Lock()
+        self._is_missing = Lock()
         self._is_missing.acquire()
 
     def set(self, value: object) -> None:

@@ -28,7 +28,7 @@ _NOT_NOW: Final = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 class SharedSocket(asyncio.Transport):
     """A transport. From `lend` until `take_back`, its event loop does not use the socket, and only collects what is written.
 
-    The borrowers use `send`, `wait` and `receive`, which change nothing in this object.
+    The borrowers use `send`, `waiter` and `receive`, which change nothing in this object.
     """
 
     def __init__(
@@ -146,7 +146,7 @@ class SharedSocket(asyncio.Transport):
         return True
 
     def wake(self) -> None:
-        """Let `wait` return."""
+        """End the wait of a borrower."""
         if self._wake_ends is not None and not self._is_closed:
             self._wake_ends[1].send(b"\0")
 
@@ -181,12 +181,15 @@ class SharedSocket(asyncio.Transport):
         except _NOT_NOW:
             return b""
 
-    def wait(self, timeout_ns: int) -> bool:
-        """Block until something has arrived or `wake` was called. False: the time has passed."""
+    def waiter(self) -> Callable[[float], object]:
+        """A function for one thread that blocks until something has arrived or `wake` was called.
+
+        It takes a timeout in milliseconds, and its result is false if that has passed.
+        """
         poll = select.poll()
         poll.register(self._descriptor, select.POLLIN)
         poll.register(self._wake_descriptor, select.POLLIN)
-        return bool(poll.poll(timeout_ns / 1e6))
+        return poll.poll
 
     def duplicate(self) -> Descriptor:
         """A descriptor that another event loop can watch, and that stays open meanwhile. Raises OSError."""
