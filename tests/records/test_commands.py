@@ -3,6 +3,7 @@
 import codecs
 import json
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 
@@ -13,6 +14,7 @@ from totora.cli.records.line_format import LineFormat
 from totora.machines.containers.pages import PAGE_MAX
 from totora.machines.records.records import CHANGES_MAX
 from totora.objects import Dict
+from totora.schema.depth import DEPTH_MAX
 
 
 @pytest.fixture
@@ -295,3 +297,20 @@ def test_an_import_wakes_waiting_queries(shop, file):
         eventually_in_thread("the query waits", lambda: shop.ledger.__totora__.waiters._keys or None)
         shop.run("import", saved(file, [account("cy", 3)]))
         assert waiting.result() == 3
+
+
+def with_any_values():
+    return [Dict(Any, "values")]
+
+
+def test_the_deepest_value_is_imported_and_exported(file):
+    def line(levels):
+        value = '{"a":' * levels + "1" + "}" * levels
+        file.write_text(f'{{"object":"values","key":"deep","value":{value}}}')
+        return file
+
+    with running(with_any_values) as shop:
+        for levels in DEPTH_MAX + 1, 300, 450, 900:
+            assert "line 1: " in shop.run("import", line(levels), code=1).stderr
+        shop.run("import", line(DEPTH_MAX))
+        assert shop.records()[0]["value"] == json.loads(file.read_text())["value"]

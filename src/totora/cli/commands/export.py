@@ -66,7 +66,8 @@ def export(options: ClusterOptions, file: str, name: str, labels: tuple[str, ...
             return done
 
     with _output(file, may_replace=force) as output:
-        done = run(lambda: exporting(output), "in order", use_uvloop=False)
+        # A write to a pipe may block, and only a file must be cleaned up.
+        done = run(lambda: exporting(output), "at once" if file == "-" else "in order", use_uvloop=False)
     if not labels and (others := _without_records(whole)):
         print(
             f"not exported: {escape(', '.join(others))}; use totora backup or totora state", file=sys.stderr

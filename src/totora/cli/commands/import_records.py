@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import stat
 import sys
-from collections.abc import Iterator
-from io import BufferedReader, UnsupportedOperation
+from collections.abc import AsyncIterator, Iterator
+from io import BufferedReader
 from typing import Any, Final
 
 import click
@@ -21,9 +21,10 @@ from ..records.differences import differences
 from ..records.importing import Choices, Import, Outcome
 from ..records.line_format import Line
 from ..records.plan import new_plan
+from ..support import lines
 from ..support.cluster_options import ClusterOptions, cluster_options
 from ..support.exits import Failed
-from ..support.lines import CHUNK_BYTES, Splitter
+from ..support.lines import Splitter
 from ..support.progress import Progress
 from ..support.running import run
 from ..support.text import count, to_json
@@ -81,15 +82,17 @@ def import_records(
 
 
 async def _check(work: Import, file: BufferedReader, *, dry_run: bool, as_json: bool) -> None:
-    async for line, outcome, current in work.check(_lines(file)):
-        if dry_run:
-            for text in (
-                _as_json(work, line, outcome, current) if as_json else _as_text(work, line, outcome, current)
-            ):
-                sys.stdout.buffer.write(f"{text}\n".encode())
-        elif outcome is Outcome.CONFLICT and work.counts[outcome] <= CONFLICTS_SHOWN_MAX:
-            print(_conflict(work, line, current), file=sys.stderr)
+    splitter, show = Splitter(LINE_BYTES_MAX), _as_json if as_json else _as_text
+    async for chunk in _chunks(file):
+        async for line, outcome, current in work.check(_lines(splitter, chunk)):
+            if dry_run:
+                sys.stdout.buffer.writelines(
+                    f"{text}\n".encode() for text in show(work, line, outcome, current)
+                )
+            elif outcome is Outcome.CONFLICT and work.counts[outcome] <= CONFLICTS_SHOWN_MAX:
+                print(_conflict(work, line, current), file=sys.stderr)
     sys.stdout.buffer.flush()
+    work.require_distinct()
 
 
 async def _write(work: Import) -> None:
@@ -108,29 +111,23 @@ def _account(work: Import) -> str:
     return f"{number} were written, and another import of this file leaves them out"
 
 
-def _lines(file: BufferedReader) -> Iterator[tuple[int, str]]:
-    """The lines that are not blank, with their numbers. Files that were joined may have a byte-order mark in any line."""
-    splitter, progress, size_bytes, read_bytes = Splitter(LINE_BYTES_MAX), Progress(), _size_bytes(file), 0
-    progress("checking the file", 0)
-    while True:
-        chunk = file.read1(CHUNK_BYTES)
-        for line in splitter.feed(chunk) if chunk else splitter.end():
-            if (text := line.removeprefix("\ufeff")).strip():
-                yield splitter.number, text
-        if not chunk:
-            return
+async def _chunks(file: BufferedReader) -> AsyncIterator[bytes]:
+    """The data of a file or a pipe, and an empty chunk at its end."""
+    progress, step, status, read_bytes = Progress(), "checking the file", os.fstat(file.fileno()), 0
+    progress(step, 0)
+    async for chunk in lines.Source(file.fileno(), file.name).chunks():
+        yield chunk
         read_bytes += len(chunk)
-        if size_bytes:
-            progress("checking the file", read_bytes / size_bytes)
+        if stat.S_ISREG(status.st_mode) and status.st_size:
+            progress(step, read_bytes / status.st_size)
+    yield b""
 
 
-def _size_bytes(file: BufferedReader) -> int:
-    """0: it is unknown, as for a pipe."""
-    try:
-        status = os.fstat(file.fileno())
-    except UnsupportedOperation:
-        return 0
-    return status.st_size if stat.S_ISREG(status.st_mode) else 0
+def _lines(splitter: Splitter, chunk: bytes) -> Iterator[tuple[int, str]]:
+    """The lines that are not blank, with their numbers. Files that were joined may have a byte-order mark in any line."""
+    for line in splitter.feed(chunk) if chunk else splitter.end():
+        if (text := line.removeprefix("\ufeff")).strip():
+            yield splitter.number, text
 
 
 def _shown(source: Source, value: bytes | None) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -93,6 +94,10 @@ class Import:
                 if outcome is not Outcome.UNCHANGED:
                     yield line, outcome, current
             self._plan.add_writes(writes)
+            await asyncio.sleep(0)  # Signals are handled even if no line needs the cluster.
+
+    def require_distinct(self) -> None:
+        """Raises Failed if two of the checked lines are for the same record."""
         if repeated := self._plan.repeated():
             first, last, source, key = repeated
             raise Failed(

@@ -118,7 +118,7 @@ class LineFormat:
             )
         key = NO_KEY if self._keys is None else encode(_converted(self._keys, data, "key"))
         value = _converted(form, data, "value")
-        digest, stored = form.digest(value), source.encode(key, value, self._version)
+        stored, digest = source.encode(key, value, self._version), form.digest(value)
         if self._is_set:
             key = stored = self._member(data.get("encoded"), digest) or stored
         exported, is_from_here = self._stamp(data.get("exported"), key)
