@@ -86,8 +86,8 @@ BUGS: Final = (
         [
             (
                 proposals._append_proposal,
-                "if leader.is_leaving:",
-                "if False:",
+                "leader.is_leaving or ",
+                "",
             )
         ],
         tests=["test_appended_entries_commit_during_transfer"],
