@@ -50,6 +50,26 @@ def test_going_back_is_refused_if_it_changes_data(size, method, place, wait_s):
         assert service.deploy(shop(250, has_new_field=True)).seats() == [expected] * size
 
 
+@pytest.mark.parametrize("wait_s", [0.3, 8])
+def test_going_back_stays_refused_while_the_members_run(wait_s):
+    """In an idle cluster, the checkpoint that a member supplies has the index, and so the name, of the newest one."""
+    with Service() as service:
+        upgraded(service, "book", 0).deploy(shop(250, has_new_field=True)).ask(1, "book", 1000)
+        id = min(service.advance(wait_s).others(service.leader()))
+        service.stop(id)
+        for _ in range(3):
+            with pytest.raises(ReplayMismatch, match="accept_replay"):
+                service.deploy(shop(100), id)
+        assert service.deploy(shop(250, has_new_field=True), id).seats() == [[1100, 1250, 1250]] * 3
+
+
+def test_going_back_reports_the_fields_that_it_drops():
+    with Service(1) as service:
+        upgraded(service, "book", 0, fee=100).deploy(shop(100)).advance(8)
+        (warning,) = service.events("fields_dropped")
+        assert warning["names"] == "Shop.bookings.fee"
+
+
 @pytest.mark.parametrize("method", ["book", "order"])
 def test_going_back_continues_if_the_replay_agrees(method):
     with Service(1) as service:

@@ -15,6 +15,7 @@ from totora.aio.server.replica.repair import Repair
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.simulation import Plan, simulate
 from totora.storage.backup import BackupWriter, open_backup
+from totora.storage.rescue import inspect
 
 
 def diverging(service, **settings):
@@ -80,6 +81,42 @@ def test_quarantine_is_durable_without_a_checkpoint(end):
         service.expect(lambda: service.status(1).quarantined, "node 1 is quarantined")
         getattr(service, end)(1).deploy(release(), 1)
         assert service.status(1).quarantined
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+@pytest.mark.parametrize("is_leader", [False, True])
+@pytest.mark.parametrize("snapshot_is", ["missing", "right", "wrong"])
+def test_restart_ends_a_quarantine_without_checkpoints_only_if_it_repairs(snapshot_is, is_leader, end):
+    inexact = release(is_exact=False)
+    with Service() as service:
+        service.deploy(inexact).settle().transfer(1 if is_leader else 2)
+        service.ask(2, "reserve", 1)
+        if snapshot_is == "right":
+            snapshot(service.advance(0.5), 1)
+        service.objects[1].skew = 1
+        service.ask(2, "reserve", 8)
+        if snapshot_is == "wrong":
+            snapshot(service.advance(0.5), 1)
+        service.expect(lambda: service.status(1).quarantined, "node 1 is quarantined", within=15)
+        getattr(service.advance(2), end)(1).deploy(inexact, 1)
+        if snapshot_is == "wrong":
+            service.always(lambda: service.status(1).quarantined, "its state is still wrong", during=3)
+            assert "replace it" in service.status(1).diverged
+        else:
+            service.expect(lambda: not service.status(1).quarantined, "the replay is confirmed")
+            assert service.seats() == [[1, 8]] * 3
+            assert not service.advance(1).kill(1).deploy(inexact, 1).status(1).quarantined
+
+
+def test_recovery_reports_a_quarantine():
+    with Service() as service:
+        quarantined(service).advance(1).stop(*service.ids)
+        found = []
+        for id in service.ids:
+            service.host(id).disk.fault = lambda *_: None
+            found.append(inspect(service.host(id).disk, random.Random(0)).quarantine)
+        assert "Bookings.seats" in found[0]
+        assert found[1:] == [None, None]
 
 
 def test_calls_wait_while_a_quarantine_cannot_be_written():

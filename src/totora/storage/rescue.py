@@ -19,6 +19,8 @@ from ..core.log import Recovered
 from ..errors import ConfigurationError
 from ..ports import Disk
 from ..types import LogIndex, NodeId, Random, Term
+from .audit import AuditFile
+from .checkpoints import CheckpointFiles
 from .frozen import frozen
 from .identity import LOCK, Identity, read_identity
 from .recovery import Kept
@@ -34,6 +36,7 @@ class RecoveryReport:
     others: the other voters, which will no longer be members.
     commit_index: entries up to this one are known to be committed.
     last_index: entries up to this one will be committed. Later entries of other voters are lost.
+    quarantine: how the state of the node differs from that of a majority; None: it is not known to differ.
     """
 
     node_id: NodeId
@@ -43,6 +46,7 @@ class RecoveryReport:
     last_index: LogIndex
     last_term: Term
     commit_index: LogIndex
+    quarantine: str | None = None
 
 
 def inspect(disk: Disk, random: Random) -> RecoveryReport:
@@ -50,7 +54,7 @@ def inspect(disk: Disk, random: Random) -> RecoveryReport:
     with frozen(disk, random) as found:
         if found.identity.incarnation == 0:
             raise ConfigurationError(f"{disk.path} holds no log yet: its node has never finished a start")
-        return _report(disk, found.identity, found.recovered)
+        return _report(disk, found.identity, found.recovered, _quarantine(disk, found.recovered))
 
 
 def rescue(disk: Disk, random: Random, segment_bytes: int, now_ns: int) -> RecoveryReport:
@@ -93,7 +97,15 @@ def _snapshot(disk: Disk) -> Kept | None:
     return files.newest(lambda damage: None)
 
 
-def _report(disk: Disk, identity: Identity, recovered: Recovered) -> RecoveryReport:
+def _quarantine(disk: Disk, recovered: Recovered) -> str | None:
+    """Release 0.3.0 has recorded it only in the label of a checkpoint."""
+    checkpoints = CheckpointFiles(disk)
+    checkpoints.inspect()
+    newest = next(checkpoints.usable(recovered, lambda damage: None), None)
+    return AuditFile(disk).stored.quarantine or (None if newest is None else newest.label.quarantine)
+
+
+def _report(disk: Disk, identity: Identity, recovered: Recovered, quarantine: str | None) -> RecoveryReport:
     configuration = recovered.summary.configuration
     member = configuration.member(identity.node_id)
     if member is None or member.store_id not in (None, bytes.fromhex(identity.store_id)):
@@ -110,6 +122,7 @@ def _report(disk: Disk, identity: Identity, recovered: Recovered) -> RecoveryRep
         last_index=recovered.last_index,
         last_term=runs[-1][1] if runs else recovered.base_term,
         commit_index=recovered.commit_index,
+        quarantine=quarantine,
     )
 
 

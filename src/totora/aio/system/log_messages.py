@@ -64,6 +64,7 @@ EVENTS: Final[Mapping[str, str]] = {
     "mirror_value_left_out": "a copy of a mirror leaves out the key {key}: {cause}",
     "machine_failed": "got an error from {method} of the state machine: {cause}",
     "diverged": "found a difference at entry {index:,}: {why}",
+    "fields_dropped": "drops what a later program has stored in {names} up to entry {index:,}, because this program lacks them",
     "replay_accepted": "accepted a difference at entry {index:,} because of accept_replay: {why}",
     "repaired": "took the state of node {peer} after entry {index:,}; its former state is in {copy}",
     "repair_failed": "keeps its state: {cause}",

@@ -38,7 +38,7 @@ def recover(data_dir: Path, write: bool, as_json: bool) -> None:
     longest log. Then start it, start the others with --join and empty directories, and add them. With totora etcd, add
     each with etcdctl member add, and then start it with --initial-cluster-state existing.
 
-    --json: an object with written, node, cluster_id, others, term, last_index, last_term and commit_index.
+    --json: an object with written, node, cluster_id, others, term, last_index, last_term, commit_index and quarantine.
     """
     if not data_dir.is_dir():
         raise Failed(f"{data_dir} is not a directory")
@@ -47,6 +47,12 @@ def recover(data_dir: Path, write: bool, as_json: bool) -> None:
         report = rescue(disk, rng, Settings().segment_bytes, time.time_ns())
     else:
         report = inspect(disk, rng)
+    if report.quarantine is not None:
+        print(
+            f"warning: node {report.node_id} is quarantined, because it differs from a majority: {report.quarantine}. "
+            "The new cluster would get that wrong state: prefer another node, or a backup",
+            file=sys.stderr,
+        )
     if as_json:
         print(to_json(_as_json(report, write)))
         return
@@ -70,6 +76,7 @@ def _as_json(report: RecoveryReport, written: bool) -> dict[str, Any]:
         "last_index": report.last_index,
         "last_term": report.last_term,
         "commit_index": report.commit_index,
+        "quarantine": report.quarantine,
     }
 
 

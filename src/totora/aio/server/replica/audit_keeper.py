@@ -36,15 +36,18 @@ class AuditKeeper:
 
     @property
     def _is_kept(self) -> bool:
-        """Without checkpoints a restart executes the log again, which is the only repair of such a state."""
-        return self._checkpoints.is_enabled and self._context.saver.loss is None
+        """Whether a mismatch or a dispute outlasts a restart. Without checkpoints, that executes the log again.
+
+        A quarantine always does, because the restart may begin with a snapshot of the wrong state.
+        """
+        return self._context.saver.loss is None
 
     @property
     def is_durable(self) -> bool:
         """Whether a restart would know the present quarantine and mismatch."""
         checkpoints, (quarantine, mismatch) = self._checkpoints, self._durable
-        is_known = checkpoints.quarantine in (None, quarantine) and checkpoints.mismatch in (None, mismatch)
-        return is_known or not self._is_kept
+        has_mismatch = checkpoints.mismatch in (None, mismatch) or not self._is_kept
+        return not checkpoints.is_enabled or (checkpoints.quarantine in (None, quarantine) and has_mismatch)
 
     def write(self) -> None:
         """Update the file if it is outdated. Call this regularly, because a write may fail."""
@@ -52,9 +55,7 @@ class AuditKeeper:
         # A repair writes the file during its restore, and these values would undo that.
         if self._is_writing or context.applier.is_restoring or not checkpoints.is_enabled:
             return
-        quarantine, mismatch = (
-            (checkpoints.quarantine, checkpoints.mismatch) if self._is_kept else (None, None)
-        )
+        quarantine, mismatch = checkpoints.quarantine, checkpoints.mismatch if self._is_kept else None
         wanted = quarantine, mismatch, checkpoints.is_disputed and self._is_kept, self.rejected
         is_current = wanted == (stored.quarantine, stored.mismatch, stored.is_disputed, stored.rejected)
         if is_current and self.is_durable and not self._file.has_failed:

@@ -5,6 +5,7 @@ a replay contradicts a note -> take the state of a member -> there is none: a ch
 only strict checksums differ after a replay -> take the state of a member -> there is none: continue,
     but a changed program stops if the state allows no checkpoints, because then nothing else protects it
 other differences -> the members exchange reports (`verdict`) -> a minority is quarantined until it is repaired
+a state that allows no checkpoints cannot be repaired: its quarantine ends if it agrees with the leader after a restart
 no majority agrees -> each member keeps its state, also across restarts, until an operator chooses one
 """
 
@@ -134,6 +135,11 @@ class Auditor:
         """Differences up to this entry are accepted. It is older than this start, whatever the setting says."""
         self._recheck_index: LogIndex = self._applier.restored_index + 1 if checkpoints.is_disputed else 0
         """The states must be compared after this entry, although no call waits for that."""
+        self._retrial_index: LogIndex = context.raft.log.last_index + 1 if self._is_outvoted else 0
+        """The node has started in quarantine, and is still to be compared at a mark from this entry on. 0: it is not."""
+        self._recheck_index = max(self._recheck_index, self._retrial_index)
+        self._leader_has_loss = False
+        """Whether the leader's state allowed no checkpoints at the last comparison."""
         self._state_view: StateView | None = None
         """Of the last comparison of the states."""
         self._has_own_notes = False
@@ -155,7 +161,9 @@ class Auditor:
 
     def _explain_quarantine(self) -> str:
         id = self._context.raft.id
-        remedy = f"run `totora repair --id {id}`" if self._has_checkpoints else "restart it"
+        remedy = f"run `totora repair --id {id}`"
+        if self._leader_has_loss or not self._has_checkpoints:
+            remedy = "restart it; if the difference remains, replace it by a new node"
         return f"node {id} differs from a majority: {self._checkpoints.quarantine}: remove the cause, and {remedy}"
 
     @property
@@ -337,18 +345,38 @@ class Auditor:
             if mismatch.error is not None:
                 mismatch.asked.append(source)
             was_served = mismatch.deadline_ns is None
-            self.repair.start(source, was_served=was_served, may_stop=mismatch.is_fatal and not was_served)
+            # No declaration lets a program read the state of a later one, although the error of the restore suggests that.
+            refusal = self._refusal(mismatch) if self._has_gone_back and mismatch.error is None else None
+            may_stop = mismatch.is_fatal and not was_served
+            self.repair.start(source, was_served=was_served, may_stop=may_stop, refusal=refusal)
         elif mismatch.deadline_ns is not None and now >= mismatch.deadline_ns:
             if mismatch.error is not None:
                 self._context.fail(mismatch.error)
             elif mismatch.is_fatal and not self._has_replayed_before:
-                self._context.fail(ReplayMismatch(mismatch.difference, self._context.raft.log.last_index))
+                self._context.fail(self._refusal(mismatch))
             else:
                 mismatch.deadline_ns, self._checkpoints.mismatch = None, mismatch.difference
                 self.audit.write()
                 self._gate_calls()
 
+    def _refusal(self, mismatch: _Mismatch) -> ReplayMismatch:
+        return ReplayMismatch(mismatch.difference, self._context.raft.log.last_index)
+
     # -- comparisons
+
+    def _compared_states(self, finding: Finding) -> None:
+        """End the quarantine of a state that no repair can replace, if the restart has corrected it.
+
+        A restart alone proves nothing, because it may begin with a snapshot of the wrong state. Nor do the notes from
+        before it, which this node may have written itself.
+        """
+        self._leader_has_loss = bool(finding.note.has_loss)
+        if 0 < self._retrial_index <= finding.note.mark_index:
+            self._retrial_index = 0
+            if finding.difference is None and (self._leader_has_loss or self.comparer.has_loss):
+                self._checkpoints.quarantine = None
+                self._reset()
+        self._state_view = finding.view
 
     def _found(self, finding: Finding) -> None:
         note, view, difference = finding.note, finding.view, finding.difference
@@ -358,7 +386,7 @@ class Auditor:
                 self._context.log("error", "diverged", index=view.index, why=self.diverged)
             return
         if note.mark_index:
-            self._state_view = view
+            self._compared_states(finding)
         if self._accepted_index < view.index <= self._context.raft.commit_index:
             self._reports.add_view(
                 view if self._mismatch is None else StateView(view.index, view.checksum, True)
@@ -525,7 +553,7 @@ class Auditor:
 
     def _reset(self) -> None:
         self._check = self._mismatch = self._unannounced_index = self._state_view = None
-        self._retry_ns = self._recheck_index = 0
+        self._retry_ns = self._recheck_index = self._retrial_index = 0
         self._difference = self._undecided = self._unranked = ""
         self._reports.views.clear()
         self.comparer.reset()

@@ -75,6 +75,7 @@ class Repair:
         self._former: tuple[Snapshot, ...] = ()
         """The checkpoints of earlier programs that this repair keeps."""
         self._may_stop = self.was_undone = False
+        self._refusal: ConfigurationError | None = None
         self.source: NodeId | None = None
         self.wanted_index: LogIndex = 0
         self.offers = deque[Snapshot](maxlen=OFFERS_MAX)
@@ -85,6 +86,7 @@ class Repair:
         *,
         was_served: bool,
         may_stop: bool = False,
+        refusal: ConfigurationError | None = None,
         may_be_right: bool = False,
         kept_index: LogIndex = 0,
     ) -> None:
@@ -94,9 +96,11 @@ class Repair:
             the replay is in doubt, and the node can still go back to an earlier program.
         may_be_right: no difference is known, so the copy must succeed too.
         may_stop: the node must not continue with the present state, so an error of the restore stops it.
+        refusal: the node then stops with this, if this program cannot read the member's state. None: with that error.
         kept_index: the state is not in doubt up to this entry, so the snapshots up to it stay in use.
         """
         self.source, self._may_stop, self._kept_index = source, may_stop, kept_index
+        self._refusal = refusal
         self._former = () if was_served else self._checkpoints.former
         self._applier.at(0, partial(self._save_copy, is_required=was_served or may_be_right))
 
@@ -171,8 +175,13 @@ class Repair:
                 raise ConfigurationError(difference)
             self._audit.record_repair(Download(checkpoint, self._kept_index))
         except Exception as error:
-            files.keep_only(set(files.found()) - {checkpoint})
+            # The download has replaced any file with its index. If that was the last checkpoint of another program, the
+            # next start needs the download in its place, or it would not know what was acknowledged.
+            if fallback is not None or checkpoint.last_included_index not in map(index_of, self._former):
+                files.keep_only(set(files.found()) - {checkpoint})
             if fallback is None:
+                if self._refusal is not None and isinstance(error, ConfigurationError):
+                    raise self._refusal from error
                 raise
             self._applier.state.restore(state_of(copies.parts(fallback)))
             return str(error) or type(error).__name__

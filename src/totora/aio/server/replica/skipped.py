@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import chain
 
 from ....core.summary import Snapshot
-from ....machines.snapshots.checksums import STRICT, differing
+from ....machines.snapshots.checksums import STRICT, Checksums, differing
 from ....storage.checkpoints import CheckpointFiles, state_of
 from ....types import LogIndex
+from .comparing import NAMES_MAX
 from .context import Context
 from .saver import SaveJob
 
@@ -79,8 +81,18 @@ class SkippedCheckpoint:
                 "than in the last checkpoint, which this program cannot restore"
             )
         else:
+            if dropped := _dropped(recorded, job.checksums):
+                self._context.log("warning", "fields_dropped", index=self._index, names=", ".join(dropped))
             self._end(None)
 
     def _end(self, difference: str | None) -> None:
         self._done(self._index, difference if self._is_needed else None)
         self._applier.resume()
+
+
+def _dropped(recorded: dict[str, int], mine: dict[str, int]) -> list[str]:
+    """The first attributes and fields that have values in the checkpoint, and that this program lacks."""
+    former = mine.former.values() if isinstance(mine, Checksums) else ()
+    # The checksum of events is named after their number, which a release may change.
+    names = (name for name in recorded.keys() - set(chain(mine, *former)) if "[" not in name)
+    return sorted(name.removeprefix(STRICT) for name in names)[:NAMES_MAX]
