@@ -48,8 +48,8 @@ BUGS: Final = (
     _bug(
         "added_key_not_undone",
         "A failed command adds no key.",
-        (Store.put, "partial(self.rows.remove, key)", "partial(self.rows.put, key, self.encode(key, value))"),
-        (*_has("accounts"), "a correct command succeeds"),
+        (Store.put, "transaction.key_undo.append(partial(self.rows.remove, key))", "pass"),
+        ("DecodeError: Input data was truncated",),
     ),
     _bug(
         "removed_key_not_undone",
