@@ -15,9 +15,9 @@ from support.long_timeouts import TIMEOUTS
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
 from tests.cli.in_process import invoke
+from tests.etcd.flags import flags_of
 from tests.etcd.serving import ask
 from tests.etcd.snapshot_files import exported, random_store
-from tests.etcd.test_flags import flags_of
 from totora import ConfigurationError, Node, Settings
 from totora.cli.etcd import command
 from totora.cli.etcd.configuration import translate

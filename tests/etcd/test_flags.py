@@ -10,9 +10,9 @@ import pytest
 
 from tests.cli.in_process import invoke
 from tests.etcd.certificates import Authority
+from tests.etcd.flags import flags_of
 from totora.cli.etcd.configuration import translate
 from totora.cli.etcd.members import find_members, founders
-from totora.cli.etcd.sources import collect, parse_words
 from totora.cli.etcd.table import DISCOVERY, IGNORED, REFUSED, SUPPORTED
 from totora.cli.support.exits import Unusable
 from totora.etcd.server.compaction import Retention, Schedule
@@ -40,10 +40,6 @@ peer-transport-security:
 @pytest.fixture(autouse=True)
 def empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-
-
-def flags_of(words="", **variables):
-    return collect(parse_words(shlex.split(words)), variables)
 
 
 @pytest.mark.parametrize(

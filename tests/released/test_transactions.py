@@ -48,7 +48,7 @@ def have_joined(client):
 
 
 @pytest.mark.ci
-def test_callers_are_told_to_upgrade_the_older_member(tmp_path):
+def test_error_names_the_older_member(tmp_path):
     (tmp_path / "ledger.py").write_text(PROGRAM)
     scope = {"__name__": __name__}
     exec(PROGRAM, scope)  # noqa: S102 - the source above
