@@ -314,3 +314,9 @@ def test_the_deepest_value_is_imported_and_exported(file):
             assert "line 1: " in shop.run("import", line(levels), code=1).stderr
         shop.run("import", line(DEPTH_MAX))
         assert shop.records()[0]["value"] == json.loads(file.read_text())["value"]
+
+
+def test_the_log_shows_the_records_of_an_import(shop, file):
+    shop.run("import", edited(shop, file))
+    shown = shop.run("log", "--key=ann").stdout.splitlines()[-1]
+    assert '"key":"ann","before":{"cents":500,"tags":["a","b"]},"after":{"cents":450,' in shown

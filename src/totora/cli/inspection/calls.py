@@ -12,6 +12,8 @@ from ...aio.api.machine_api import codec_of
 from ...machines.idempotency import KEYS
 from ...machines.objects import Objects
 from ...machines.own import name_of_call
+from ...machines.records.records import RECORDS, Change, Name
+from ...machines.records.sources import Source, sources_of
 from ...machines.timers import TIMERS
 from ..support.text import escape, to_json
 from .values import WantedKey, decode_untyped, shown_as, values_of
@@ -42,7 +44,9 @@ class Call(msgspec.Struct, omit_defaults=True):
         return escape(f"{self.object}.{self.command}({', '.join(arguments)}){key}{timer}")
 
     def has(self, wanted: WantedKey) -> bool:
-        """Whether this is its idempotency key or one of its arguments."""
+        """Whether this is its idempotency key or one of its arguments, or the key of a record that it imports."""
+        if self.object == RECORDS and isinstance(self.arguments, dict):
+            return any(wanted.matches(each["key"]) for each in self.arguments["records"] if "key" in each)
         arguments = self.arguments.values() if isinstance(self.arguments, dict) else self.arguments or ()
         return any(map(wanted.matches, arguments)) or (self.key is not None and wanted.matches(self.key))
 
@@ -102,6 +106,12 @@ class CallReader:
 
     def _reader_of(self, owner: str, kind: Any) -> Callable[[Any], dict[str, Any]]:
         assert self._whole is not None, "only objects give a message"
+        if owner == RECORDS:
+            sources = {each.name: each for each in sources_of(self._whole.listed.values())}
+            return lambda message: {
+                "records": [_imported(sources, message.names, each) for each in message.changes],
+                "force": message.is_forced,
+            }
         decode, fields = values_of(self._whole.objects[owner]), msgspec.structs.fields(kind)
         forms = {field.name: shown_as(field.type) for field in fields}
 
@@ -109,3 +119,20 @@ class CallReader:
             return decode(value) if decode is not None and isinstance(value, bytes) else forms[name](value)
 
         return lambda message: {name: argument(name, getattr(message, name)) for name in forms}
+
+
+def _imported(sources: dict[Name, Source], names: tuple[Name, ...], change: Change) -> dict[str, Any]:
+    """A record of an import, with the value that it was to replace. Raises ValueError if the objects cannot decode it."""
+    try:
+        source = sources[names[change.source]]
+        found: dict[str, Any] = {"object": source.owner}
+        if source.attribute is not None:
+            found["attribute"] = source.attribute
+        if source.key_hint is not None:
+            found["key"] = source.key_form.shown(source.decode_key(change.key))
+        values = {"before": change.expected, "after": change.value}
+        return found | {
+            name: source.form.shown(source.decode(each)) for name, each in values.items() if each is not None
+        }
+    except Exception as error:  # `__post_init__` may raise anything.
+        raise ValueError(str(error)) from error

@@ -55,7 +55,7 @@ class LineFormat:
         self._place = encode(source.name)
         self._is_set = isinstance(source, SetSource)
         self._has_models = has_models(source.value_hint)
-        self._keys = None if source.key_hint is None else JsonForm(source.key_hint)
+        self._keys = None if source.key_hint is None else source.key_form
         self._head = {"object": source.owner} | ({"attribute": source.attribute} if source.attribute else {})
         self._fields = {*self._head, "value", "exported"}
         self._fields |= {"key"} if self._keys else {"encoded"} if self._is_set else set()

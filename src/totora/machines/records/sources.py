@@ -67,6 +67,10 @@ class Source(ABC):
     def form(self) -> JsonForm:
         return JsonForm(self.value_hint)
 
+    @cached_property
+    def key_form(self) -> JsonForm:
+        return JsonForm(self.key_hint)
+
     @property
     def types(self) -> bytes:
         """A digest of the types of keys and values."""
