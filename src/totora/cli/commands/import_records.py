@@ -86,9 +86,8 @@ async def _check(work: Import, file: BufferedReader, *, dry_run: bool, as_json: 
     async for chunk in _chunks(file):
         async for line, outcome, current in work.check(_lines(splitter, chunk)):
             if dry_run:
-                sys.stdout.buffer.writelines(
-                    f"{text}\n".encode() for text in show(work, line, outcome, current)
-                )
+                for text in show(work, line, outcome, current):
+                    sys.stdout.buffer.write(f"{text}\n".encode())
             elif outcome is Outcome.CONFLICT and work.counts[outcome] <= CONFLICTS_SHOWN_MAX:
                 print(_conflict(work, line, current), file=sys.stderr)
     sys.stdout.buffer.flush()
