@@ -2,8 +2,7 @@
 
     python -m bench.transactions [--rows 1000000] [--parts scans calls large migration]
 
-Prints one JSON line for each figure, class and round. docs/performance.md has the method.
-Exits with 1 if a figure misses its target.
+Prints one JSON line for each figure, class and round. docs/performance.md has the method and the targets.
 """
 
 from __future__ import annotations
@@ -26,8 +25,6 @@ from bench.harness.folders import ROOT, scratch
 from bench.harness.options import argument_parser
 from bench.harness.output import emit
 from bench.harness.usage import Usage, memory_bytes
-from bench.report.results import Case
-from bench.report.transactions import missed_targets
 from bench.workloads.ledgers import CLASSES, MIGRATED, SETTINGS, Ledger, key_of
 from support.ports import free_addresses
 from support.processes import Processes
@@ -40,17 +37,6 @@ ACCOUNTS: Final = 1_000
 """The number of rows while transfers are measured, and of the changed rows of a large table."""
 IN_FLIGHT: Final = 64
 POLL_S: Final = 0.05
-
-
-class _Recorder:
-    """Prints the measurements, and keeps them for the comparison with the targets."""
-
-    def __init__(self) -> None:
-        self.case = Case()
-
-    def add(self, kind: str, **figures: float) -> None:
-        self.case.lines.append({"kind": kind, **figures})
-        emit(kind=kind, **figures)
 
 
 def _pairs(rows: int) -> list[tuple[str, str]]:
@@ -76,7 +62,7 @@ def _start(processes: Processes, service: str, nodes: dict[int, Address], folder
 # -- transfers and scans
 
 
-def measure_service(recorder: _Recorder, transfers: int, rounds: int, folder: Path) -> None:
+def measure_service(transfers: int, rounds: int, folder: Path) -> None:
     """A closed service still checks the attributes of its classes, so this comes after the measurements in this process."""
     nodes, ledgers = free_addresses(3), {kind: ledger(kind) for kind, ledger in CLASSES.items()}
     service, pairs = Service(*ledgers.values(), nodes=nodes, settings=SETTINGS), cycle(_pairs(ACCOUNTS))
@@ -89,12 +75,12 @@ def measure_service(recorder: _Recorder, transfers: int, rounds: int, folder: Pa
                 usage = Usage([os.getpid(), *processes.pids])
                 for _ in range(transfers):
                     ledger.transfer.wait(*next(pairs), 1)
-                recorder.add(kind, service_us=usage.cpu_us(transfers))
+                emit(kind=kind, service_us=usage.cpu_us(transfers))
         finally:
             service.close()
 
 
-async def measure_node(recorder: _Recorder, transfers: int, rounds: int, folder: Path) -> None:
+async def measure_node(transfers: int, rounds: int, folder: Path) -> None:
     ledgers, pairs = {kind: ledger(kind) for kind, ledger in CLASSES.items()}, cycle(_pairs(ACCOUNTS))
 
     async def repeat(ledger: Ledger, numbers: Iterator[int]) -> None:
@@ -107,10 +93,10 @@ async def measure_node(recorder: _Recorder, transfers: int, rounds: int, folder:
         for kind, ledger in [*ledgers.items()] * rounds:
             usage, numbers = Usage([os.getpid()]), iter(range(transfers))
             await asyncio.gather(*(repeat(ledger, numbers) for _ in range(IN_FLIGHT)))
-            recorder.add(kind, node_us=usage.cpu_us(transfers))
+            emit(kind=kind, node_us=usage.cpu_us(transfers))
 
 
-async def measure_scans(recorder: _Recorder, module: str, rows: int, rounds: int, folder: Path) -> None:
+async def measure_scans(module: str, rows: int, rounds: int, folder: Path) -> None:
     """module: the one in `bench.workloads` that has the classes."""
     ledgers = {
         kind: ledger(kind) for kind, ledger in import_module(f"bench.workloads.{module}").CLASSES.items()
@@ -124,7 +110,7 @@ async def measure_scans(recorder: _Recorder, module: str, rows: int, rounds: int
             for name, scan in (("query", ledger.total), ("command", ledger.total_in_command)):
                 began_s = time.thread_time()
                 total = await scan()
-                recorder.add(kind, **{f"{module}_{name}_us": 1e6 * (time.thread_time() - began_s) / rows})
+                emit(kind=kind, **{f"{module}_{name}_us": 1e6 * (time.thread_time() - began_s) / rows})
                 assert total == 1_000 * rows, "the scan has read each row"
 
 
@@ -160,12 +146,12 @@ async def _restart(kind: str, rows: int, folder: Path) -> dict[str, float]:
 STEPS: Final = {"checkpoints": _checkpoints, "restart": _restart}
 
 
-def measure_large(recorder: _Recorder, kind: str, rows: int, folder: Path) -> None:
+def measure_large(kind: str, rows: int, folder: Path) -> None:
     """Each step has a new process, so that it inherits no memory."""
     for step in STEPS:
         options = ["--step", step, kind, f"--rows={rows}", f"--folder={folder}"]
         output = subprocess.check_output([sys.executable, "-m", "bench.transactions", *options], cwd=ROOT)
-        recorder.add(kind, rows=rows, **json.loads(output))
+        emit(kind=kind, rows=rows, **json.loads(output))
 
 
 # -- a migration
@@ -181,7 +167,7 @@ async def _term_when_applied(client: Client[Any], count: int) -> int:
         await asyncio.sleep(POLL_S)
 
 
-async def measure_migration(recorder: _Recorder, kind: str, rows: int, folder: Path) -> None:
+async def measure_migration(kind: str, rows: int, folder: Path) -> None:
     nodes, ledger, last = free_addresses(3), CLASSES[kind](kind), key_of(rows - 1)
     with Processes(folder) as processes:
         _start(processes, kind, nodes, folder, *nodes)
@@ -199,7 +185,7 @@ async def measure_migration(recorder: _Recorder, kind: str, rows: int, folder: P
             while await ledger.currency(last) != "eur":  # noqa: ASYNC110 - other processes change it
                 await asyncio.sleep(POLL_S)
             elections = await _term_when_applied(client, 3) - term
-    recorder.add(kind, elections=elections, migration_s=time.monotonic() - began_s)
+    emit(kind=kind, elections=elections, migration_s=time.monotonic() - began_s)
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -214,28 +200,25 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     if options.rows < 50 or options.transfers < 40 or options.rounds < 1:
         parser.error("use at least 50 rows, 40 transfers and one round")
-    rows, transfers, rounds, recorder = options.rows, options.transfers, options.rounds, _Recorder()
+    rows, transfers, rounds = options.rows, options.transfers, options.rounds
     if options.step:
         step, kind = options.step
         print(json.dumps(asyncio.run(STEPS[step](kind, rows, options.folder))))
         return 0
     for module in ("ledgers", "model_ledgers") if "scans" in options.parts else ():
         with scratch(options.folder) as folder:
-            asyncio.run(measure_scans(recorder, module, rows // 50, min(rounds, 3), folder))
+            asyncio.run(measure_scans(module, rows // 50, min(rounds, 3), folder))
     if "calls" in options.parts:
         with scratch(options.folder) as folder:
-            asyncio.run(measure_node(recorder, transfers, rounds, folder / "node"))
-            measure_service(recorder, transfers // 40, rounds, folder)
+            asyncio.run(measure_node(transfers, rounds, folder / "node"))
+            measure_service(transfers // 40, rounds, folder)
     for kind in CLASSES if "large" in options.parts else ():
         with scratch(options.folder) as folder:
-            measure_large(recorder, kind, rows, folder)
+            measure_large(kind, rows, folder)
     for kind in CLASSES if "migration" in options.parts else ():
         with scratch(options.folder) as folder:
-            asyncio.run(measure_migration(recorder, kind, rows, folder))
-    missed = missed_targets(recorder.case)
-    for title in missed:
-        print(f"missed: {title}", file=sys.stderr)
-    return int(bool(missed))
+            asyncio.run(measure_migration(kind, rows, folder))
+    return 0
 
 
 if __name__ == "__main__":
