@@ -13,6 +13,10 @@ from contextlib import closing
 from importlib import import_module
 from typing import Any, Final, Protocol
 
+SIGNAL_CHECK_S: Final = 0.5
+"""How often a waiting thread wakes up. Python runs signal handlers only in the main thread, and does not wake it if the
+system has given the signal to another thread, such as that of a client."""
+
 _local: Final = threading.local()
 
 
@@ -66,7 +70,8 @@ class _ThreadSignal:
         self._lock.release()
 
     def wait(self) -> None:
-        self._lock.acquire()
+        while not self._lock.acquire(True, SIGNAL_CHECK_S):
+            pass
 
 
 class _GreenletSignal:
