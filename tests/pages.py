@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import re
+import signal
+import subprocess
+import sys
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
 
 from support import long_timeouts
 from support.ports import free_addresses
+from support.waiting import eventually_in_thread
+from tests.cli.shell import environment
 
 ROOT: Final = Path(__file__).parents[1]
 PORT: Final = re.compile(r"\b700\d\b")
@@ -35,3 +41,70 @@ def block(page: str, language: str, word: str) -> str:
         if word in text
     )
     return str(found)
+
+
+def guide(name: str) -> str:
+    return (ROOT / "docs" / "guide" / f"{name}.md").read_text()
+
+
+def write_files(folder: Path, page: str, only: str | None = None) -> None:
+    """Write the code blocks of a guide whose first line names their file, such as `# bank.py`."""
+    files = dict(
+        re.findall(r"^```py(?:thon)?\n# (\w+\.py)\n(.*?)^```$", guide(page), re.MULTILINE | re.DOTALL)
+    )
+    assert files, page
+    for name in [only] if only else files:
+        (folder / name).write_text(files[name])
+
+
+def patched(text: str, diff: str) -> str:
+    """Apply a `diff` block of a page. Its parts are separated by `@@`, and each must match in one place."""
+    for part in diff.split("@@\n"):
+        lines = part.splitlines(keepends=True)
+        before, after = ("".join(line[1:] for line in lines if line[0] != sign) for sign in "+-")
+        assert text.count(before) == 1, before
+        text = text.replace(before, after)
+    return text
+
+
+class Terminal:
+    """A shell in which a test types the commands of a page. What it has started ends with the block."""
+
+    def __init__(self, folder: Path, **variables: str) -> None:
+        self._folder, self._count = folder, 0
+        path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+        with (folder / "terminal").open("wb") as out:
+            self._shell = subprocess.Popen(
+                ["bash"],
+                cwd=folder,
+                env=environment(PATH=path, **variables),
+                stdin=subprocess.PIPE,
+                stdout=out,
+                stderr=out,
+                bufsize=0,
+                start_new_session=True,
+            )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        try:
+            self.attempt("kill $(jobs -p); wait")
+        finally:
+            os.killpg(self._shell.pid, signal.SIGKILL)
+            self._shell.communicate()
+
+    def attempt(self, commands: str) -> tuple[int, str]:
+        """Wait for the commands, and return the exit code of the last one and their output."""
+        self._count += 1
+        out, code = (self._folder / f".{self._count}.{name}" for name in ("out", "code"))
+        assert self._shell.stdin is not None
+        self._shell.stdin.write(f"{{ {commands}\n}} >{out} 2>&1 </dev/null; echo $? >{code}\n".encode())
+        text = eventually_in_thread(commands, lambda: code.exists() and code.read_text(), every_s=0.05)
+        return int(text), out.read_text()
+
+    def run(self, commands: str) -> str:
+        code, out = self.attempt(commands)
+        assert code == 0, out
+        return out

@@ -158,7 +158,7 @@ def test_guide_names_every_command() -> None:
     assert [name for name in names if name not in text] == []
 
 
-def test_guide_names_every_error() -> None:
+def test_reference_explains_every_error() -> None:
     import totora
     from totora import RaftError
 
@@ -167,7 +167,7 @@ def test_guide_names_every_error() -> None:
         for n in totora.__all__
         if isinstance(getattr(totora, n), type) and issubclass(getattr(totora, n), RaftError)
     ]
-    guide = (ROOT / "docs" / "guide" / "requests.md").read_text()
+    guide = (ROOT / "docs" / "reference" / "errors.md").read_text()
     missing = [name for name in errors if f"`{name}" not in guide and name != "RaftError"]
     assert missing == []
 

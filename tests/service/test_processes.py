@@ -1,7 +1,6 @@
 """A service in forked children, under gevent and pytest-xdist, and while its leader is killed."""
 
 import os
-import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +11,7 @@ import trustme
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
-from tests.pages import ROOT
+from tests.pages import ROOT, write_files
 from tests.service.shop import Shop
 from totora import Node, tls_contexts
 from totora.types import format_address
@@ -60,9 +59,8 @@ def test_interrupted_waiter_leaves_the_queue_at_exit(shop):
 
 @pytest.mark.ci
 def test_guide_with_xdist(tmp_path):
-    page = (ROOT / "docs/guide/testing.md").read_text()
-    for name, text in re.findall(r"```py\n# (\S+)\n(.*?)```", page, re.DOTALL):
-        (tmp_path / name).write_text(text)
+    write_files(tmp_path, "objects", only="bank.py")
+    write_files(tmp_path, "testing")
     plugins = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     run_module("pytest", "-p", "xdist.plugin", "-n2", "-Werror", "--basetemp=tmp", cwd=tmp_path, **plugins)
 
