@@ -2,15 +2,15 @@
 
 Each benchmark is also a command of its own, for example `python -m bench.compare --help`.
 Exits with 1 if one of them failed or missed its limit. The results of the others are kept.
+The run ends after --minutes; give a slow machine more.
 """
 
 from __future__ import annotations
 
-import math
 import sys
 import time
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from bench.harness.folders import ROOT
 from bench.harness.options import argument_parser
@@ -19,27 +19,52 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-CASE_MAX_S: Final = 900.0
+MINUTES: Final = 19.0
+
+
+class Plan(NamedTuple):
+    """The arguments of a benchmark in a real run and in a trial run.
+
+    usual_s: an estimate of its duration in a real run on two fast cores.
+    """
+
+    usual_s: int
+    real: str
+    trial: str
+
 
 CASES: Final = {
-    "compare": ("", "--rounds 1 --seconds 0.2"),
-    "web_workers": ("", "--rounds 1 --seconds 0.1 --workers 1,2"),
-    "etcd_api": ("", "--rounds 1 --seconds 0.3"),
-    "etcd_move": ("", "--store-mb 10,20"),
-    "failover": ("--trials 3", "--trials 1"),
-    "handover": ("", "--trials 1"),
-    "connections": ("", "--clients 100 --rounds 1"),
-    "restart": ("--commands 0", "--commands 0 --writes 1000 --runs 1"),
-    "snapshot_cost": ("--runs 3", "--records 5000 --runs 1"),
-    "startup": ("--runs 5", "--runs 1"),
-    "simulation": ("--seeds 0:3 --seconds 100", "--seeds 0:1 --seconds 10"),
-    "operations": ("", "--items 1000,2000 --waiters 10 --calls 2"),
-    "timers": ("", "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3"),
-    "transactions": ("", "--rows 2000 --transfers 400 --rounds 1"),
-    "records": ("", "--records 2000"),
-    "join": ("--state-mb 100", "--state-mb 20"),
+    "web_workers": Plan(220, "--seconds 0.4", "--rounds 1 --seconds 0.1 --workers 1,2"),
+    "compare": Plan(110, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
+    "failover": Plan(20, "--trials 3", "--trials 1"),
+    "etcd_api": Plan(55, "", "--rounds 1 --seconds 0.3"),
+    "etcd_move": Plan(20, "--store-mb 100", "--store-mb 10,20"),
+    "handover": Plan(20, "", "--trials 1"),
+    "connections": Plan(5, "", "--clients 100 --rounds 1"),
+    "restart": Plan(50, "--commands 0", "--commands 0 --writes 1000 --runs 1"),
+    "snapshot_cost": Plan(5, "--runs 3", "--records 5000 --runs 1"),
+    "startup": Plan(3, "--runs 5", "--runs 1"),
+    "simulation": Plan(4, "--seeds 0:3 --seconds 100", "--seeds 0:1 --seconds 10"),
+    "join": Plan(10, "--state-mb 100", "--state-mb 20"),
+    "operations": Plan(40, "--items 20000,200000", "--items 1000,2000 --waiters 10 --calls 2"),
+    "timers": Plan(
+        35, "--pending 200000 --rounds 3", "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3"
+    ),
+    "records": Plan(160, "", "--records 2000"),
+    "transactions": Plan(260, "", "--rows 2000 --transfers 400 --rounds 1"),
 }
-"""The arguments of each benchmark in a real run and in a trial run."""
+"""The benchmarks whose duration varies most come last, where they get the time that the others have left."""
+
+
+def time_limit_s(names: Sequence[str], left_s: float) -> float:
+    """Return the time that the first of these remaining benchmarks may take.
+
+    It leaves the others their usual time, so that one that hangs does not cost their results. If too little
+    time is left for that, all are shortened in proportion.
+    """
+    own_s, later_s = CASES[names[0]].usual_s, sum(CASES[name].usual_s for name in names[1:])
+    share_s = left_s * own_s / (own_s + later_s)
+    return max(share_s, min(left_s - later_s, 2 * share_s + 30))
 
 
 def run(is_trial: bool, limit_s: float, only: Sequence[str] = ()) -> None:
@@ -47,10 +72,13 @@ def run(is_trial: bool, limit_s: float, only: Sequence[str] = ()) -> None:
     deadline_s = time.monotonic() + limit_s
     current = new_results(is_trial)
     results = Results.load(RESULTS) if only else current
-    for name in only or CASES:
-        real, trial = CASES[name]
-        arguments = ["-m", f"bench.{name}", *(trial if is_trial else real).split()]
-        results.cases[name] = case = run_case(arguments, min(CASE_MAX_S, deadline_s - time.monotonic()))
+    names = [name for name in CASES if name in only or not only]
+    for number, name in enumerate(names):
+        arguments = ["-m", f"bench.{name}", *(CASES[name].trial if is_trial else CASES[name].real).split()]
+        left_s = deadline_s - time.monotonic()
+        # In a trial, each benchmark takes about as long as its processes need to start.
+        timeout_s = left_s / 2 if is_trial else time_limit_s(names[number:], left_s)
+        results.cases[name] = case = run_case(arguments, timeout_s)
         case.commit = current.commit if only else ""
         results.save(RESULTS)
         print(f"{name:<14}{case.seconds:>5} s  {'; '.join(case.errors) or 'done'}", flush=True)
@@ -61,7 +89,7 @@ def main() -> int:
     sizes = parser.add_mutually_exclusive_group()
     sizes.add_argument("--only", nargs="+", choices=CASES, default=(), help="keep the results of the others")
     sizes.add_argument("--trial", action="store_true", help="use tiny sizes, to check that everything runs")
-    parser.add_argument("--minutes", type=float, default=math.inf, help="stop measuring after this time")
+    parser.add_argument("--minutes", type=float, default=MINUTES, help="stop measuring after this time")
     parser.add_argument("--pages", action="store_true", help="only generate the pages from the result file")
     options = parser.parse_args()
     if not options.pages:

@@ -1,6 +1,6 @@
 """Measure totora and other systems under the same loads.
 
-    python -m bench.compare [--rounds 3] [--seconds 1] [--only TEXT]
+    python -m bench.compare [--rounds 3] [--seconds 1] [--only TEXT] [--without SYSTEM]
 
 The systems take turns in each round, each with a new cluster. Prints one JSON line for each round,
 system and load. Systems that are not installed are skipped, with a message.
@@ -57,13 +57,17 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
     parser.add_argument("--only", default="", metavar="TEXT", help="only loads whose names contain this text")
+    names = list(dict.fromkeys(system.name for system, _ in PLAN))
+    parser.add_argument("--without", nargs="+", choices=names, default=(), help="leave these systems out")
     options = parser.parse_args()
     if options.rounds < 1 or options.seconds <= 0:
         parser.error("--rounds and --seconds must be positive")
     plan = [
         (system, chosen)
         for system, loads in PLAN
-        if (chosen := [load for load in loads if options.only in str(load)]) and is_installed(system)
+        if system.name not in options.without
+        and (chosen := [load for load in loads if options.only in str(load)])
+        and is_installed(system)
     ]
     if not plan:
         parser.error(f"--only: no load has {options.only!r} in its name")

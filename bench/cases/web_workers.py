@@ -6,14 +6,14 @@
 Each worker is a process with one call in flight. A write increments one of 1,000 counters and returns
 its value; a read returns one. The systems take turns for each load of each round. Prints one JSON line
 for each system and load, with a value for each round, and the medians on stderr. The system
-"totora / PostgreSQL" has the ratios within each round. Systems that are not installed are skipped.
+"totora / PostgreSQL" has the ratios within each round. Systems that are not installed are skipped. A system
+that fails is reported, and the others go on.
 """
 
 from __future__ import annotations
 
 import os
 import sys
-from collections import defaultdict
 from collections.abc import Generator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import product
@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 from bench.harness.cluster import ANSWER_S, Worker, python, worker_processes
 from bench.harness.folders import scratch
 from bench.harness.options import argument_parser, numbers
-from bench.harness.output import emit
+from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import family_processor_s
 from bench.systems.web.servers import SYSTEMS, Servers, create_certificates, missing, running
 
@@ -96,7 +96,7 @@ def report(load: Load, rounds: dict[str, list[Figures]]) -> None:
     for other in [system for system in rounds if system != "totora" and "totora" in rounds]:
         rounds[f"totora / {other}"] = [
             Figures(*(a / b for a, b in zip(own, theirs, strict=True)))
-            for own, theirs in zip(rounds["totora"], rounds[other], strict=True)
+            for own, theirs in zip(rounds["totora"], rounds[other], strict=False)
         ]
     for system, figures in rounds.items():
         columns = dict(zip(Figures._fields, zip(*figures, strict=True), strict=True))
@@ -109,21 +109,26 @@ def report(load: Load, rounds: dict[str, list[Figures]]) -> None:
 def compare(systems: Sequence[str], loads: Sequence[Load], rounds: int, seconds: float, folder: Path) -> None:
     links, count = sorted({load.link for load in loads}), max(load.workers for load in loads)
     certificates = {"TLS": create_certificates(folder / "certs")} if "TLS" in links else {}
-    found: dict[Load, dict[str, list[Figures]]] = {load: defaultdict(list) for load in loads}
+    found: dict[Load, dict[str, list[Figures]]] = {load: {} for load in loads}
+    deployments: dict[tuple[str, str], Deployment] = {}
     with ExitStack() as stack:
-        deployments = {
-            (system, link): stack.enter_context(
-                deployed(system, folder / f"{system}-{link}", certificates.get(link), count)
-            )
-            for system, link in product(systems, links)
-        }
+        for system, link in product(systems, links):
+            with reporting_failure(f"{system}, {link}"):
+                deployments[system, link] = stack.enter_context(
+                    deployed(system, folder / f"{system}-{link}", certificates.get(link), count)
+                )
         os.sync()  # Otherwise the files that the servers have prepared are written during the load.
         for number, load in product(range(rounds), loads):
             first = number % len(systems)
             for system in (*systems[first:], *systems[:first]):
-                found[load][system].append(deployments[system, load.link].measure(load, seconds))
-    for load, figures in found.items():
-        report(load, figures)
+                # A deployment that fails is not put back, because its workers may still owe answers.
+                if deployment := deployments.pop((system, load.link), None):
+                    with reporting_failure(f"{system}, {load.link}"):
+                        figures = deployment.measure(load, seconds)
+                        found[load].setdefault(system, []).append(figures)
+                        deployments[system, load.link] = deployment
+        for load, measured in found.items():
+            report(load, measured)
 
 
 def main() -> None:

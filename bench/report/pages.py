@@ -1,4 +1,4 @@
-"""Fills the parts of pages that are between `<!-- bench: NAME -->` and `<!-- end -->`."""
+"""Fills the parts of pages that are between `<!-- bench: NAME -->` and `<!-- end -->`, and draws the chart."""
 
 from __future__ import annotations
 
@@ -7,19 +7,22 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness.folders import ROOT
+from bench.report.chart import chart
 from bench.report.results import Results
 from bench.report.tables import BLOCKS
 
-__all__ = ["MARKED", "generate"]
+__all__ = ["CHART", "MARKED", "generate"]
 
+CHART: Final = ROOT / "docs/performance.svg"
 MARKED: Final = re.compile(r"<!-- bench: (\w+) -->\n.*?<!-- end -->", re.DOTALL)
 
 
 def generate(results: Results) -> dict[Path, str]:
-    """Return the text that each page with figures has for these results."""
+    """Return the text that the chart and each page with figures have for these results."""
 
     def block(found: re.Match[str]) -> str:
         return f"<!-- bench: {found[1]} -->\n\n{BLOCKS[found[1]](results)}\n\n<!-- end -->"
 
     texts = {path: path.read_text() for path in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))}
-    return {path: MARKED.sub(block, text) for path, text in texts.items() if MARKED.search(text)}
+    filled = {path: MARKED.sub(block, text) for path, text in texts.items() if MARKED.search(text)}
+    return filled | {CHART: chart(results)}

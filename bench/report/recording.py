@@ -25,7 +25,7 @@ __all__ = ["new_results", "run_case"]
 def run_case(arguments: list[str], timeout_s: float) -> Case:
     """Run Python with these arguments. The lines that it prints before a failure or the timeout are kept."""
     case, began_s = Case(" ".join(["python", *arguments])), time.monotonic()
-    with tempfile.TemporaryFile("w+") as output:
+    with tempfile.TemporaryFile("w+", errors="replace") as output:
         process = subprocess.Popen(
             [sys.executable, *arguments], cwd=ROOT, stdout=output, start_new_session=True
         )
@@ -39,7 +39,9 @@ def run_case(arguments: list[str], timeout_s: float) -> Case:
                 os.killpg(process.pid, signal.SIGKILL)  # Its nodes must not disturb the next benchmark.
             process.wait()
         output.seek(0)
-        case.lines = [json.loads(line) for line in output if line.startswith("{") and line.endswith("}\n")]
+        for line in output:
+            with suppress(json.JSONDecodeError):  # The line is incomplete, or is no measurement.
+                case.lines += [json.loads(line)] if line.startswith("{") else []
     case.errors += case.distinct("error")
     case.seconds = round(time.monotonic() - began_s)
     return case

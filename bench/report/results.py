@@ -15,6 +15,8 @@ __all__ = ["Case", "Results", "Samples", "format_number"]
 MISSING: Final = "not measured"
 ROUNDS_MIN: Final = 3
 """Fewer rounds say too little about the spread for a comparison."""
+PAIRED_ROUNDS: Final = 9
+"""From this number on, two figures are compared within each round."""
 
 
 def format_number(value: float) -> str:
@@ -41,20 +43,22 @@ class Samples(tuple[float, ...]):
             return self.median
         return f"{self.median} ({format_number(min(self))} to {format_number(max(self))})"
 
-    def ratio(self, other: Samples) -> str:
-        """Return the ratio of the medians, if the gap between the ranges exceeds half of the wider one.
+    def differs_from(self, other: Samples) -> bool:
+        """Whether the rounds decide which of the two figures is larger. The systems took turns in them.
 
-        Both are measured on a logarithmic scale. A small gap is not enough: with three rounds, every
+        With many rounds, the one with the larger median must be larger in eight of nine, which equal
+        systems achieve in 4 % of the comparisons. With few, the gap between the ranges must exceed half
+        of the wider one, on a logarithmic scale. A small gap is not enough: with three rounds, every
         tenth comparison of equal systems has one.
         """
-        if not self or not other or not min(*self, *other):
-            return MISSING
-        if min(len(self), len(other)) < ROUNDS_MIN:
-            return "too few rounds"
+        if min(len(self), len(other)) < ROUNDS_MIN or min(*self, *other) <= 0:
+            return False
+        if len(self) == len(other) >= PAIRED_ROUNDS:
+            sign = median(self) - median(other)
+            against = sum((own - theirs) * sign <= 0 for own, theirs in zip(self, other, strict=True))
+            return against <= len(self) // PAIRED_ROUNDS
         gap = max(min(self) / max(other), min(other) / max(self))
-        if gap <= math.sqrt(max(max(self) / min(self), max(other) / min(other))):
-            return "within the spread"
-        return format_number(median(self) / median(other))
+        return gap > math.sqrt(max(max(self) / min(self), max(other) / min(other)))
 
 
 class Case(msgspec.Struct):
@@ -74,7 +78,8 @@ class Case(msgspec.Struct):
 
     def _values(self, field: str, where: dict[str, object]) -> list[Any]:
         found = [line[field] for line in self.select(**where) if field in line]
-        return [value for each in found for value in (each if isinstance(each, list) else [each])]
+        values = [value for each in found for value in (each if isinstance(each, list) else [each])]
+        return [value for value in values if value is not None]  # JSON has null for NaN and infinity.
 
     def samples(self, field: str, **where: object) -> Samples:
         """Return this field of all lines that have the given values. A list has a value for each round."""

@@ -2,30 +2,44 @@
 
 from __future__ import annotations
 
-import textwrap
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable
 from itertools import product
-from typing import Final
+from statistics import median
+from typing import Final, TypeAlias
 
-from bench.harness.loads import Load
+from bench.report.markdown import NOT_MEASURED, listed, paragraph, table, with_trial_warning
 from bench.report.results import Case, Results, Samples, format_number
+from bench.report.summary import BUSY, LIBRARIES, headline, opening
 from bench.report.transactions import COSTS, SCANS
 
 __all__ = ["BLOCKS"]
 
-BUSY: Final = str(Load("node", 16, 1024))
-CLIENT: Final = str(Load("dict client", 256, 64))
-SINGLE: Final = str(Load("node", 16, 1))
+Block: TypeAlias = Callable[[Results], str]
+
+RATE_AND_COST: Final = {"per_s": "requests per second", "cpu_us": "processor time for a request, µs"}
 
 
-def _paragraph(results: Results, text: str) -> str:
-    warning = "**These figures are from a trial run with tiny sizes, and mean nothing.** "
-    return textwrap.fill(warning + text if results.is_trial else text, 100, break_on_hyphens=False)
+def _command(results: Results, name: str) -> str:
+    """The command of a benchmark, with the arguments that it had in this run."""
+    return results[name].command or f"python -m bench.{name}"
 
 
-def _table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
-    first, *rest = (f"| {' | '.join(map(str, row))} |" for row in (header, *rows))
-    return "\n".join([first, "|---" * len(header) + "|", *rest]) if rest else "Not measured."
+def _failure(results: Results, name: str) -> str:
+    if not (errors := results[name].errors):
+        return ""
+    if "timeout" in errors:
+        return f"**`bench.{name}` was stopped at its time limit, so figures can be missing.**"
+    return f"**`bench.{name}` missed a limit or failed** ({'; '.join(errors)})."
+
+
+def _after_command(name: str, block: Block) -> Block:
+    """Begin a block with the command of the benchmark that measured it, and with its failure."""
+
+    def whole(results: Results) -> str:
+        parts = f"    {_command(results, name)}", paragraph(_failure(results, name)), block(results)
+        return "\n\n".join(filter(None, parts))
+
+    return whole
 
 
 def _columns(case: Case, key: str, columns: dict[str, str], **where: object) -> str:
@@ -34,66 +48,43 @@ def _columns(case: Case, key: str, columns: dict[str, str], **where: object) -> 
         [value, *(case.samples(field, **where, **{key: value}) for field in columns)]
         for value in case.distinct(key, **where)
     ]
-    return _table([key, *columns.values()], rows)
+    return table([key, *columns.values()], rows)
 
 
-def _comparison(case: Case, *systems: str) -> str:
-    def row(load: str, system: str) -> list[object]:
-        ratios = (
-            case.samples(field, system="totora", load=load).ratio(
-                case.samples(field, system=system, load=load)
-            )
-            for field in ("per_s", "cpu_us")
-        )
-        return [load, system, case.samples("per_s", system=system, load=load), *ratios]
-
-    rows = [
-        row(load, name)
-        for load in case.distinct("load")
-        for name in systems
-        if case.select(system=name, load=load)
+def _comparison(case: Case, *others: str) -> str:
+    """Return tables with a column for each system. A figure that is clearly the best of its row is bold."""
+    systems = [name for name in ("totora", *others) if case.select(system=name)]
+    loads = [
+        load for load in case.distinct("load") if any(case.select(system=name, load=load) for name in others)
     ]
-    return _table(
-        ["load", "system", "its requests/s", "totora's relative rate", "totora's relative processor time"],
-        rows,
-    )
 
+    def row(field: str, load: str) -> list[object]:
+        cells = [case.samples(field, system=name, load=load) for name in systems]
+        measured = [each for each in cells if each]
+        best = (max if field == "per_s" else min)(measured, key=median, default=None)
+        rest = [each for each in measured if each is not best]
+        is_clear = best and rest and all(map(best.differs_from, rest))
+        return [load, *(f"**{each}**" if is_clear and each is best else each or "" for each in cells)]
 
-def headline(results: Results) -> str:
-    if results.is_trial:
-        return (
-            "**Figures.** This release is not measured yet. `make bench` [measures it](docs/performance.md)."
-        )
-    rate = results["compare"].samples("per_s", system="totora", load=BUSY).median
-    puts = results["compare"].samples("per_s", system="totora", load=CLIENT).median
-    latency = results["compare"].samples("p50_ms", system="totora", load=SINGLE).median
-    failover = results["failover"].samples("failover_ms", system="totora").median
-    return _paragraph(
-        results,
-        f"**Figures.** Three nodes together on {results.hardware}, every write synced to disk: "
-        f"{rate} small log entries per second at the leader (1,024 in flight), {latency} ms for a single "
-        f"one, {puts} `Dict.put` per second from a client (64 in flight), and "
-        f"{failover} ms until a new leader answers after `kill -9`. If a host loses power, this takes "
-        "1 to 2 s. [Performance](docs/performance.md) has all figures, their spread and comparisons.",
-    )
+    tables = [
+        table([title, *systems], [row(field, load) for load in loads])
+        for field, title in RATE_AND_COST.items()
+    ]
+    return "\n\n".join(tables) if loads else NOT_MEASURED
 
 
 def machine(results: Results) -> str:
-    failures = "".join(
-        f" **`bench.{name}` failed or missed its limit.**"
-        for name, case in results.cases.items()
-        if case.errors
-    )
     later = "".join(
         f" `bench.{name}` measured commit {case.commit}."
         for name, case in results.cases.items()
         if case.commit
     )
-    return _paragraph(
+    floor_us = results["compare"].samples("floor_us")
+    return with_trial_warning(
         results,
         f"Commit {results.commit} was measured on {results.date}, on {results.hardware}, with "
-        f"{', '.join(results.software)}. A round trip on loopback and one `fdatasync`, the minimum for "
-        f"a durable write, took {results['compare'].samples('floor_us')} µs.{later}{failures}",
+        f"{', '.join(results.software)}.{later} A round trip on loopback and one `fdatasync`, the minimum "
+        f"for a durable write, {f'took {floor_us} µs' if floor_us else 'were not measured'}.",
     )
 
 
@@ -110,10 +101,9 @@ def throughput(results: Results) -> str:
 
 def variants(results: Results) -> str:
     case = results["compare"]
-    usual = case.samples("per_s", system="totora", load=BUSY)
-    rates = {name: case.samples("per_s", system=name, load=BUSY) for name in ("five nodes", "JSON over UDP")}
-    rows = [[name, rate, rate.ratio(usual)] for name, rate in rates.items()]
-    return _table([BUSY, "requests/s", "relative to three nodes over TCP"], rows)
+    titles = {"totora": "three nodes over TCP", "five nodes": "five nodes", "JSON over UDP": "JSON over UDP"}
+    rows = [[title, case.samples("per_s", system=name, load=BUSY)] for name, title in titles.items()]
+    return table([BUSY, "requests/s"], rows)
 
 
 def web_workers(results: Results) -> str:
@@ -129,7 +119,7 @@ def web_workers(results: Results) -> str:
         for line in case.select(style="blocking", link="plain")
         if "/" not in line["system"]
     ]
-    return _table(["call", "workers", "system", *columns.values()], rows)
+    return table(["call", "workers", "system", *columns.values()], rows)
 
 
 def web_worker_ratios(results: Results) -> str:
@@ -148,7 +138,7 @@ def web_worker_ratios(results: Results) -> str:
         (f"the servers' time for a write, {many} workers", "servers_us", "write", many),
     ]
 
-    def table(system: str) -> str:
+    def ratios(system: str) -> str:
         rows = [
             [
                 title,
@@ -159,13 +149,13 @@ def web_worker_ratios(results: Results) -> str:
             ]
             for title, field, call, workers in figures
         ]
-        return _table([system, *map(", ".join, product(styles, links))], rows)
+        return table([system, *map(", ".join, product(styles, links))], rows)
 
-    return "\n\n".join(table(name) for name in case.distinct("system") if "/" in name) or "Not measured."
+    return "\n\n".join(ratios(name) for name in case.distinct("system") if "/" in name) or NOT_MEASURED
 
 
 def libraries(results: Results) -> str:
-    return _comparison(results["compare"], "raft-rs", "etcd's raft", "hashicorp/raft", "PySyncObj")
+    return _comparison(results["compare"], *LIBRARIES)
 
 
 def own_clients(results: Results) -> str:
@@ -173,16 +163,7 @@ def own_clients(results: Results) -> str:
 
 
 def etcd_api(results: Results) -> str:
-    case = results["etcd_api"]
-
-    def row(field: str, load: str) -> list[object]:
-        own, theirs = (case.samples(field, system=name, load=load) for name in ("totora", "etcd"))
-        return [load, own, theirs, own.ratio(theirs)]
-
-    return "\n\n".join(
-        _table([title, "totora", "etcd", "ratio"], [row(field, load) for load in case.distinct("load")])
-        for field, title in (("per_s", "requests per second"), ("per_cpu_s", "requests per processor second"))
-    )
+    return _comparison(results["etcd_api"], "etcd")
 
 
 def etcd_move(results: Results) -> str:
@@ -217,18 +198,22 @@ def snapshots(results: Results) -> str:
         "total_ms": "all threads, with verification, checksums and compression",
     }
     header = [f"a snapshot of {case.samples('records').median} records", "processor time, ms"]
-    return _table(header, [[title, case.samples(field)] for field, title in titles.items()])
+    return table(
+        header, [[title, case.samples(field)] for field, title in titles.items() if case.samples("records")]
+    )
 
 
 def timers(results: Results) -> str:
     case = results["timers"]
 
-    def row(name: str, in_flight: int) -> list[object]:
-        cost, alone = (case.samples("cpu_us", beside=each, in_flight=in_flight) for each in (name, "nothing"))
-        return [name, f"{in_flight:,}", cost, "1" if name == "nothing" else cost.ratio(alone)]
-
-    rows = [row(name, count) for count in case.distinct("in_flight") for name in case.distinct("beside")]
-    writes = _table(["the node also has", "writes in flight", "processor time, µs", "relative cost"], rows)
+    counts = case.distinct("in_flight")
+    writes = table(
+        ["µs for a write, if the node also has", *(f"{count:,} in flight" for count in counts)],
+        [
+            [name, *(case.samples("cpu_us", beside=name, in_flight=count) for count in counts)]
+            for name in case.distinct("beside")
+        ],
+    )
     titles = {
         "timers_s": "all have run after, s",
         "relative_time": "relative to as many commands",
@@ -239,25 +224,26 @@ def timers(results: Results) -> str:
         for line in case.lines
         if "due" in line
     ]
-    return f"{writes}\n\n{_table(['timers', 'elections', *titles.values()], rows)}" if rows else writes
+    return f"{writes}\n\n{table(['timers', 'elections', *titles.values()], rows)}" if rows else writes
 
 
 def transactions(results: Results) -> str:
     case = results["transactions"]
+    rows = case.samples("rows")
     header = [
-        f"the large table has {case.samples('rows').median} rows",
+        f"the large table has {rows.median} rows" if rows else "figure",
         "plain",
         "transactional",
         "ratio",
         "target",
     ]
-    return _table(header, [[*figure.cells(case), figure.target(case)] for figure in COSTS if case.lines])
+    return table(header, [[*figure.cells(case), figure.target(case)] for figure in COSTS if case.lines])
 
 
 def scans(results: Results) -> str:
     case = results["transactions"]
     header = ["a scan of all rows, µs for each", "plain", "transactional", "ratio"]
-    return _table(header, [figure.cells(case) for figure in SCANS if case.lines])
+    return table(header, [figure.cells(case) for figure in SCANS if case.lines])
 
 
 def records(results: Results) -> str:
@@ -275,16 +261,25 @@ def records(results: Results) -> str:
             line["elections"],
         ]
         for line in results["records"].lines
+        if "command" in line
     ]
-    return _table(["command", "records", *titles.values(), "elections"], rows)
+    return table(["command", "records", *titles.values(), "elections"], rows)
 
 
 def others(results: Results) -> str:
-    block_s = results["handover"].samples("block_s").median
-    state_mb = results["join"].samples("state_mb").median
+    block_s = results["handover"].samples("block_s")
+    state_mb = results["join"].samples("state_mb")
     figures = [
-        (f"a leader that keeps blocking for {block_s} s hands over, s", "handover", "handover_s"),
-        (f"a new node has fetched a state of {state_mb} MB, s", "join", "applied_s"),
+        (
+            f"a leader that keeps blocking{f' for {block_s.median} s' if block_s else ''} hands over, s",
+            "handover",
+            "handover_s",
+        ),
+        (
+            f"a new node has fetched {f'{state_mb.median} MB of' if state_mb else 'the'} state, s",
+            "join",
+            "applied_s",
+        ),
         ("memory of a node for an idle client, KiB", "connections", "kib_each"),
         ("processor time of a node for a client that listens, µs per second", "timers", "idle_us"),
         ("simulated seconds per processor second, with faults and checks", "simulation", "times_real"),
@@ -293,41 +288,50 @@ def others(results: Results) -> str:
             for command in ("python", "import totora", "from totora import Node", "totora --help")
         ),
     ]
-    rows = [[title, results[name].samples(field), f"`bench.{name}`"] for title, name, field in figures]
-    return _table(["figure", "result", "`python -m`"], rows)
+    rows = [
+        [title, results[name].samples(field), f"`{_command(results, name)}`"]
+        for title, name, field in figures
+    ]
+    failures = " ".join(filter(None, dict.fromkeys(_failure(results, name) for _, name, _ in figures)))
+    return f"{table(['figure', 'result', 'command'], rows)}\n\n{paragraph(failures)}".strip()
 
 
 def operations(results: Results) -> str:
     case = results["operations"]
-    if not (sizes := case.distinct("items")):
-        return "Not measured."
+    names, sizes = case.distinct("operation"), case.distinct("items")
+    if not names:
+        return NOT_MEASURED
     small, large, waiters = min(sizes), max(sizes), max(case.samples("waiters"), default=0)
 
     def cost(name: str, items: int, waiters: float) -> Samples:
         return case.samples("cpu_us", operation=name, items=items, waiters=waiters)
 
     def row(name: str) -> list[object]:
-        alone = cost(name, large, 0)
         worst = [
             case.samples(field, operation=name, items=large).maximum for field in ("step_ms", "grown_mib")
         ]
-        return [
-            f"`{name}`",
-            alone,
-            alone.ratio(cost(name, small, 0)),
-            cost(name, large, waiters).ratio(alone),
-            *worst,
-        ]
+        return [f"`{name}`", cost(name, large, 0), *worst]
 
-    header = [
-        f"{large:,} items",
-        "processor time, µs",
-        f"relative to {small:,} items",
-        f"factor with {waiters:,} waiters",
-        "longest step, ms",
-        "more memory, MiB",
+    def growth(title: str, before: tuple[int, float], after: tuple[int, float]) -> str:
+        pairs = {name: (cost(name, *before), cost(name, *after)) for name in names}
+        measured = {name: pair for name, pair in pairs.items() if all(pair)}
+        grown = [
+            f"`{name}` ({format_number(median(new) / median(old))} times)"
+            for name, (old, new) in measured.items()
+            if new.differs_from(old) and median(new) > median(old)
+        ]
+        found = f"clearly grows for {len(grown)} of {len(measured)} operations"
+        if not grown:
+            found = f"clearly grows for none of {len(measured)} operations"
+        return paragraph(f"{title}, the processor time {found}{': ' if grown else ''}{listed(grown)}.")
+
+    header = [f"{large:,} items", "processor time, µs", "longest step, ms", "more memory, MiB"]
+    parts = [
+        growth(f"From {small:,} to {large:,} items", (small, 0), (large, 0)),
+        growth(f"With {waiters:,} waiters", (large, 0), (large, waiters)),
+        table(header, map(row, names)),
     ]
-    return _table(header, map(row, case.distinct("operation")))
+    return "\n\n".join(parts)
 
 
 def bulk_operations(results: Results) -> str:
@@ -341,7 +345,7 @@ def bulk_operations(results: Results) -> str:
         for name in case.distinct("bulk")
         for items in case.distinct("items", bulk=name)
     ]
-    return _table(["operation", "items", "processor time, s", "longest step, ms", "more memory, MiB"], rows)
+    return table(["operation", "items", "processor time, s", "longest step, ms", "more memory, MiB"], rows)
 
 
 def states(results: Results) -> str:
@@ -360,34 +364,34 @@ def states(results: Results) -> str:
         ]
 
     names = [name for name in case.distinct("object") if case.samples("step_ms", object=name, items=large)]
-    return _table(
+    return table(
         [f"{large:,} items", "memory, MiB", "longest step of the event loop, ms", "in"], map(row, names)
     )
 
 
-BLOCKS: Final[dict[str, Callable[[Results], str]]] = {
-    block.__name__: block
-    for block in (
-        headline,
-        machine,
-        throughput,
-        variants,
-        web_workers,
-        web_worker_ratios,
-        libraries,
-        own_clients,
-        etcd_api,
-        etcd_move,
-        failover,
-        restart,
-        snapshots,
-        timers,
-        records,
-        transactions,
-        scans,
-        others,
-        operations,
-        bulk_operations,
-        states,
-    )
+MEASURED_BY: Final[dict[Block, str]] = {
+    web_workers: "web_workers",
+    transactions: "transactions",
+    throughput: "compare",
+    libraries: "compare",
+    own_clients: "compare",
+    etcd_api: "etcd_api",
+    etcd_move: "etcd_move",
+    failover: "failover",
+    restart: "restart",
+    snapshots: "snapshot_cost",
+    timers: "timers",
+    records: "records",
+    operations: "operations",
+    bulk_operations: "operations",
+    states: "operations",
+}
+"""The blocks that begin with a command. The others follow such a block, or name several benchmarks."""
+
+BLOCKS: Final[dict[str, Block]] = {
+    **{
+        block.__name__: block
+        for block in (headline, opening, machine, variants, web_worker_ratios, scans, others)
+    },
+    **{block.__name__: _after_command(name, block) for block, name in MEASURED_BY.items()},
 }

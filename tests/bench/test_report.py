@@ -1,14 +1,20 @@
 """Tests of the result file, and of the pages that are generated from it."""
 
 import importlib
+import random
+import re
+from itertools import product
+from xml.etree import ElementTree as ET
 
 import pytest
 
-from bench.__main__ import CASES, RESULTS
+from bench.__main__ import CASES, MINUTES, RESULTS, time_limit_s
 from bench.harness.folders import ROOT
 from bench.report import pages
+from bench.report.chart import chart
 from bench.report.recording import run_case
-from bench.report.results import Results, Samples
+from bench.report.results import Case, Results, Samples
+from bench.report.summary import headline, opening
 from bench.report.tables import BLOCKS
 from support.waiting import HANG_S
 
@@ -22,25 +28,92 @@ def test_pages_match_the_result_file():
 
 def test_pages_say_what_was_not_measured():
     empty = Results(False, "commit", "date", "hardware", [])
-    for block in BLOCKS.values():
+    for block in (*BLOCKS.values(), chart):
         assert "not measured" in " ".join(block(empty).lower().split())
 
 
 @pytest.mark.parametrize(
-    ("other", "expected"),
+    ("other", "differs"),
     [
-        ((5, 6, 7), "2.00"),
-        ((20, 24, 30), "0.50"),
-        ((5, 6, 9), "within the spread"),
-        ((20, 24, 90), "within the spread"),
-        ((5, 6, 10), "within the spread"),
-        ((1, 30, 40), "within the spread"),
-        ((5, 6), "too few rounds"),
-        ((), "not measured"),
+        ((5, 6, 7), True),
+        ((20, 24, 30), True),
+        ((5, 6, 9), False),
+        ((20, 24, 90), False),
+        ((1, 30, 40), False),
+        ((0, 1, 1), False),
+        ((5, 6), False),
+        ((), False),
     ],
 )
-def test_ratio_needs_separate_ranges(other, expected):
-    assert Samples((10, 12, 14)).ratio(Samples(other)) == expected
+def test_few_rounds_need_separate_ranges(other, differs):
+    assert Samples((10, 12, 14)).differs_from(Samples(other)) == differs
+
+
+@pytest.mark.parametrize(("lost", "differs"), [(0, True), (1, True), (2, False), (8, True)])
+def test_nine_rounds_are_compared_in_pairs(lost, differs):
+    own = Samples(range(10, 100, 10))
+    other = Samples(value + (1 if number < lost else -1) for number, value in enumerate(own))
+    assert own.differs_from(other) == other.differs_from(own) == differs
+
+
+def with_web_workers(**factors):
+    """The stored results, but each of these systems has this multiple of one rate, and the inverse time."""
+    results = Results.load(RESULTS)
+    results.is_trial = False
+    results.cases["web_workers"] = Case(
+        lines=[
+            {"system": name, "call": call, "workers": workers, "style": "blocking", "link": "plain"}
+            | {"per_s": [1_000 * factor] * 9}
+            | {field: [2 / factor] * 9 for field in ("p50_ms", "worker_us", "servers_us")}
+            for (name, factor), call, workers in product(factors.items(), ("write", "read"), (1, 12))
+        ]
+    )
+    return results
+
+
+@pytest.mark.parametrize(
+    ("factor", "time", "rate"),
+    [
+        (2, "slower than Redis (1.00 ms)", "fewer than Redis (2,000)"),
+        (0.5, "faster than Redis (4.00 ms)", "more than Redis (500)"),
+        (1, "no clear difference from Redis (2.00 ms)", "no clear difference from Redis (1,000)"),
+    ],
+)
+def test_sentences_are_true_whichever_system_wins(factor, time, rate):
+    results = with_web_workers(totora=1, Redis=factor)
+    _, *sentences = (" ".join(each.split()) for each in opening(results).split("\n* "))
+    assert len(sentences) == 5
+    assert sentences[0].endswith(f"takes 2.00 ms: {time}.")
+    assert sentences[1].endswith(f"1,000 writes per second: {rate}.")
+    readme = " ".join(headline(results).split())
+    assert readme.startswith("**Figures.** A write through `Service` takes 2.00 ms.")
+    assert rate in readme
+
+
+def test_bars_are_proportional_to_the_figures():
+    image = ET.fromstring(chart(with_web_workers(totora=1, PostgreSQL=2, Redis=4)))
+    _, *widths = (float(each.attrib["width"]) for each in image.findall("{*}rect"))
+    assert [width / widths[0] for width in widths[:6]] == [1, 0.5, 0.25, 0.25, 0.5, 1]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_pages_show_what_failed_benchmarks_have_measured(seed):
+    results, chance = with_web_workers(totora=1, Redis=2), random.Random(seed)
+    for case in results.cases.values():
+        case.lines = [line for line in case.lines if chance.random() < seed / 5] + [{"error": "full"}]
+        case.errors = [chance.choice(["timeout", "exit code 1"])]
+    text = "\n".join(block(results) for block in (*BLOCKS.values(), chart))
+    assert set(re.findall(r"\*\*`bench\.(\w+)`", text)) == set(results.cases)
+
+
+@pytest.mark.parametrize("hanging", CASES)
+def test_hanging_case_leaves_the_others_their_time(hanging):
+    names, left_s = list(CASES), MINUTES * 60
+    for number, name in enumerate(names):
+        limit_s = time_limit_s(names[number:], left_s)
+        assert limit_s >= CASES[name].usual_s - 0.001
+        left_s -= limit_s if name == hanging else CASES[name].usual_s
+    assert left_s >= -0.001
 
 
 def test_figures_have_three_digits_and_a_range():
@@ -48,7 +121,7 @@ def test_figures_have_three_digits_and_a_range():
 
 
 def test_failed_case_keeps_its_measurements():
-    case = run_case(["-Sc", """print('{"ms": 1}\\n{"error": "full"}\\n{"ms"'); 1 / 0"""], HANG_S)
+    case = run_case(["-Sc", """print('{"ms": 1}\\n{text}\\n{"error": "full"}\\n{"ms"'); 1 / 0"""], HANG_S)
     assert (case.samples("ms"), case.errors) == ((1,), ["exit code 1", "full"])
 
 
