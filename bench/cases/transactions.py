@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from bench.harness.folders import ROOT, scratch
 from bench.harness.options import argument_parser
-from bench.harness.output import emit
+from bench.harness.output import emit, reporting_failure
 from bench.harness.usage import Usage, memory_bytes
 from bench.workloads.ledgers import CLASSES, MIGRATED, SETTINGS, Ledger, key_of
 from support.ports import free_addresses
@@ -206,17 +206,17 @@ def main(arguments: list[str] | None = None) -> int:
         print(json.dumps(asyncio.run(STEPS[step](kind, rows, options.folder))))
         return 0
     for module in ("ledgers", "model_ledgers") if "scans" in options.parts else ():
-        with scratch(options.folder) as folder:
+        with reporting_failure(f"scans of {module}"), scratch(options.folder) as folder:
             asyncio.run(measure_scans(module, rows // 50, min(rounds, 3), folder))
     if "calls" in options.parts:
-        with scratch(options.folder) as folder:
+        with reporting_failure("transfers"), scratch(options.folder) as folder:
             asyncio.run(measure_node(transfers, rounds, folder / "node"))
             measure_service(transfers // 40, rounds, folder)
     for kind in CLASSES if "large" in options.parts else ():
-        with scratch(options.folder) as folder:
+        with reporting_failure(f"the large {kind} table"), scratch(options.folder) as folder:
             measure_large(kind, rows, folder)
     for kind in CLASSES if "migration" in options.parts else ():
-        with scratch(options.folder) as folder:
+        with reporting_failure(f"the {kind} migration"), scratch(options.folder) as folder:
             asyncio.run(measure_migration(kind, rows, folder))
     return 0
 

@@ -76,7 +76,7 @@ COPIED_BYTES_MAX: Final = 1_024
 PORTION: Final = 2_048
 PORTION_NS: Final = 20_000_000
 """If no caller waits for them, entries are applied in groups of this size, or after this time, because that costs less for each
-entry (docs/performance.md)."""
+entry."""
 
 CHUNK_BYTES: Final = 256 << 10
 """Batches are taken from memory in pieces of this size."""
