@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from bench.report.results import MISSING, Case, Samples, format_number
 from totora import Settings
 
-__all__ = ["COSTS", "SCANS", "Figure", "missed_targets"]
+__all__ = ["COSTS", "SCANS", "Figure"]
 
 
 class Figure(NamedTuple):
@@ -65,7 +65,3 @@ SCANS: Final = (
     Figure("pydantic models in a query", "model_ledgers_query_us"),
     Figure("pydantic models in a command", "model_ledgers_command_us"),
 )
-
-
-def missed_targets(case: Case) -> list[str]:
-    return [figure.title for figure in COSTS if figure.is_missed(case)]

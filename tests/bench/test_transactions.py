@@ -7,7 +7,6 @@ import pytest
 from bench.cases.transactions import main
 from bench.report.results import Case, Results
 from bench.report.tables import scans, transactions
-from bench.report.transactions import missed_targets
 
 
 def results_of(lines):
@@ -28,4 +27,4 @@ def test_small_run_fills_the_tables(tmp_path, capsys):
 def test_missed_target_is_reported(field, plain, met, missed):
     for value, count in ((met, 0), (missed, 1)):
         results = results_of([{"kind": "plain", field: plain}, {"kind": "transactional", field: value}])
-        assert len(missed_targets(results["transactions"])) == transactions(results).count("missed") == count
+        assert transactions(results).count("missed") == count
