@@ -6,6 +6,9 @@ import pytest
 
 from tests.sim.bookings import Service
 from totora import Context, ReplayMismatch, Replicated, command, query
+from totora.aio.server.replica.repair import Repair
+from totora.aio.server.replica.skipped import SkippedCheckpoint
+from totora.sim.env.gate import spend_command_time
 
 
 def shop(fee, *, has_new_field=False):
@@ -61,6 +64,45 @@ def test_going_back_stays_refused_while_the_members_run(wait_s):
             with pytest.raises(ReplayMismatch, match="accept_replay"):
                 service.deploy(shop(100), id)
         assert service.deploy(shop(250, has_new_field=True), id).seats() == [[1100, 1250, 1250]] * 3
+
+
+def test_download_cannot_interrupt_the_comparison_with_the_newest_checkpoint(monkeypatch):
+    """A note casts doubt on a long replay. With a large state, a member's checkpoint may arrive during the comparison."""
+
+    def slow(fee, **options):
+        class Shop(shop(fee, **options)):
+            @command
+            def work(self) -> None:
+                spend_command_time()
+
+        return Shop
+
+    def compare_after_downloads(*arguments):
+        monkeypatch.undo()
+        for download in downloads:
+            Repair.downloaded(*download)
+        SkippedCheckpoint._compute(*arguments)
+
+    with Service() as service:
+        service.deploy(slow(100)).ask(1, "book", 1000)
+        service.stop(*service.ids).deploy(slow(250, has_new_field=True)).ask(1, "order", 1000)
+        service.advance(8)
+        for _ in range(60):
+            service.ask(1, "work")
+        id, downloads = min(service.advance(0.3).others(service.leader())), []
+        service.stop(id).host(id).command_ns = 60_000_000
+        monkeypatch.setattr(Repair, "downloaded", lambda *arguments: downloads.append(arguments))
+        monkeypatch.setattr(SkippedCheckpoint, "_compute", compare_after_downloads)
+        with pytest.raises(ReplayMismatch, match="calls"):
+            service.deploy(slow(100), id)
+
+
+def test_reported_difference_does_not_hide_that_from_the_newest_checkpoint(monkeypatch):
+    with Service(1) as service:
+        upgraded(service, "book", 0)
+        monkeypatch.setattr("totora.aio.server.replica.replica.restore_difference", lambda _: "it differs")
+        with pytest.raises(ReplayMismatch, match="cents"):
+            service.deploy(shop(100))
 
 
 def test_going_back_reports_the_fields_that_it_drops():

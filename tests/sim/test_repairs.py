@@ -7,15 +7,17 @@ import pytest
 
 from tests import probe
 from tests.levels import by_level
-from tests.sim.bookings import Service, release
-from totora import ConfigurationError, NotYet, Unavailable, query
+from tests.sim.bookings import Extra, Service, release
+from totora import ConfigurationError, NotYet, Replicated, Unavailable, command, query
 from totora.aio.remote.backup import back_up
 from totora.aio.server.apply.applier import SLICE_STEPS_MAX
 from totora.aio.server.replica.repair import Repair
+from totora.machines import Objects
 from totora.sim.env.disk import MemoryDisk
 from totora.sim.simulation import Plan, simulate
+from totora.sim.world import World
 from totora.storage.backup import BackupWriter, open_backup
-from totora.storage.rescue import inspect
+from totora.storage.rescue import inspect, rescue
 
 
 def diverging(service, **settings):
@@ -106,6 +108,67 @@ def test_restart_ends_a_quarantine_without_checkpoints_only_if_it_repairs(snapsh
             service.expect(lambda: not service.status(1).quarantined, "the replay is confirmed")
             assert service.seats() == [[1, 8]] * 3
             assert not service.advance(1).kill(1).deploy(inexact, 1).status(1).quarantined
+
+
+class Total(Replicated):
+    """Its only attribute allows no checkpoints, so only strict checksums cover it."""
+
+    sums: dict[str, int]
+    skew = 0
+
+    @command
+    def add(self, amount: int) -> int:
+        self.sums = Extra(all=self.sums.get("all", 0) + amount + self.skew)
+        return self.sums["all"]
+
+
+@pytest.mark.parametrize("has_cause", [False, True])
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_quarantine_stays_while_an_inexact_attribute_differs(has_snapshot, has_cause):
+    with Service() as service:
+        service.deploy(Total, 2, 3).deploy(Total, 1, skew=1).settle().ask(2, "add", 8)
+        if has_snapshot:
+            snapshot(service.advance(0.5), 1)
+        service.expect(lambda: service.status(1).quarantined, "node 1 is quarantined", within=15)
+        service.stop(1).deploy(Total, 1, skew=int(has_cause))
+        if has_snapshot or has_cause:
+            service.always(lambda: service.status(1).quarantined, "its state is still wrong", during=3)
+        else:
+            service.expect(lambda: not service.status(1).quarantined, "the replay is confirmed")
+            assert service.ask(1, "add", 0) == 8
+
+
+def test_recovered_node_names_a_remedy_that_ends_its_quarantine():
+    with Service() as service:
+        disk = quarantined(service).advance(1).stop(*service.ids).host(1).disk
+    disk.fault = lambda *_: None
+    rescue(disk, random.Random(0), 1 << 20, 0)
+    replicas = []
+
+    def machine():
+        replicas.append(release()())
+        return Objects(replicas[-1:])
+
+    async def scenario():
+        host = world.hosts[1]
+        host.disk = disk
+        await host.start()
+        await world.sleep(1)
+        assert host.running.status().quarantined
+        assert "move its *.checkpoint files and AUDIT" in host.running.status().diverged
+        await host.stop()
+        disk.fault = lambda *_: None
+        for name in disk.list():
+            if name.endswith((".checkpoint", "AUDIT")):
+                disk.remove(name)
+        await host.start()
+        await world.sleep(3)
+        assert not host.running.status().quarantined
+        assert replicas[-1].seats == [8]
+        await world.stop_all()
+
+    world = World(1, size=1, machine=machine)
+    world.run(lambda *_: scenario())
 
 
 def test_recovery_reports_a_quarantine():

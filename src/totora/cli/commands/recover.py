@@ -50,7 +50,7 @@ def recover(data_dir: Path, write: bool, as_json: bool) -> None:
     if report.quarantine is not None:
         print(
             f"warning: node {report.node_id} is quarantined, because it differs from a majority: {report.quarantine}. "
-            "The new cluster would get that wrong state: prefer another node, or a backup",
+            "The new cluster would get that wrong state, and may stay quarantined: prefer another node, or a backup",
             file=sys.stderr,
         )
     if as_json:

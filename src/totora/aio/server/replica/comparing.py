@@ -26,6 +26,7 @@ class Finding(NamedTuple):
     difference: a description; None: there is no difference.
     may_differ: after the replay of a changed program, only strict checksums differ.
     lost_difference: a description of that, if the state allows no checkpoints, here or where the note was written.
+    is_identical: the states were compared, and all checksums agree, also the strict ones.
     """
 
     note: Note
@@ -33,6 +34,7 @@ class Finding(NamedTuple):
     difference: str | None
     may_differ: bool = False
     lost_difference: str | None = None
+    is_identical: bool = False
 
 
 class Comparer:
@@ -100,7 +102,7 @@ class Comparer:
         elif len(mine) == len(note.digests):
             if not applier.takes_snapshots:
                 self.confirmed_index = note.first_index + len(mine) - 1
-            self._agrees(index, note)
+            self._found(Finding(note, self._agreeing(index, note), None))
 
     def _mark(self, index: LogIndex) -> None:
         applier, must_wait = self._applier, self.is_replayed
@@ -145,18 +147,18 @@ class Comparer:
         is_lost = may_differ and (self.has_loss or _had_loss(note, mine.keys() & names))
         lost_difference = self._described(note, names) if is_lost else None
         self.confirmed_index = note.mark_index
-        self._agrees(index, note, may_differ=may_differ, lost_difference=lost_difference)
+        is_identical = is_comparable and not differing
+        self._found(
+            Finding(note, self._agreeing(index, note), None, may_differ, lost_difference, is_identical)
+        )
 
     def _described(self, note: Note, names: Sequence[str]) -> str:
         first, last = max(self.confirmed_index, self._applier.restored_index) + 1, note.mark_index
         entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
         return f"{entries} leave other values in {_listed(names)}"
 
-    def _agrees(
-        self, index: LogIndex, note: Note, *, may_differ: bool = False, lost_difference: str | None = None
-    ) -> None:
-        is_replayed = note.is_replayed and self._applier.replayed_index > 0
-        self._found(Finding(note, StateView(index, 0, is_replayed), None, may_differ, lost_difference))
+    def _agreeing(self, index: LogIndex, note: Note) -> StateView:
+        return StateView(index, 0, note.is_replayed and self._applier.replayed_index > 0)
 
     def _differs(self, index: LogIndex, note: Note, mine: bytes, difference: str) -> None:
         self._found(Finding(note, StateView(index, zlib.crc32(mine) or 1, self.is_replayed), difference))

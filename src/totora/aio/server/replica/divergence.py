@@ -5,7 +5,7 @@ a replay contradicts a note -> take the state of a member -> there is none: a ch
 only strict checksums differ after a replay -> take the state of a member -> there is none: continue,
     but a changed program stops if the state allows no checkpoints, because then nothing else protects it
 other differences -> the members exchange reports (`verdict`) -> a minority is quarantined until it is repaired
-a state that allows no checkpoints cannot be repaired: its quarantine ends if it agrees with the leader after a restart
+a state that allows no checkpoints cannot be repaired: its quarantine ends if all its checksums are the leader's after a restart
 no majority agrees -> each member keeps its state, also across restarts, until an operator chooses one
 """
 
@@ -88,7 +88,8 @@ class Auditor:
     A state that is known to be wrong reaches nobody: calls are refused or wait, and the node writes no notes and
     supplies no snapshots (`is_wrong`). Otherwise one wrong replica would spread to callers, backups and new members.
     The state of a changed program is not saved while it is in doubt (`may_save`), so that the previous program can
-    still start.
+    still start. A program that has gone back is first compared with the checkpoint of the later one (`awaits_skipped`).
+    Until then no repair begins that could return to the own state, because that would cancel the comparison.
 
     Only a majority can quarantine a node, and a view that results from a replay has no vote. All members apply the same
     function to the same reports (`verdict`). If each node trusted the leader's note instead, one wrong leader would put
@@ -162,7 +163,9 @@ class Auditor:
     def _explain_quarantine(self) -> str:
         id = self._context.raft.id
         remedy = f"run `totora repair --id {id}`"
-        if self._leader_has_loss or not self._has_checkpoints:
+        if len(self._context.raft.configuration.members) == 1:  # As after a recovery.
+            remedy = "move its *.checkpoint files and AUDIT elsewhere while it is stopped, because it is the only member"
+        elif self._leader_has_loss or not self._has_checkpoints:
             remedy = "restart it; if the difference remains, replace it by a new node"
         return f"node {id} differs from a majority: {self._checkpoints.quarantine}: remove the cause, and {remedy}"
 
@@ -274,9 +277,9 @@ class Auditor:
         check, context, reports = self._check, self._context, self._reports
         if check is None:
             return
-        if check.doubt is not None and self.repair.source is None:
+        if check.doubt is not None and self.repair.source is None and not self.awaits_skipped:
             self._ask_next(check.doubt)
-        if self.repair.source is not None:
+        if self.repair.source is not None or self.awaits_skipped:
             check.deadline_ns = self._after(1)
             return
         raft = context.raft
@@ -318,6 +321,8 @@ class Auditor:
         """The replay was compared with the checkpoint of a later program. difference: None: they agree."""
         self.awaits_skipped = False
         if difference is not None:
+            if self._mismatch is not None and not self._mismatch.is_fatal and index > self._accepted_index:
+                self._mismatch = None  # That one would only be reported.
             self.contradicted(index, difference, is_fatal=True)
         self._gate_calls()
 
@@ -339,6 +344,9 @@ class Auditor:
     def _review_mismatch(self, mismatch: _Mismatch) -> None:
         now = self._context.clock.now_ns()
         if self.repair.source is not None:
+            return
+        if self.awaits_skipped and not mismatch.is_fatal:
+            mismatch.deadline_ns = None if mismatch.deadline_ns is None else self._after(1)
             return
         may_repair = (now >= self._retry_ns or mismatch.error is not None) and not self.repair.was_undone
         if may_repair and (source := self._reports.best_source(without=mismatch.asked)) is not None:
@@ -368,12 +376,13 @@ class Auditor:
         """End the quarantine of a state that no repair can replace, if the restart has corrected it.
 
         A restart alone proves nothing, because it may begin with a snapshot of the wrong state. Nor do the notes from
-        before it, which this node may have written itself.
+        before it, which this node may have written itself. Nor do the ordinary checksums, which omit the inexact
+        attributes. The strict ones cover all that a snapshot can bring back.
         """
         self._leader_has_loss = bool(finding.note.has_loss)
         if 0 < self._retrial_index <= finding.note.mark_index:
             self._retrial_index = 0
-            if finding.difference is None and (self._leader_has_loss or self.comparer.has_loss):
+            if finding.is_identical and (self._leader_has_loss or self.comparer.has_loss):
                 self._checkpoints.quarantine = None
                 self._reset()
         self._state_view = finding.view
@@ -502,7 +511,7 @@ class Auditor:
         self.review_check()
         if repair.wanted_index and repair.source is not None and not self._reports.can_supply(repair.source):
             repair.give_up(f"node {repair.source} cannot be reached, or cannot supply its state")
-        if self._request is not None and repair.source is None:
+        if self._request is not None and repair.source is None and not self.awaits_skipped:
             self._review_request(self._request)
         if self._mismatch is not None:
             self._review_mismatch(self._mismatch)
