@@ -25,7 +25,7 @@ LOCAL_SCP = 'scp() { host="${!#}"; mkdir "${host%:}"; cp "${@:1:$#-1}" "${host%:
 
 STATE = (
     block(PAGE, "python", "shop/state.py")
-    .replace("Service, command", "Service, Settings, command")
+    .replace("import Service,", "import Service, Settings,")
     .replace("Service(visits)", f"Service(visits, settings=Settings(request_timeout_s={HANG_S}))")
 )
 URLS = block(PAGE, "py", "shop/urls.py")
