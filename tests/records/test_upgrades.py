@@ -10,6 +10,7 @@ from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import invoke
 from tests.records.shop import Running, saved
 from totora import Node, Settings, Table, Transactional, command, evolved
+from totora.objects import Dict
 
 
 @dataclass
@@ -41,6 +42,26 @@ def first():
 
 def second():
     return program(Second)
+
+
+@evolved(removed={"note": 2})
+@dataclass
+class Shorter:
+    cents: int
+
+
+@dataclass
+class Longer:
+    cents: int
+    note: str = ""
+
+
+def longer_values():
+    return [Dict(Longer, "values")]
+
+
+def shorter_values():
+    return [Dict(Shorter, "values")]
 
 
 def started(stack, nodes, folder, *programs):
@@ -82,3 +103,13 @@ def test_an_import_waits_until_all_members_run_one_version(tmp_path):
             return None if "other types" in found else found  # The client has reached the other node.
 
         assert "the members run the versions 1 and 2" in eventually_in_thread("a refusal", refusal)
+
+
+def test_an_import_under_a_hold_keeps_a_removed_field_of_a_dict(tmp_path):
+    nodes = free_addresses(1)
+    with ExitStack() as stack:
+        started(stack, nodes, tmp_path, longer_values).objects[0].put.wait("ann", Longer(5, "late"))
+    with ExitStack() as stack:
+        cluster = started(stack, nodes, tmp_path, shorter_values)
+        file = saved(tmp_path / "records.jsonl", [cluster.records()[0] | {"value": {"cents": 7}}])
+        assert "a field was removed" in cluster.run("import", file, code=1).stderr

@@ -84,6 +84,8 @@ class Source(ABC):
 
     def waits_for(self, version: int, latest: int) -> str | None:
         """Why an import must wait until the latest version of the program is in force; None: it need not."""
+        if max(self.schema.removals, default=0) > version:
+            return "a field was removed that the previous version still needs"
         return None
 
     def _strict(self, version: int) -> ToStored:
@@ -148,8 +150,8 @@ class RowSource(Source):
     def waits_for(self, version: int, latest: int) -> str | None:
         if version >= latest:
             return None
-        if max(self.schema.removals, default=0) > version:
-            return "a field was removed that the previous version still needs"
+        if why := super().waits_for(version, latest):
+            return why
         # An added attribute has no version. But no command may change it before the new version is in force.
         if self._attribute.is_at_beginning(getattr(self.replica, self._attribute.name)):
             return "it is unused, so the previous version may not have it"
