@@ -1,15 +1,20 @@
 """A release can be held, taken back and finalized, and a failed migration changes nothing (docs/design/rules.md)."""
 
 import asyncio
+import threading
 from contextlib import suppress
 from dataclasses import replace
 
 import pytest
 
+from support.ports import free_addresses
+from support.waiting import HANG_S
 from tests import probe
 from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
-from totora import Client, ConfigurationError, RaftError, Unavailable, VersionTooNew
+from tests.upgrades.edits import objects_of
+from totora import Client, ConfigurationError, Node, RaftError, Unavailable, VersionTooNew
+from totora.aio.server.replica.trial import Trial
 from totora.cli.commands.status import report
 from totora.core import versions
 from totora.core.version_numbers import program_of
@@ -441,6 +446,116 @@ def test_leader_is_lost_during_a_trial(seed, source):
             await site.expect(AFTER)
 
     run(scenario, seed)
+
+
+@pytest.mark.parametrize("error", ["SystemExit", "MemoryError", "KeyboardInterrupt"])
+def test_error_that_would_stop_a_node_is_a_failed_migration(error):
+    async def scenario(site):
+        await site.roll(CORRECTED.replace("self.migrations += 1", f"raise {error}"))
+        await site.expect(BEFORE)
+        expected = f"the migration Users.count to version 2 raised {error}"
+        assert [expected in each.failed_migration for each in site.upgrades()] == [True] * 3
+
+    run(scenario)
+
+
+def test_attempts_that_always_cost_the_leadership_end():
+    """Each leader is replaced during its attempt, as after a migration that keeps the interpreter for itself."""
+
+    async def scenario(site):
+        world = site.world
+
+        def interrupt(trial, start=Trial.start):
+            trial._context.keeper.stall()
+            start(trial)
+            world.task(depose(site.hosts[trial._context.raft.id], trial._context.keeper))
+
+        async def depose(host, worker):
+            with suppress(RaftError):
+                await host.running.transfer(host.id % 3 + 1)
+            worker.resume()
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Trial, "start", interrupt)
+            await world.stop_all()
+            await site.start(CORRECTED, 1, 2, 3)
+            await world.sleep(WINDOW_S)
+            await site.expect(BEFORE)
+            assert all("interrupted" in each.failed_migration for each in site.upgrades())
+        await site.finalize()
+        await site.expect(AFTER)
+
+    run(scenario)
+
+
+def test_leader_answers_while_it_tries_a_long_migration(tmp_path):
+    """Otherwise the followers would elect another leader, which would begin again."""
+    source = FIRST.replace(
+        "# audit",
+        "@migration(2)\n    def mark(self) -> None: self.lines.append(self.pause())",
+    )
+    nodes, has_begun, may_end = free_addresses(1), threading.Event(), threading.Event()
+
+    def pause():
+        has_begun.set()
+        return str(may_end.wait(HANG_S))
+
+    async def main():
+        async with Node(1, nodes, objects=objects_of(FIRST), data_dir=tmp_path) as node:
+            await node.read_index()
+        _, audit, _ = objects = objects_of(source)
+        audit.pause = pause
+        async with Node(1, nodes, objects=objects, data_dir=tmp_path):
+            await asyncio.to_thread(has_begun.wait, HANG_S)
+            may_end.set()
+            return await audit.view.using(timeout_s=HANG_S)()
+
+    assert asyncio.run(main()) == "(['True'], 2)"
+
+
+@pytest.mark.parametrize(
+    "addition",
+    [
+        {"class Receipt:\n    id: int": "class Receipt:\n    id: int\n    note: str = ''", "#1": "note"},
+        {"    PAID = 1": "    PAID = 1\n    FREE = 2", "#2": "FREE"},
+    ],
+    ids=["field", "member"],
+)
+def test_retry_gets_its_result_after_going_back(addition):
+    first = FIRST.replace(
+        "class Audit(Replicated):",
+        """import enum
+from totora import evolved
+#2
+class Kind(enum.Enum):
+    PAID = 1
+#1
+@dataclass(kw_only=True)
+class Receipt:
+    id: int
+    kind: Kind
+
+class Audit(Replicated):""",
+    ).replace(
+        "# audit",
+        "@command\n    def pay(self) -> Receipt: self.calls += 1; return Receipt(id=self.calls, kind=Kind.PAID)",
+    )
+    second = first
+    for old, new in addition.items():
+        second = second.replace(old, f"@evolved(added={ {new: 2} })" if old.startswith("#") else new)
+    second = second.replace("# users", "@command(since=2)\n    def nothing(self) -> None: pass")
+    site = Deployment()
+
+    async def scenario(world):
+        for source in first, second, first:
+            await site.start(source, 1, 2, 3, hold=True)
+            await world.elected()
+            await world.sleep(1)
+            if site.statuses()[0].upgrade.version == 2:
+                assert (await site.objects[1][1].pay.using(key="a")()).id == 1
+        assert (await site.objects[1][1].pay.using(key="a")()).id == 1
+
+    site.world.run(scenario)
 
 
 def test_status_shows_versions_and_whether_going_back_is_possible():

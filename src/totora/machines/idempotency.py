@@ -127,7 +127,8 @@ class Keys(Replicated):
         why = "its outcome is no longer kept"
         if key in self.outcomes:
             kept, now = self.outcomes[key], group_of(self).stored.result_type(call)
-            if (conflict := _conflict(self.result_types[kept[:ID_BYTES]], now)) is None:
+            former = self.result_types[kept[:ID_BYTES]]
+            if (conflict := _conflict(former, now, self.program_version or 1)) is None:
                 return KeptOutcome(_DECODE(kept[ID_BYTES:]))
             why = f"the result of {name_of_call(call)} has changed since: {conflict}"
         lost = OutcomeUnknown(f"the call with the key {key!r} was executed, but {why}")
@@ -162,9 +163,15 @@ def _overlap(first: bytes, retry: bytes) -> bool:
 
 
 @lru_cache(maxsize=256)
-def _conflict(former: bytes, now: bytes) -> Difference | None:
-    """Why results of one encoded schema cannot be read with another one. None: they can, or a type is unknown."""
+def _conflict(former: bytes, now: bytes, version: int) -> Difference | None:
+    """Why results of one encoded schema cannot be read with another one. None: they can, or a type is unknown.
+
+    version: the one in force. Additions of later ones do not count where callers ignore them, as after going back.
+    """
     if not former or not now:
         return None
     old, new = (msgspec.msgpack.decode(each, type=Schema) for each in (former, now))
-    return SchemaComparison(old, new, Use.VALUES).conflict
+    conflict = SchemaComparison(old, new, Use.VALUES).conflict
+    if conflict is None or any(each.is_closed or each.in_order for each in new.records):
+        return conflict
+    return SchemaComparison(old.at(version), new, Use.VALUES).conflict

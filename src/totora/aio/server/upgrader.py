@@ -5,6 +5,7 @@ The core keeps the log still meanwhile (`core.upgrades`). See docs/design/rules.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
@@ -29,6 +30,9 @@ if TYPE_CHECKING:
 
 FAILURE_BYTES_MAX: Final = 1_000
 """The log keeps this much of the description of a failed migration."""
+
+ATTEMPTS_MAX: Final = 3
+"""A node tries a version this often by itself. Calls wait during an attempt, so interrupted ones must not go on for ever."""
 
 _NOTE_BYTES: Final = HEADER_BYTES + len(join_payloads([b""])) + 32
 """The size of a batch with a note, without that description."""
@@ -57,6 +61,7 @@ class Upgrader:
     ) -> None:
         self._engine, self._replica, self._programs, self._log = engine, replica, programs, log
         self._trial: Trial | None = None
+        self._attempts = Counter[int]()
         self._is_waiting = False
         self._resolve: Callable[[UpgradeStatus | RaftError], None] | None = None
         self._outcome: _Outcome | None = None
@@ -217,7 +222,7 @@ class Upgrader:
 
     def _try(self, replica: Replica, batch: Batch) -> None:
         self._is_waiting = False
-        context = replica.context
+        context, version = replica.context, program_of(batch.machine_version)
         if not self._is_wanted(batch) or context.applier.applied_index != batch.first_index - 1:
             return
         if self._failure and self._resolve is None:  # Only an operator repeats a failed attempt.
@@ -227,7 +232,11 @@ class Upgrader:
                 True  # Otherwise the applier and this object would wake each other without a pause.
             )
             context.clock.call_at(context.clock.now_ns() + context.settings.heartbeat_ns, self._stop_waiting)
+        elif self._resolve is None and self._attempts[version] >= ATTEMPTS_MAX:
+            what = f"the migrations to version {version} were interrupted {ATTEMPTS_MAX} times on node {context.raft.id}"
+            self._decide(batch, MigrationFailed(f"{what}, for example by elections"), None)
         else:
+            self._attempts[version] += 1
             self._trial = Trial(context, batch, partial(self._decide, batch), partial(self._is_wanted, batch))
             self._trial.start()
 

@@ -79,16 +79,18 @@ class Migrator:
     def _objects(self) -> Objects:
         return cast("Objects", self._local.machine)
 
-    def _migrations(self, batch: Batch, before: int) -> Steps[bool]:
+    def _migrations(self, batch: Batch, before: int, *, is_trial: bool = False) -> Steps[bool]:
         run = Execution()
         run.rules, run.moment = batch.rules, Moment(batch, self._time.age_at(batch), draws=MIGRATION_DRAWS)
-        return marked_steps(
-            run, self._objects.migrate_in_steps(before, joined(before, batch.machine_version))
-        )
+        now = joined(before, batch.machine_version)
+        return marked_steps(run, self._objects.migrate_in_steps(before, now, is_trial=is_trial))
 
     def try_migrations(self, batch: Batch) -> Steps[None]:
-        """Run the migrations as at this batch, but tell nobody that its version is in force. Raises MigrationFailed."""
-        yield from self._migrations(batch, self._time.version)
+        """Run the migrations as at this batch, but tell nobody that its version is in force. Raises MigrationFailed.
+
+        All steps must run in one thread.
+        """
+        yield from self._migrations(batch, self._time.version, is_trial=True)
 
     def noted(self, batch: Batch) -> None:
         """The state includes this entry of a leader, which may record a failed attempt."""

@@ -4,6 +4,9 @@
 
 The applier lends its state machine for all that time. So no caller and no file gets a state that is not the result of
 a prefix of the log, and a crash leaves nothing behind.
+
+The migrations run on the worker. On the event loop, a long one would cost the leadership, and so would the attempt of each next
+leader.
 """
 
 from __future__ import annotations
@@ -20,13 +23,15 @@ from ....machines.steps import Steps
 from ....storage.memory import MemoryDisk
 from ....storage.snapshots import SnapshotFiles
 from ...api.execution import marked
-from ..apply.applier import SLICE_NS
 from ..apply.parts import StateParts, parts_of
 from .context import Context
 from .saver import SaveJob
 
 if TYPE_CHECKING:
     from ....machines.objects import Objects
+
+SLICE_NS: Final = 50_000_000
+"""After this time and the current step, the worker does its other jobs, and an attempt that is no longer wanted ends."""
 
 
 class Trial:
@@ -55,6 +60,7 @@ class Trial:
 
     def start(self) -> None:
         self._applier.lend(self._replaced)
+        self._applier.calls.parked.wake_all()  # Otherwise the worker would wake them, while the event loop uses them.
         # Only the parts are read again, so the file needs no summary of the log.
         create = partial(self._files.begin, self._applier.applied_index, self._batch.term, b"")
         job = SaveJob(create, lambda job: self._soon(self._saved, job), must_be_exact=True)
@@ -84,15 +90,27 @@ class Trial:
 
     def _migrate(self, checkpoint: Snapshot, steps: Steps[None]) -> None:
         """Run the migrations for one slice."""
-        clock, failure = self._context.clock, None
-        until_ns = clock.awake_ns() + SLICE_NS
-        try:
-            while self._is_wanted() and next(steps, None) is not None:
-                if clock.awake_ns() >= until_ns:
-                    self._soon(self._migrate, checkpoint, steps)
-                    return
-        except MigrationFailed as error:
-            failure = error
+        clock = self._context.clock
+
+        def has_more() -> bool:
+            until_ns = clock.awake_ns() + SLICE_NS
+            return any(clock.awake_ns() >= until_ns for _ in steps)
+
+        def done(is_unfinished: bool | None, error: BaseException | None) -> None:
+            if error is not None and not isinstance(error, MigrationFailed):
+                self._context.fail(error)
+            else:
+                self._soon(proceed, is_unfinished, error)
+
+        def proceed(is_unfinished: bool, failure: MigrationFailed | None) -> None:
+            if is_unfinished and self._is_wanted():
+                self._migrate(checkpoint, steps)
+            else:
+                self._migrated(checkpoint, failure)
+
+        self._context.keeper.submit(has_more, done)
+
+    def _migrated(self, checkpoint: Snapshot, failure: MigrationFailed | None) -> None:
         if self._is_wanted() and self._decide(failure, None):
             self._appended_after = checkpoint
         else:
