@@ -18,8 +18,8 @@ from tests.cli.in_process import invoke
 from tests.etcd.flags import flags_of
 from tests.etcd.serving import ask
 from tests.etcd.snapshot_files import exported, random_store
-from totora import ConfigurationError, Node, Settings
-from totora.cli.etcd import command
+from totora import ConfigurationError, Node, Settings, Unavailable
+from totora.cli.etcd import command, members
 from totora.cli.etcd.configuration import translate
 from totora.cli.etcd.listening import with_chosen_ports
 from totora.cli.etcd.members import find_members
@@ -340,3 +340,18 @@ def test_aliases_have_a_budget(text):
     Path("a.yml").write_text(text)
     with pytest.raises(Unusable, match=r"the aliases in a\.yml expand"):
         flags_of("--config-file a.yml")
+
+
+def test_founder_without_a_majority_is_told_the_other_state(monkeypatch):
+    def unanswered(*_, **__):
+        raise Unavailable("no leader")
+
+    monkeypatch.setattr(members, "_ask", unanswered)
+    peers = dict(zip("ab", ([url] for url in free_urls(2)), strict=True))
+
+    async def scenario():
+        with pytest.raises(Failed, match="can use the state `new`"):
+            async with started(words_of("a", peers, "existing")):
+                pass
+
+    run(scenario())

@@ -124,7 +124,8 @@ def _first_start(flags: Flags, tls: ssl.SSLContext | None, *, is_new: bool) -> I
     except RaftError as error:
         raise Failed(
             f"the other members in --initial-cluster did not send the list of members: {error}. "
-            "The state `existing` needs a running majority of them"
+            "The state `existing` needs a running majority of them. "
+            "A founding member that has never started can use the state `new` instead"
         ) from error
     assert running is not None, "the members were asked in any case"
     return _place_in(running, own, None)
