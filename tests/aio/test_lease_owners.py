@@ -2,17 +2,19 @@
 
 import asyncio
 import gc
+import signal
 import threading
 from contextlib import suppress
+from contextvars import ContextVar
 from itertools import product
 
 import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
-from totora import LeaseLost, Node, Settings
+from totora import LeaseLost, Node, Service, Settings
 from totora.machines.objects import Objects
-from totora.objects import Locks, Queue, holding
+from totora.objects import Dict, Locks, Queue, holding
 from totora.sim import Cluster
 
 TTL_S = 3_600
@@ -269,3 +271,63 @@ def test_orderly_end_uses_no_delivery(cluster, style, retry_delay_s):
         if not counts:
             with jobs.try_take.wait() as task:
                 assert (task.id, task.deliveries) == (id, 1), name
+
+
+@pytest.mark.parametrize("first", ["lease", "command", "mirror"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_context_variables_of_an_ended_thread_keep_no_lease(kind, first, caplog, monkeypatch):
+    """Flask's `g` is such a variable. The first call of a request also starts the tasks and timers of the client."""
+    monkeypatch.setattr(holding, "_next_renewal_ns", lambda since_ns, _: since_ns + 20_000_000)
+    locks, jobs, flags = Locks(), Queue(str, ttl_s=TTL_S), Dict(bool)
+    service = Service(locks, jobs, flags, settings=Settings(request_timeout_s=HANG_S))
+    request, mirror = ContextVar("request"), flags.mirror("")
+
+    def work():
+        request.set([])
+        if first == "command":
+            flags.put.wait("a", True)
+        if first == "mirror":
+            mirror.copy()
+        request.get().append(KINDS[kind](locks, jobs, "a", TTL_S).wait())
+
+    def is_orphaned():
+        gc.collect()
+        return orphaned(caplog)
+
+    with service.testing():
+        jobs.put.wait("job")
+        service.close()
+        thread = threading.Thread(target=work)
+        thread.start()
+        thread.join()
+        eventually_in_thread("the lease is reported", is_orphaned, every_s=0.1)
+
+
+@pytest.mark.parametrize("place", ["main task", "task group", "other task"])
+@pytest.mark.parametrize("cause", ["Ctrl-C", "cancellation"])
+def test_ctrl_c_in_asyncio_run_uses_no_delivery(place, cause):
+    jobs = Queue(str, ttl_s=TTL_S)
+    service = Service(jobs, settings=Settings(request_timeout_s=HANG_S))
+
+    async def work(main_task):
+        async with await jobs.take():
+            signal.raise_signal(signal.SIGINT) if cause == "Ctrl-C" else main_task.cancel()
+            await asyncio.Event().wait()
+
+    async def main():
+        working = work(asyncio.current_task())
+        if place == "task group":
+            async with asyncio.TaskGroup() as group:
+                group.create_task(working)
+        await (working if place == "main task" else asyncio.create_task(working))
+
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        with service.testing():
+            jobs.put.wait("job")
+            with pytest.raises(KeyboardInterrupt if cause == "Ctrl-C" else asyncio.CancelledError):
+                asyncio.run(main())
+            with jobs.take.wait() as task:
+                assert task.deliveries == (1 if cause == "Ctrl-C" else 2)
+    finally:
+        signal.signal(signal.SIGINT, before)

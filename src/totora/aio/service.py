@@ -26,6 +26,7 @@ from ..types import Address, NodeId, format_address
 from .api.cleanups import finish_cleanups
 from .api.portal import Portal
 from .client import Client
+from .system.contexts import background_context
 from .system.native_threads import is_own_thread, uses_gevent
 from .system.tls import tls_contexts
 
@@ -161,7 +162,8 @@ class Service:
                 self._client = None
             try:
                 config, objects, ports = self._test or (self._configured(), Objects(self.objects), None)
-                self._client = _ServiceClient(config, objects, self.settings, self._portal, ports).__enter__()
+                client = _ServiceClient(config, objects, self.settings, self._portal, ports)
+                self._client = background_context().run(client.__enter__)
             finally:
                 self._attach()
             return self._client

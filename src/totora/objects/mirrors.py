@@ -19,6 +19,7 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from ..aio.api.futures import new_future, own_copy, settle
+from ..aio.system.contexts import background_context
 from ..aio.system.log_messages import log_event
 from ..aio.system.running_loop import current_loop
 from ..errors import (
@@ -270,7 +271,7 @@ class _Follower:
         self._rest: asyncio.Future[None] | None = None
         self._is_due = False
         self._change: asyncio.Future[Any] | None = None
-        self._task: Final = asyncio.get_running_loop().create_task(self._follow())
+        self._task: Final = asyncio.create_task(self._follow(), context=background_context())
 
     def serves(self, caller: Caller) -> bool:
         """False also if it has ended without keys. Its node may not have been started yet."""

@@ -6,6 +6,7 @@ import asyncio
 import sys
 import time
 from collections.abc import Callable
+from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final, Protocol, cast
 
@@ -37,6 +38,8 @@ class LoopClock:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
+        self._context = copy_context()
+        """That of the start. Timers set further timers, so they must not keep the variables of a caller alive."""
         # Not methods: these are called at each step of a commit.
         self.now_ns: Callable[[], int] = _time_source()
         self.awake_ns: Callable[[], int] = time.monotonic_ns
@@ -49,7 +52,7 @@ class LoopClock:
         return time.time_ns()
 
     def call_at(self, when_ns: int, callback: Callable[[], None]) -> Timer:
-        timer = _Timer(self._loop, callback, self._distant)
+        timer = _Timer(self._loop, callback, self._distant, self._context.copy())
         delay_ns = when_ns - self.now_ns()
         timer.start(delay_ns)
         if delay_ns > SLEEP_CHECK_NS:
@@ -70,22 +73,29 @@ class LoopClock:
                 timer.start(when_ns - self.now_ns())
         self._is_checking = bool(self._distant)
         if self._is_checking:
-            self._loop.call_later(SLEEP_CHECK_NS / 1e9, self._check_sleep, before_ns)
+            self._loop.call_later(
+                SLEEP_CHECK_NS / 1e9, self._check_sleep, before_ns, context=self._context.copy()
+            )
 
 
 class _Timer:
-    __slots__ = ("_callback", "_distant", "_loop", "handle")
+    __slots__ = ("_callback", "_context", "_distant", "_loop", "handle")
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, callback: Callable[[], None], distant: dict[_Timer, int]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        callback: Callable[[], None],
+        distant: dict[_Timer, int],
+        context: Context,
     ) -> None:
         self._loop = loop
         self._callback = callback
+        self._context = context
         self._distant = distant
         self.handle: asyncio.Handle
 
     def start(self, delay_ns: int) -> None:
-        self.handle = self._loop.call_later(max(0, delay_ns) / 1e9, self._due)
+        self.handle = self._loop.call_later(max(0, delay_ns) / 1e9, self._due, context=self._context)
 
     def _due(self) -> None:
         self._distant.pop(self, None)

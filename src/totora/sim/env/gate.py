@@ -11,11 +11,14 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final
 
+from ...aio.system.contexts import KEPT
+
 ARRIVAL: Final = 0
 TIMER: Final = 1
 """At equal times, arrivals are handled before timers, as `ports.Clock.call_at` promises."""
 
 _INSIDE: Final[ContextVar[Gate | None]] = ContextVar("_INSIDE", default=None)
+KEPT.append(_INSIDE)
 
 
 def spend_command_time() -> None:
