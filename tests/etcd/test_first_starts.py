@@ -342,7 +342,7 @@ def test_aliases_have_a_budget(text):
         flags_of("--config-file a.yml")
 
 
-def test_founder_without_a_majority_is_told_the_other_state(monkeypatch):
+def test_refusal_of_a_founder_names_the_other_state(monkeypatch):
     def unanswered(*_, **__):
         raise Unavailable("no leader")
 
