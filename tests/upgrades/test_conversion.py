@@ -10,7 +10,7 @@ from tests.levels import by_level
 from tests.upgrades.deployment import WINDOW_S, Deployment
 from tests.upgrades.edits import method
 from tests.upgrades.transactional_edits import FAILING, FIRST, PLAIN, changed, conversion
-from totora import ConfigurationError, RaftError
+from totora import ConfigurationError, InvalidRequest, RaftError
 
 OLD = changed(PLAIN, FAILING)
 NEW = conversion(OLD)
@@ -71,6 +71,67 @@ def test_conversion_can_be_taken_back_until_all_members_have_it():
         assert not await fail(cluster)
         with pytest.raises(ConfigurationError, match="version"):
             await cluster.start(OLD, 3)
+
+    run(scenario)
+
+
+REFUSED = {
+    "value": "self.rows[9] = Row(None, 1); del self.rows[1]",
+    "value, and an error": "self.rows[9] = Row(None, 1); del self.rows[1]; raise LookupError",
+    "shared row": "self.rows[9] = self.rows[2]; del self.rows[1]",
+    "shared inner object": "self.pair = (self.rows[1], self.rows.pop(1))",
+    "key": "self.rows['9'] = Row('', 1); del self.rows[1]",
+    "key, with a handler": "\n        try: self.rows['9'] = Row('', 1)\n        except Exception: pass\n"
+    "        del self.rows[1]",
+    "equal key": "del self.rows[1.0]",
+}
+"""Commands that remove the first booking in the plain class, and do something that rows refuse."""
+
+
+def with_refused(name):
+    pair = {"    calls: int\n": "    calls: int\n    pair: tuple[Row, Row] | None = None\n"}
+    return changed(PLAIN, pair, method("@command", f"odd(self) -> None: {REFUSED[name]}"))
+
+
+@pytest.mark.parametrize("name", REFUSED)
+def test_converted_majority_stops_instead_of_outvoting_a_write_that_it_refuses(name):
+    old = with_refused(name)
+
+    async def scenario(cluster):
+        await cluster.start(old, 1, 2, 3)
+        await cluster.work("Ann")
+        await cluster.start(conversion(old), 2, 3)
+        await cluster.world.elected()
+        await cluster.view(1)
+        for host in (cluster.hosts[2], cluster.hosts[3]):  # After a cancelled fault, a node may stop.
+            host.fail_next("sync")
+            host.fail_next(None)
+        with suppress(LookupError, RaftError):
+            await cluster.objects[1][0].odd()
+        await cluster.world.sleep(WINDOW_S)
+        stopped = [id for id in (2, 3) if not cluster.hosts[id].up]
+        assert stopped
+        assert not any(status.diverged for status in cluster.statuses())
+        causes = [fields["cause"] for _, _, event, fields in cluster.world.log if event == "failed"]
+        assert all("Bookings." in each and "start the previous release" in each for each in causes)
+        await cluster.start(old, 2, 3)
+        await cluster.world.elected()
+        assert {"party of Ann" in (await cluster.view(id))[0] for id in cluster.hosts} == {False}
+
+    run(scenario)
+
+
+def test_refused_value_only_fails_its_command_if_all_members_are_converted():
+    old = with_refused("value")
+
+    async def scenario(cluster):
+        await cluster.start(old, 1, 2, 3)
+        acknowledged = await cluster.work("Ann")
+        await cluster.start(conversion(old), 1, 2, 3, hold=True)
+        await cluster.world.sleep(WINDOW_S)
+        with pytest.raises(InvalidRequest, match="cannot be stored"):
+            await cluster.objects[1][0].odd()
+        await cluster.kept(acknowledged)
 
     run(scenario)
 

@@ -40,6 +40,11 @@ def final_version(state: State) -> int:
     return joined(state.log.summary.machine_version, common_version(state))
 
 
+def may_have_older_members(state: State) -> bool:
+    """Whether a member may run an earlier version of the program than this server. An unreachable one may."""
+    return (program_of(final_version(state)) or 1) < program_of(state.machine_versions[state.id])
+
+
 def needs_trial(state: State, version: int) -> bool:
     """Whether migrations lie between the version in force and this one."""
     in_force = program_of(state.log.summary.machine_version)

@@ -60,6 +60,10 @@ class Running(Protocol):
         """Report that this attribute of a transactional object should be a table."""
         ...
 
+    def may_have_older_members(self) -> bool:
+        """Whether a member may run an earlier version of the program. Nodes differ in this, so no result may depend on it."""
+        ...
+
     def omit_result(self) -> None:
         """Report that a command does not build a result that an earlier release builds. Replicas cannot compare it."""
         ...

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
-from contextlib import suppress
+from collections.abc import Callable, Container, Iterator
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
-from ..errors import ConfigurationError, InvalidRequest
+from ..errors import ConfigurationError, InvalidRequest, LocalFailure
 from .containers.rows import Rows
 from .own import Group
+from .running import running_here
 
 R = TypeVar("R")
 
@@ -30,6 +30,8 @@ class RowStore(Protocol):
 
     def encode(self, key: Any, value: Any) -> bytes: ...
 
+    def mutable_objects(self, value: Any) -> Iterator[object]: ...
+
     def content_of(self, value: Any) -> bytes | None: ...
 
 
@@ -48,10 +50,12 @@ class Transaction:
     loaded: the decoded value of each row that the call has read or assigned, so that it gets the same object each time.
     key_undo: the reverses of the keys that were added and removed since the rows were last stored.
     lender: the command that has called this query with `.direct`; None: it is no such query.
+    refusal: why rows have refused something that a plain class accepts; None: they have not, or the call is atomic.
     """
 
     __slots__ = (
         "_failure",
+        "_positions",
         "effects",
         "group",
         "is_atomic",
@@ -60,6 +64,7 @@ class Transaction:
         "key_undo",
         "lender",
         "loaded",
+        "refusal",
         "undo",
         "writes",
     )
@@ -72,6 +77,8 @@ class Transaction:
         self.undo: list[Callable[[], object]] = []
         self.effects: dict[object, Callable[[], object]] = {}
         self.lender: Lender | None = None
+        self.refusal: Exception | None = None
+        self._positions: dict[Rows, dict[Any, int]] | None = None
         self._failure: tuple[str, BaseException] | None = None
 
     def run(self, function: Callable[..., R], values: tuple[Any, ...] = (), *, is_last: bool = True) -> R:
@@ -84,6 +91,8 @@ class Transaction:
         try:
             result = function(*values)
             self.is_running = False
+            if self.refusal is not None:  # The command has caught the error.
+                self._stop_if_members_differ(self.refusal)
             if self.writes:
                 self._store_rows()
         except BaseException:
@@ -129,6 +138,11 @@ class Transaction:
         for place in [each for each in self.loaded if each[0] in stores]:
             del self.loaded[place]
 
+    def keep_position(self, rows: Rows, key: Any, position: int) -> None:
+        """This key is removed from rows that record their order. If that is undone, it returns to its position."""
+        self._positions = self._positions or {}
+        self._positions.setdefault(rows, {}).setdefault(key, position)
+
     def _store_rows(self) -> None:
         if self._failure is not None:
             name, error = self._failure
@@ -146,19 +160,56 @@ class Transaction:
                     "and rows share no objects: store the key of that row, or a copy"
                 )
             encoded.append((store.rows, key, store.encode(key, value)))
+        if not self.is_atomic:
+            self._check_inner_objects()
         for rows, key, row in encoded:
             rows.put(key, row)
         self.key_undo.clear()
+        self._positions = None
+
+    def _check_inner_objects(self) -> None:
+        """An object in two places becomes two copies here, but later commands of a plain class change both places."""
+        seen: set[int] = set()
+        for (store, key), value in self.loaded.items():
+            for each in store.mutable_objects(value):
+                if id(each) in seen:
+                    self._stop_if_members_differ(
+                        InvalidRequest(f"{store.name_of(key)} has an object that is also in another place")
+                    )
+                    return
+                seen.add(id(each))
 
     def _fail(self) -> None:
         if not self.is_atomic:
-            with suppress(InvalidRequest):
+            if self.refusal is not None:
+                self._stop_if_members_differ(self.refusal)
+            try:
                 self._store_rows()
+            except InvalidRequest as error:
+                self._stop_if_members_differ(error)
+            else:
                 for effect in self.effects.values():
                     effect()
                 return
         for undo in reversed(self.undo + self.key_undo):
             undo()
+        for rows, positions in (self._positions or {}).items():
+            rows.move(positions)
+
+    def _stop_if_members_differ(self, refusal: Exception) -> None:
+        """Raises LocalFailure if a member with the plain class may acknowledge what rows have refused.
+
+        Any outcome would be wrong then, and a majority of converted members would make that member discard the write.
+        """
+        if (
+            not self.is_atomic
+            and (running := running_here()) is not None
+            and running.may_have_older_members()
+        ):
+            raise LocalFailure(
+                f"{refusal}. Members with the plain class accept this, so this node cannot follow them: start the previous "
+                "release here, and correct the command and its data before you convert the class"
+            ) from refusal
 
 
 class Lender:
@@ -200,6 +251,12 @@ def writing(what: str) -> Transaction | None:
     if transaction is not None and not transaction.writes:
         raise ConfigurationError(f"a query cannot change the state, as {what} does: use @command")
     return transaction
+
+
+def note_refusal(error: Exception) -> None:
+    """Tell the current transaction that rows refuse something which a plain class accepts. Its command may catch the error."""
+    if (transaction := current()) is not None and not transaction.is_atomic:
+        transaction.refusal = error
 
 
 def restore_on_failure(owner: object, *names: str) -> None:

@@ -60,10 +60,12 @@ class Transactional(Replicated):
     `Context(self)` has a time, IDs and random numbers that are the same on all replicas, and timers.
 
     If the class derived from `Replicated` before, declare the version of your program that converts it:
-    `class Ledger(Transactional, converted=2)`. Until all members run that version, a failed command keeps its changes, as it does
-    on the members with the former class. Meanwhile both classes execute each command, so first make sure that no command depends
-    on the order of a dictionary that becomes a table, or writes a value that a row cannot keep, such as a record that is also in
-    another place. Otherwise the replicas diverge. `name`, `renamed` and `removed` are as in `Replicated`.
+    `class Ledger(Transactional, converted=2)`. Until that version is in force, a failed command keeps its changes and a table has
+    the order of a dictionary, as on the members with the former class. A node stops if such a member may keep a value that a row
+    refuses, so run your tests with the new class first. Afterwards tables are in the order of their keys, and objects inside
+    different rows are copies from the start: no command may rely on the former order, or on shared objects.
+
+    `name`, `renamed` and `removed` are as in `Replicated`.
     """
 
     __totora_attribute__: ClassVar[type[Attribute]] = RowAttribute
@@ -108,7 +110,13 @@ class Transactional(Replicated):
                 attribute.reset(stores_of(self)[name])
             else:
                 members[name] = attribute.begin()
+        follow_conversion(self, self.__totora__.version)
         self.__totora__.waiters.wake()
+
+    def use_version(self, version: int) -> None:
+        """Execute the next commands with this version of the program."""
+        super().use_version(version)
+        follow_conversion(self, version)
 
     def __getstate__(self) -> dict[str, Any]:
         """Copy and compare the values instead of the rows, whose bytes may differ between equal objects."""
@@ -121,6 +129,7 @@ class Transactional(Replicated):
         vars(self).update(state)
         attributes = row_attributes(state_of(type(self)).attributes)
         _add_stores(self, attributes)
+        follow_conversion(self, self.__totora__.version)
         for name, store in stores_of(self).items():
             for key, value in {ONLY_KEY: state[name]}.items() if store.keys is None else state[name].items():
                 store.rows.put(key, store.encode(key, value))
@@ -173,6 +182,12 @@ def is_atomic(replica: Transactional) -> bool:
     return running is None or (
         running.rules >= Rule.TRANSACTIONS and replica.__totora__.version >= replica.__totora_converted__
     )
+
+
+def follow_conversion(replica: Replicated, version: int) -> None:
+    """Let the tables act as dictionaries if this version of the program is before the conversion of their class."""
+    for store in stores_of(replica).values():
+        store.act_as_dict(version < replica.__totora_converted__)
 
 
 def transaction_of(replica: Transactional, writes: bool) -> Transaction:

@@ -21,6 +21,7 @@ from ..encoding.unset_fields import set_added_fields
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
+from ..transactional import follow_conversion
 from .capture import Capture
 from .corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
 from .cycles import MARKER
@@ -134,6 +135,7 @@ def restore(
             writer = msgspec.msgpack.decode(value, type=int)
         elif stored in state.stored:
             path = name, stored
+            follow_conversion(objects[name], edits.version or 1)
             tree = trees if previous == MARKER else None
             decoded = state.stored[stored].restore(
                 objects[name], value, tree, is_first=path not in first_parts

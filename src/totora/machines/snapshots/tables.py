@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import chain, compress, pairwise
+from itertools import chain, compress, islice, pairwise
 from operator import is_not
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from ...errors import SnapshotFailed
 from ...schema.models import encode
-from ..containers.rows import Rows, Span
+from ..containers.rows import CHUNK_MAX, Rows, Span
 from ..encoding.pieces import collection_head
 from ..tables.attribute import RowAttribute
 from ..tables.store import Store, Summed
@@ -40,14 +40,20 @@ class TableCapture:
         self._sort_sets: Final = sort_sets and not attribute.has_one_encoding
         self._rows: Final = store.rows.copy()
         self._base: Final = store.summed.rows
-        self.checksums: Final = {self._label: 0, **store.summed.checksums}
+        self.checksums: Final = {self._label: 0, **({} if self._rows.order else store.summed.checksums)}
         self._added: Final = _Changed(partial(self._update, 1))
         self._removed: Final = _Changed(partial(self._update, -1))
 
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
         """Each part, with the function that adds it to the checksums. Another thread may call that."""
+        if (
+            self._rows.order
+        ):  # A plain class may read this. The checksums are computed from all rows, as it does.
+            for keys, rows in _short_spans(_in_order(self._rows, self._rows.order)):
+                yield self._part(keys, rows), partial(self._update, 1, dict(zip(keys, rows, strict=True)))
+            return
         start = None
-        spans = _short_spans(self._rows) if self._rows.count else [([], [])]
+        spans = _short_spans(self._rows.spans()) if self._rows.count else [([], [])]
         for span, following in pairwise(chain(spans, [None])):
             assert span is not None, "only the last item is None"
             stop = None if following is None else following[0][0]
@@ -123,9 +129,16 @@ class _Changed:
             self._update(rows)
 
 
-def _short_spans(table: Rows) -> Iterator[Span]:
+def _in_order(table: Rows, order: Iterable[Any]) -> Iterator[Span]:
+    """The rows of these keys."""
+    rest = iter(order)
+    while keys := list(islice(rest, CHUNK_MAX)):
+        yield keys, cast("list[bytes]", list(map(table.get, keys)))
+
+
+def _short_spans(spans: Iterable[Span]) -> Iterator[Span]:
     """The rows in spans that have at most `PART_BYTES` without their last row."""
-    for keys, rows in table.spans():
+    for keys, rows in spans:
         first = size_bytes = 0
         for at, row in enumerate(rows if sum(map(len, rows)) > PART_BYTES else (), 1):
             size_bytes += len(row)

@@ -57,6 +57,7 @@ class RowCodec:
         )
         self.mutable: Final = frozenset(each.kind for each in self._layout.values() if each.is_mutable)
         self.may_change: Final = any(each.may_change for each in self._layout.values())
+        self._mutable_within: Final = {each.kind for each in self._layout.within() if each.is_mutable}
         self._has_sets: Final = any(each.kind in (set, frozenset) for each in self._layout.within())
         self.may_be_deep: Final = self._layout.is_recursive
 
@@ -81,6 +82,15 @@ class RowCodec:
         except Exception as error:  # `__post_init__` may raise anything.
             raise Unstorable(Difference("", f"{type(error).__name__}: {error}")) from error
         raise Unstorable(difference)
+
+    def mutable_objects(self, value: Any) -> Iterator[object]:
+        """The value and those inside it, if they can be changed in place. It must have an encoding."""
+        stack = [value]
+        while stack:
+            each = stack.pop()
+            if type(each) in self._mutable_within or isinstance(each, list | dict | set):
+                yield each
+            stack += (inner for _, inner in _inner_values(each))
 
     def content_of(self, value: Any) -> bytes | None:
         """Bytes that differ after a change of the value, but not for another order of a set. None: it has no encoding."""

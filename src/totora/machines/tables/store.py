@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import reprlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import chain
 from typing import Any, Final, NamedTuple
@@ -12,7 +12,7 @@ from ...errors import ConfigurationError, InvalidRequest
 from ..containers.rows import Rows
 from ..own import Metadata
 from ..running import RUNNING, running_here
-from ..transaction import CURRENT, Transaction, current, writing
+from ..transaction import CURRENT, Transaction, current, note_refusal, writing
 from .codec import RowCodec, Unstorable
 from .keys import KeyType
 
@@ -84,6 +84,9 @@ class Store:
             running.large_attribute(self._label)
         return row
 
+    def mutable_objects(self, value: Any) -> Iterator[object]:
+        return self.codec.mutable_objects(value)
+
     def content_of(self, value: Any) -> bytes | None:
         return self.codec.content_of(value)
 
@@ -95,6 +98,13 @@ class Store:
     def replace_rows(self, rows: Rows) -> None:
         self.rows = rows
         self._removed += 1
+
+    def act_as_dict(self, is_wanted: bool) -> None:
+        """Begin or end to behave like the dictionary that members with the plain class have: see `Rows.order`."""
+        if not is_wanted:
+            self.rows.order = None
+        elif self.keys is not None:
+            self.rows.record_order()
 
     # -- reading
 
@@ -114,7 +124,10 @@ class Store:
         return transaction
 
     def checked(self, key: Any) -> Any:
-        return key if self.keys is None else self.keys.checked(key)
+        """The key of a row that is read or removed. Raises TypeError, or KeyError where a dictionary does."""
+        if self.rows.order is not None and key not in self.rows.order:
+            raise KeyError(key)
+        return key if self.keys is None else _accepted(self.keys.checked, key)
 
     def get(self, key: Any) -> Any:
         """The value of a row. Raises KeyError, and TypeError for a key of another type."""
@@ -185,9 +198,9 @@ class Store:
         if (transaction := self._writing()) is None:
             Transaction(self._own.group).run(self.put, (key, value))
             return
-        key = self.checked(key)
+        key = key if self.keys is None else _accepted(self.keys.checked, key)
         if self.keys is not None and self.rows.get(key) is None:
-            self.rows.put(self.keys.new(key), _NOT_STORED_YET)
+            self.rows.put(_accepted(self.keys.new, key), _NOT_STORED_YET)
             self._added += 1
             transaction.key_undo.append(partial(self.rows.remove, key))
         transaction.loaded[self, key] = value
@@ -200,6 +213,8 @@ class Store:
         row = self.rows.get(key := self.checked(key))
         if row is None:
             raise KeyError(key)
+        if self.rows.order is not None:
+            transaction.keep_position(self.rows, key, self.rows.order[key])
         self.rows.remove(key)
         self._removed += 1
         transaction.key_undo.append(partial(self.rows.put, key, row))
@@ -211,7 +226,16 @@ class Store:
             transaction.key_undo.append(partial(self.replace_rows, self.rows))
             for place in [each for each in transaction.loaded if each[0] is self]:
                 del transaction.loaded[place]
-        self.replace_rows(Rows())
+        self.replace_rows(self.rows.cleared())
+
+
+def _accepted(check: Callable[[Any], Any], key: Any) -> Any:
+    """The key as the table has it. Raises TypeError, although a dictionary would take it."""
+    try:
+        return check(key)
+    except TypeError as error:
+        note_refusal(error)
+        raise
 
 
 _NO_STORES: Final[Mapping[str, Store]] = {}

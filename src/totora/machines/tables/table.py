@@ -136,6 +136,8 @@ class Table(TableView[K, V], MutableMapping[K, V]):
 
     Keys are `str`, `int`, `UUID`, or tuples of them. A key of another type raises TypeError, also in a read. Values are
     dataclasses, structs, pydantic models or plain values. A loop over a table may delete keys, but not add any.
+
+    Until the version in `converted=` is in force, it has the order of the dictionary that it replaces. Ranges and pages do not.
     """
 
     __slots__ = ()
@@ -154,6 +156,29 @@ class Table(TableView[K, V], MutableMapping[K, V]):
 
     def __len__(self) -> int:
         return self._store.rows.count
+
+    def __contains__(self, key: object) -> bool:
+        order = self._store.rows.order
+        return super().__contains__(key) if order is None else key in order
+
+    def __iter__(self) -> Iterator[K]:
+        order = self._store.rows.order
+        return super().__iter__() if order is None else iter(order)
+
+    def __reversed__(self) -> Iterator[K]:
+        order = self._store.rows.order
+        return super().__reversed__() if order is None else reversed(order)
+
+    def _items(self, *, reverse: bool) -> Iterator[tuple[K, V]]:
+        if self._store.rows.order is None:
+            return super()._items(reverse=reverse)
+        return ((key, self[key]) for key in (reversed(self) if reverse else self))
+
+    def popitem(self) -> tuple[K, V]:
+        """Delete the last row, and return its key and value. Raises KeyError, with the text that a dictionary has."""
+        for key in reversed(self):
+            return key, self.pop(key)
+        raise KeyError("popitem(): dictionary is empty")
 
     def clear(self) -> None:
         """Delete all rows."""

@@ -126,6 +126,7 @@ class Surroundings:
     on_slow: gets the name and the duration of a slow command or query.
     must_decode: true if nothing has verified our entry type. An entry that does not decode may be our fault then, so
         it stops the node instead of being skipped.
+    may_have_older_members: see `machines.running.Running`.
     """
 
     reader: LogReader
@@ -136,6 +137,7 @@ class Surroundings:
     on_slow: Callable[[str, int], None] = _ignore
     log: Callable[..., None] = _ignore
     must_decode: Callable[[], bool] = lambda: False
+    may_have_older_members: Callable[[], bool] = lambda: False
 
 
 class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
@@ -178,7 +180,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         )
         objects = local.machine if local.signature.has_objects else None
         self._start_command: Callable[[T], object] = getattr(objects, "start_command", local.machine.apply)
-        self._run = Execution(self._warn)
+        self._run = Execution(self._warn, around.may_have_older_members)
         self._turn = partial(around.guard, self._slice)
         self.calls = Calls(lambda name: self._warn("wake_missed", object=name))
         self.queries: Final = QueryScheduler(
