@@ -3,9 +3,11 @@
 import asyncio
 import os
 import re
+import resource
 import signal
 import threading
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from itertools import count
 
 import pytest
@@ -19,13 +21,21 @@ from totora.aio.api.portal import Portal
 from totora.aio.remote import client_link, own_io
 from totora.aio.system.loops import new_event_loop
 from totora.aio.system.shared_socket import SharedSocket
-from totora.errors import InvalidRequest, NodeStopped, NotYet, RaftError, Unavailable
+from totora.errors import ConfigurationError, InvalidRequest, NodeStopped, NotYet, RaftError, Unavailable
 from totora.objects import Dict
 
-TRACED = tuple(
-    str(SOURCE / part)
-    for part in ("aio/remote", "aio/system/shared_socket.py", "session", "wire/entries.py", "wire/frames.py")
-)
+TRACED = (str(SOURCE),)
+
+
+@dataclass
+class Mark:
+    """maker: the only thread that can create it; 0: all can."""
+
+    maker: int = 0
+
+    def __post_init__(self):
+        if self.maker not in (0, threading.get_ident()):
+            raise KeyError("not here")
 
 
 class Journal(Replicated):
@@ -48,19 +58,23 @@ class Journal(Replicated):
     def all(self) -> list[str]:
         return self.lines
 
+    @query
+    def mark(self) -> Mark:
+        return Mark(threading.get_ident())
+
 
 class App:
     def __init__(self, folder, has_tls):
         self.journal, self.prices, nodes = Journal(), Dict(int), free_addresses(1)
-        files, tls = {}, None
+        self.marks, files, tls = Dict(Mark, "marks"), {}, None
         if has_tls:
             authority, ca, own = trustme.CA(), str(folder / "ca.pem"), str(folder / "own.pem")
             authority.cert_pem.write_to_path(ca)
             authority.issue_cert("node-1").private_key_and_cert_chain_pem.write_to_path(own)
             files, tls = {"tls_cert": own, "tls_key": own, "tls_ca": ca}, tls_contexts(own, own, ca)
-        self.node = Node(1, nodes, objects=[Journal(), Dict(int)], tls=tls)
+        self.node = Node(1, nodes, objects=[Journal(), Dict(int), Dict(Mark, "marks")], tls=tls)
         settings = Settings(request_timeout_s=HANG_S)
-        self.service = Service(self.journal, self.prices, nodes=nodes, settings=settings, **files)
+        self.service = Service(self.journal, self.prices, self.marks, nodes=nodes, settings=settings, **files)
 
     def lend(self):
         """Make calls until the next one can do its own I/O."""
@@ -103,8 +117,6 @@ def test_calls_do_not_change_threads(app, style, monkeypatch):
         assert call(style, journal.write, "a") == 1
         assert [call(style, journal.write.using(key="k", timeout_s=HANG_S), "b") for _ in range(2)] == [2, 2]
         assert call(style, journal.all.using(read=Stale(60))) == call(style, journal.all) == ["a", "b"]
-        with pytest.raises(KeyError, match="empty"):
-            call(style, journal.write, "")
         revision = call(style, prices.put, "pear", 3)
         assert call(style, prices.put_if, "pear", 4, revision)
         assert call(style, prices.get, "pear") == 4
@@ -122,6 +134,9 @@ def test_unusual_calls_have_their_usual_outcome(app, style):
         app.lend()
         with pytest.raises(InvalidRequest):
             call(style, method, *args)
+    app.lend()
+    with pytest.raises(KeyError, match="empty"):
+        call(style, app.journal.write, "")
     app.lend()
     with pytest.raises((NotYet, Unavailable)):
         call(style, app.journal.line.using(timeout_s=0.05), 2)
@@ -179,6 +194,7 @@ def test_signal_handler_may_call_while_a_call_waits(app):
         signal.signal(signal.SIGUSR1, former)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, AlarmError, TimeoutError])
 def test_interrupt_at_any_line_is_raised_and_keeps_the_order(app, kind):
     for number in count():
@@ -199,6 +215,95 @@ def test_interrupt_at_any_line_is_raised_and_keeps_the_order(app, kind):
     lines = app.journal.all.wait()
     assert lines == sorted(set(lines))
     assert sum(line.endswith("next") for line in lines) == number + 1 > 50
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("name", ["put", "get", "result", "error"])
+def test_interrupt_is_not_taken_for_a_fault_of_the_data(tmp_path, name, monkeypatch):
+    monkeypatch.setattr(own_io, "OWN_WAIT_NS", int(HANG_S * 1e9))
+    app = App(tmp_path, has_tls=False)
+    method, *args = {
+        "put": (app.marks.put, "a", Mark()),
+        "get": (app.marks.get, "a"),
+        "result": (app.journal.all,),
+        "error": (app.journal.write, ""),
+    }[name]
+    with app.node, closing(app.service):
+        app.marks.put.wait("a", Mark())
+        with suppress(KeyError):
+            method.wait(*args)  # The first call creates decoders.
+        for number in count():
+            app.lend()
+            injector, raised = Injector(number, AlarmError, TRACED), None
+            injector.start()
+            try:
+                method.wait(*args)
+            except Exception as error:
+                raised = error
+            finally:
+                injector.stop()
+            if injector.error is None:
+                break
+            assert raised is injector.error, injector.place
+    assert number > 50
+
+
+@pytest.mark.parametrize(("style", "together"), [("blocking", 1), ("asyncio", 1), ("asyncio", 2)])
+def test_result_that_cannot_be_created_is_an_error(app, style, together):
+    async def main():
+        calls = asyncio.gather(*(app.journal.mark() for _ in range(together)), return_exceptions=True)
+        raise (await asyncio.wait_for(calls, HANG_S))[-1]
+
+    with pytest.raises(ConfigurationError, match="not here"):
+        app.journal.mark.wait() if style == "blocking" else asyncio.run(main())
+
+
+def test_blocked_event_loop_leaves_time_to_read_a_large_answer(tmp_path, monkeypatch):
+    async def main():
+        loan = app.lend()
+        future = app.journal.line.using(timeout_s=4)(1)
+        link = app.journal.caller._link
+        eventually_in_thread("the client takes the call over", lambda: link.loan is not loan)
+        return await future
+
+    monkeypatch.setattr(own_io, "OWN_WAIT_NS", int(HANG_S * 1e9))
+    app, large = App(tmp_path, has_tls=True), "x" * 200_000
+    with app.node, closing(app.service):
+        app.journal.write.wait(large)
+        assert asyncio.run(main()) == large
+
+
+def test_own_calls_count_for_the_next_check_of_the_leader(app):
+    link = app.journal.caller._link
+    checks = link._connection.checks
+    checks._requests = 0
+    for method in app.journal.all, app.journal.all.using(read=Stale(60)), app.prices.size:
+        method.wait()
+    app.journal.write.wait("a")
+    app.journal.caller.wait(link.end_loan)
+    assert checks._requests == 3
+
+
+def test_node_with_few_descriptors_invites_nobody(tmp_path):
+    """It still serves a client that has no other node."""
+
+    def invites():
+        app.service.close()
+        app.journal.all.wait()
+        return app.journal.caller._link._connection.end.welcome.invites
+
+    app, limits = App(tmp_path, has_tls=False), resource.getrlimit(resource.RLIMIT_NOFILE)
+    with app.node, closing(app.service):
+        assert invites()
+        used = max(map(int, os.listdir("/dev/fd")))
+        held = [os.open(os.devnull, os.O_RDONLY) for _ in range(used + 50)]
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (max(held) + 40, limits[1]))
+            assert not invites()
+        finally:
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+            for descriptor in held:
+                os.close(descriptor)
 
 
 def test_interrupt_of_an_event_loop_leaves_no_call_without_an_outcome(app, monkeypatch):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
@@ -10,6 +11,7 @@ from tests.aio.clients import link
 from totora import Client, Stale
 from totora.aio.links import tcp
 from totora.aio.remote.leader_checks import CHECK_NS
+from totora.errors import RaftError
 from totora.machines.objects import Objects
 from totora.objects import Counter
 from totora.sim.world import World
@@ -106,5 +108,50 @@ def test_crowded_leader_keeps_room_for_clients_without_another_node(monkeypatch)
             await repeat(counter.add)
             assert node_of(client) != leader.id
             assert await second.add() == 22
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("method", ["add", "get"])
+@pytest.mark.parametrize("fault", ["pause", "cut"])
+@pytest.mark.parametrize("seed", range(3))
+def test_client_at_a_lost_leader_continues_right_after_the_election(seed, fault, method):
+    """At a follower it would, so the move must not make a failover slower. The time is simulated."""
+
+    async def scenario(world, client, counter):
+        await repeat(counter.add)
+        lost = world.leader()
+        others = [host for host in world.hosts.values() if host is not lost]
+        if fault == "pause":
+            lost.pause()
+        else:
+            world.network.partition([lost.name], [host.name for host in others])
+        call = getattr(counter, method)()
+        while not any(host.role == "leader" for host in others):
+            await world.sleep(0.01)
+        await world.sleep(0.15)
+        assert call.done()
+        assert call.result() == 20 + (method == "add")
+        lost.resume()
+        world.heal()
+
+    run(scenario, seed)
+
+
+def test_change_of_the_members_during_a_move_delays_no_command():
+    async def scenario(world, client, counter):
+        await counter.add()
+        absent = world.leader().address[0], 1
+        change = world.task(outcome_of(client.members.add(4, absent, timeout_s=5)))
+        await world.sleep(0.1)
+        await repeat(counter.add.using(timeout_s=1))
+        assert not change.done()
+        await change
+        await repeat(counter.add)
+        assert node_of(client) == world.leader().id
+
+    async def outcome_of(call):
+        with suppress(RaftError):
+            await call
 
     run(scenario)

@@ -116,7 +116,7 @@ class Links:
         self._settings = settings
         self._observer = observer
         self._log = ports.log
-        self._has_room = ports.has_room
+        self._has_room, self._may_invite = ports.has_room, ports.may_invite
         self._listener: Listener | None = None
         self._peers: dict[NodeId, _Peer] = {}
         self._unidentified: dict[Accepted, None] = {}
@@ -339,7 +339,7 @@ class Links:
                     f"node {local.node_id} has no file descriptors for more clients: ask another, or allow it more open "
                     "files (ulimit -n)",
                 )
-            elif clients < INVITED_MAX:
+            elif clients < INVITED_MAX and self._may_invite():
                 answer = replace(answer, invites=INVITED_MAX - clients)
         elif isinstance(answer, Welcome) and self._has_duplicate(hello):
             answer = Refusal(

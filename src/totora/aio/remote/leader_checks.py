@@ -28,9 +28,9 @@ class LeaderChecks:
         self._due_ns = 0
         self._interval_ns = CHECK_NS
 
-    def leader_needed(self) -> None:
-        """A request needs the leader. Stale reads and watches do not."""
-        self._requests += 1
+    def leader_needed(self, count: int = 1) -> None:
+        """This many requests need the leader. Stale reads and watches do not."""
+        self._requests += count
 
     def begins(self, now: int, term: Term) -> bool:
         """Whether to check now, after an answer from this term; 0: the answer has none."""

@@ -59,6 +59,7 @@ class Turn(msgspec.Struct, frozen=True):
 
     position: None: the client must open a session before its next command.
     last_outcome: that of the request of the turn before.
+    leader_requests: how many requests of this loan have needed the leader, before this one.
     """
 
     request_id: int
@@ -66,6 +67,7 @@ class Turn(msgspec.Struct, frozen=True):
     commit_index: LogIndex
     steps: dict[int, Any]
     last_outcome: object = None
+    leader_requests: int = 0
 
 
 class OwnRequest(msgspec.Struct, frozen=True):
@@ -81,6 +83,10 @@ class OwnRequest(msgspec.Struct, frozen=True):
     sent_ns: int
     timeout_ns: int
     respond: Callable[[object], None]
+
+    @property
+    def needs_leader(self) -> bool:
+        return self.level is None or not self.level.max_age_ns
 
 
 GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None], None]
@@ -137,7 +143,7 @@ class Loan:
         return False
 
     def receive(self, request: OwnRequest) -> object:
-        """The encoded result or the error of a request that was sent. None: `request.respond` gets the outcome."""
+        """The encoded result of a request that was sent. None: `request.respond` gets the outcome."""
         steps = request.turn.steps
         if not steps.setdefault(_READABLE, True):
             return None
@@ -162,19 +168,27 @@ class Loan:
         self.abandon(request)
 
     def _after(self, request: OwnRequest, data: bytes) -> Turn | None:
-        """The next turn; None: the data is not exactly the answer to this request. Raises the errors of decoding."""
+        """The next turn; None: the data is not exactly a result of this request. Raises the errors of decoding.
+
+        An error of a method is not created here, because that ignores all exceptions, also those of signal handlers.
+        """
         turn, header = request.turn, only_header(data)
+        count = turn.leader_requests + request.needs_leader
         if request.level is not None:
             answered = _DECODE_ANSWERED(header)
-            if answered.request_id == turn.request_id:
+            if answered.request_id == turn.request_id and not answered.answer.raised:
                 outcome = decode_answer(answered.answer, self._packages)
-                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, outcome)
+                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, outcome, count)
         elif turn.position is not None:
             done = _DECODE_DONE(header)
-            if done.request_id == turn.request_id and done.entry_term <= self._term:
+            if (
+                done.request_id == turn.request_id
+                and done.entry_term <= self._term
+                and not done.results.raised
+            ):
                 (outcome,) = decode_results(done.results, done.first_index, self._packages)
                 position = turn.position.after(request.sent_ns)
-                return Turn(turn.request_id + 1, position, done.first_index, {}, outcome)
+                return Turn(turn.request_id + 1, position, done.first_index, {}, outcome, count)
         return None
 
     def abandon(self, request: OwnRequest) -> object:

@@ -17,6 +17,7 @@ from ...machines.own import NOT_SENT
 from ...session.requests import LINEARIZABLE, level_of, timeout_ns_of
 from ...types import FAR_NS
 from ..api.futures import own_copy, settle
+from ..api.interrupts import raise_interrupt
 from ..api.portal import Portal
 from ..system.native_threads import uses_gevent
 from ..system.running_loop import current_loop
@@ -97,19 +98,18 @@ class OwnIo:
                 level = level_of(options["read"])
             payload = self._codec._encode_call(call, changes, options.get("key"))
         except InvalidRequest as error:
-            self._raise_interrupt(error, call, changes, options.get("key"))
+            raise_interrupt(error, self._codec._encode_call, call, changes, options.get("key"))
             return None
         except RaftError:
             return None
         return OwnRequest(turn, payload, level, now, timeout_ns, respond) if timeout_ns > 0 else None
 
-    def _raise_interrupt(self, error: InvalidRequest, call: object, changes: bool, key: str | None) -> None:
-        """The encoder takes each exception for a fault of the arguments. One that does not recur is of a signal handler."""
-        try:
-            self._codec._encode_call(call, changes, key)
-        except RaftError:
-            return
-        raise error.__cause__ or error from None
+    def _decode(self, call: object, changes: bool, key: str | None, outcome: object) -> object:
+        """The result, or the error to raise. Raises only the exceptions of signal handlers."""
+        result = self._codec._decode_outcome(call, changes, key, outcome)
+        if isinstance(result, Exception):
+            raise_interrupt(result, self._codec._decode_outcome, call, changes, key, outcome)
+        return result
 
     # -- blocking calls
 
@@ -117,9 +117,8 @@ class OwnIo:
         if (loan := self._free_loan()) is None or get_ident() == self._thread:
             return NOT_SENT
         wait_ms = loan.socket.waiter()
-        if wait_ms(
-            0
-        ):  # The node may have left. After sending, the outcome could only be reported as unknown.
+        # The node may have left. After sending, the outcome could only be reported as unknown.
+        if wait_ms(0):
             return NOT_SENT
         later = _Outcome()
         if (request := self._request(loan, call, changes, options, later.set)) is None:
@@ -136,7 +135,7 @@ class OwnIo:
             raise
         if outcome is None:
             outcome = later.wait(self._portal())
-        result = self._codec._decode_outcome(call, changes, options.get("key"), outcome)
+        result = self._decode(call, changes, options.get("key"), outcome)
         if isinstance(result, Exception):
             raise own_copy(result)
         return result
@@ -149,7 +148,11 @@ class OwnIo:
         future: asyncio.Future[Any] = loop.create_future()
 
         def finish(outcome: object) -> None:
-            settle(future, self._codec._decode_outcome(call, changes, options.get("key"), outcome))
+            try:
+                settle(future, self._decode(call, changes, options.get("key"), outcome))
+            except BaseException:  # An interrupt belongs to the event loop. The call still needs its outcome.
+                settle(future, self._codec._decode_outcome(call, changes, options.get("key"), outcome))
+                raise
 
         if (request := self._request(loan, call, changes, options, partial(_pass_on, loop, finish))) is None:
             return None
@@ -204,7 +207,8 @@ class OwnIo:
 
 
 def _due_ns(request: OwnRequest) -> int:
-    return request.sent_ns + min(request.timeout_ns, OWN_WAIT_NS)
+    """Before the timeout, because nobody may have read the answer yet, and a large one takes many steps."""
+    return request.sent_ns + min(request.timeout_ns // 2, OWN_WAIT_NS)
 
 
 def _pass_on(loop: asyncio.AbstractEventLoop, finish: Callable[[object], None], outcome: object) -> None:

@@ -110,6 +110,11 @@ class RequestQueue:
                 message = replace(message, remaining_ns=min(remaining_ns, PARKED_NS))
             yield message
 
+    @property
+    def expects_answer(self) -> bool:
+        """Whether there is a request that does not just wait for a change."""
+        return len(self.requests) > len(self._parked) + (self._repeated in self.requests)
+
     def send_again(self) -> None:
         """There is another stream, so requests over the former one will not be answered."""
         self._unsent = OrderedDict(self.requests)

@@ -74,6 +74,11 @@ def has_spare(count: int = SPARE) -> bool:
     return limit < 0 or lowest + count < limit
 
 
+def is_half_free() -> bool:
+    """Whether about half of the descriptors are free."""
+    return has_spare(os.sysconf("SC_OPEN_MAX") // 2)
+
+
 def opened(open_it: Callable[[], T], *, leave: int = 0) -> T:
     """Call a function that opens a file or a connection. If there is no descriptor, use reserved ones, except for the last
     `leave`.

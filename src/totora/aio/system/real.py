@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 from ...ports import Ports
 from ...types import Address, NodeId
 from .clock import LoopClock
-from .descriptors import has_spare
+from .descriptors import has_spare, is_half_free
 from .disk import RealDisk
 from .log_messages import log_event
 from .network import AsyncioNetwork
@@ -113,5 +113,6 @@ def real_ports(
         keeper=ThreadWorker(loop, "totora-keeper"),
         log=_log,
         has_room=has_spare,
+        may_invite=is_half_free,
         missing_file=None if disk is None else disk.missing_file,
     )
