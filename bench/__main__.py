@@ -48,7 +48,9 @@ CASES: Final = {
     "join": Plan(10, "--state-mb 100", "--state-mb 20"),
     "operations": Plan(40, "--items 20000,200000", "--items 1000,2000 --waiters 10 --calls 2"),
     "timers": Plan(
-        35, "--pending 200000 --rounds 3", "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3"
+        35,
+        "--pending 200000 --writes 300",
+        "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3",
     ),
     "records": Plan(160, "", "--records 2000"),
     "transactions": Plan(260, "", "--rows 2000 --transfers 400 --rounds 1"),
