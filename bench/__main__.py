@@ -19,7 +19,7 @@ from bench.report.recording import new_results, run_case
 from bench.report.results import Results
 
 RESULTS: Final = ROOT / "bench/results.json"
-MINUTES: Final = 19.0
+MINUTES: Final = 19.5
 
 
 class Plan(NamedTuple):
@@ -34,11 +34,11 @@ class Plan(NamedTuple):
 
 
 CASES: Final = {
-    "web_workers": Plan(220, "--seconds 0.4", "--rounds 1 --seconds 0.1 --workers 1,2"),
-    "compare": Plan(110, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
+    "web_workers": Plan(210, "--seconds 0.4", "--rounds 1 --seconds 0.1 --workers 1,2"),
+    "compare": Plan(115, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
     "failover": Plan(20, "--trials 3", "--trials 1"),
     "etcd_api": Plan(55, "", "--rounds 1 --seconds 0.3"),
-    "etcd_move": Plan(20, "--store-mb 100", "--store-mb 10,20"),
+    "etcd_move": Plan(25, "--store-mb 100", "--store-mb 10,20"),
     "handover": Plan(20, "", "--trials 1"),
     "connections": Plan(5, "", "--clients 100 --rounds 1"),
     "restart": Plan(50, "--commands 0", "--commands 0 --writes 1000 --runs 1"),
@@ -46,14 +46,14 @@ CASES: Final = {
     "startup": Plan(3, "--runs 5", "--runs 1"),
     "simulation": Plan(4, "--seeds 0:3 --seconds 100", "--seeds 0:1 --seconds 10"),
     "join": Plan(10, "--state-mb 100", "--state-mb 20"),
-    "operations": Plan(40, "--items 20000,200000", "--items 1000,2000 --waiters 10 --calls 2"),
+    "operations": Plan(50, "--items 20000,200000", "--items 1000,2000 --waiters 10 --calls 2"),
     "timers": Plan(
-        35,
+        45,
         "--pending 200000 --writes 300",
         "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3",
     ),
-    "records": Plan(160, "", "--records 2000"),
-    "transactions": Plan(260, "", "--rows 2000 --transfers 400 --rounds 1"),
+    "records": Plan(170, "", "--records 2000"),
+    "transactions": Plan(280, "", "--rows 2000 --transfers 400 --rounds 1"),
 }
 """The benchmarks whose duration varies most come last, where they get the time that the others have left."""
 

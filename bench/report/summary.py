@@ -143,6 +143,6 @@ def headline(results: Results) -> str:
             compares=False,
         ),
         f"Three nodes sync every write to disk, and share {results.hardware}.",
-        "[Performance](docs/performance.md) has the methods, the ranges and more comparisons.",
+        "`make bench` measures this; [Performance](docs/performance.md) has the methods and comparisons.",
     ]
     return with_trial_warning(results, f"**Figures.** {' '.join(sentences)}")
