@@ -223,7 +223,7 @@ def test_union_members_evolve():
 )
 def test_changed_field_is_found(former, now, error):
     schemas = (schema_of(row(hint, use_enum_values=True)) for hint in (former, now))
-    assert error in difference(*schemas).message("", "")
+    assert error in difference(*schemas).conflict("", "").text
 
 
 @pytest.mark.parametrize(("hint", "default"), [(Decimal, "1.50"), (pydantic.HttpUrl, pydantic.HttpUrl(URL))])
