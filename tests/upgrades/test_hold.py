@@ -158,8 +158,9 @@ def test_held_release_waits_for_finalize(transport):
         assert {(u.version, u.version_in_force, u.held, u.can_go_back) for u in site.upgrades()} == {
             (2, 1, True, True)
         }
-        with pytest.raises(VersionTooNew, match="held until `totora finalize`"):
+        with pytest.raises(VersionTooNew, match=r"is of version 2 .* held until `totora finalize`") as raised:
             await site.objects[2][0].clear()
+        assert (raised.value.version, raised.value.library) == (2, 0), "no node needs a newer totora"
         for _ in range(2):
             done = await site.finalize()
             assert (done.version_in_force, done.can_go_back) == (2, False)
