@@ -61,10 +61,10 @@ def change(key, value, expected=None):
     return Change(0, encode(key), encode(value), 0, expected and encode(expected))
 
 
-def write(whole, *changes, version=1, rules=RULES):
+def write(whole, *changes, version=1, rules=RULES, names=NAMES):
     batch = Batch.build(Kind.ENTRIES, 1, 1, 1, b"", leader_time_ns=0, machine_version=1, rules=rules)
     with marked(rules, Moment(batch, 0)):
-        return whole.records.write.direct(version, NAMES, changes, False)
+        return whole.records.write.direct(version, names, changes, False)
 
 
 @pytest.mark.parametrize(
@@ -136,3 +136,10 @@ def test_a_page_can_be_asked_for_again_and_exports_are_bounded():
     whole.pass_time(IDLE_NS + 2)
     assert list(records.exports) == [b"\1"]
     assert records.page.direct(b"\1", 2) == ()
+
+
+def test_the_previous_release_writes_the_rest_of_an_entry_with_a_new_attribute():
+    """After going back, it may have to execute the entry again."""
+    whole, rate = replica(First), Change(1, encode("euro"), encode(2), 0, None)
+    assert write(whole, change("bob", {"cents": 1}), rate, names=(*NAMES, ("Ledger", "rates"))) == []
+    assert rows_of(whole).count == 1

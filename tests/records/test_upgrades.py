@@ -9,7 +9,7 @@ from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.in_process import invoke
 from tests.records.shop import Running, saved
-from totora import Node, Settings, Table, Transactional, command, evolved
+from totora import Client, Node, Settings, Table, Transactional, command, evolved
 from totora.objects import Dict
 
 
@@ -113,3 +113,58 @@ def test_an_import_under_a_hold_keeps_a_removed_field_of_a_dict(tmp_path):
         cluster = started(stack, nodes, tmp_path, shorter_values)
         file = saved(tmp_path / "records.jsonl", [cluster.records()[0] | {"value": {"cents": 7}}])
         assert "a field was removed" in cluster.run("import", file, code=1).stderr
+
+
+def with_rates():
+    """The next release of `first`. A new attribute needs no new version."""
+
+    class Ledger(Transactional):
+        accounts: Table[str, First]
+        rates: Table[str, int]
+
+        @command
+        def put(self, name: str, cents: int) -> None:
+            self.accounts[name] = First(cents)
+
+    return [Ledger()]
+
+
+BOB = {"object": "Ledger", "attribute": "accounts", "key": "bob", "value": {"cents": 1}}
+RATE = {"object": "Ledger", "attribute": "rates", "key": "euro", "value": 2}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("third", "refusal"),
+    [(first, "the members have different attributes"), (None, "node 3 does not answer"), (with_rates, None)],
+)
+def test_an_import_into_an_unused_attribute_needs_it_on_all_members(tmp_path, monkeypatch, third, refusal):
+    nodes, settings = free_addresses(3), Settings(request_timeout_s=HANG_S)
+    statuses = Client.statuses
+    if third is None:
+        monkeypatch.setattr(Client, "statuses", lambda self, **_: statuses(self))  # With the short timeout.
+    with ExitStack() as stack:
+        for id in 1, 2:
+            stack.enter_context(Node(id, nodes, objects=(objects := with_rates()), settings=settings))
+        with ExitStack() as last:
+            node = last.enter_context(Node(3, nodes, objects=(third or first)(), settings=settings))
+            objects[0].put.wait("ann", 5)
+            eventually_in_thread("the entry on node 3", lambda: node.status().applied_index > 1)
+            if third is not None:
+                stack.enter_context(last.pop_all())
+        listed = ",".join(f"{id}={nodes[id][0]}:{nodes[id][1]}" for id in (1, 2))
+        words = f"--nodes={listed}", f"--objects={__name__}:with_rates", f"--timeout={HANG_S}"
+        cluster, file = Running(objects, words), saved(tmp_path / "records.jsonl", [BOB, RATE])
+
+        def outcome():
+            result = invoke("import", str(file), *words)
+            return (
+                None if "has no Ledger.rates" in result.stderr else result
+            )  # The client has reached node 3.
+
+        result = eventually_in_thread("an outcome", outcome)
+        assert result.exit_code == bool(refusal), result.output
+        if refusal:
+            assert refusal in result.stderr
+            assert "nothing was written" in result.stderr
+            cluster.run("import", saved(file, [BOB]))

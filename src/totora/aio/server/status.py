@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 
 from ...core.roles import Leader
+from ...machines.records.records import RECORDS, Records
 from ...session.engine import Engine
 from ...session.explain import explain
 from ...types import NodeId, NodeStatus, PeerStatus, UpgradeStatus, format_address
@@ -14,6 +16,9 @@ from ..api.members import lease_s_of, role_of
 from .health.delays import Delays
 from .replica.opening import Opened
 from .replica.replica import Replica
+
+if TYPE_CHECKING:
+    from ...machines.objects import Objects
 
 
 def describe(
@@ -65,8 +70,16 @@ def describe(
         snapshot_index=0 if raft.snapshot is None else raft.snapshot.last_included_index,
         lease_s=lease_s_of(configuration),
         upgrade=upgrade,
+        records_checksum=0 if replica is None else _records_checksum(replica),
     )
     return _with_delays(status if replica is None else _with_state(status, replica), delays)
+
+
+def _records_checksum(replica: Replica) -> int:
+    applier = replica.context.applier
+    if not applier.signature.has_objects:
+        return 0
+    return cast(Records, cast("Objects", applier.machine).objects[RECORDS]).names_checksum()
 
 
 def _with_delays(status: NodeStatus, delays: Delays) -> NodeStatus:

@@ -8,12 +8,14 @@ from contextlib import asynccontextmanager, suppress
 from secrets import token_bytes
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from ...aio.client import Client
 from ...errors import ConfigurationError, InvalidRequest, RaftError
 from ...machines.objects import Objects
 from ...machines.records.records import Change, Description
 from ...machines.records.sources import Record, Source, sources_of
-from ...types import NodeStatus
+from ...types import NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
 from ..support.running import new_client, why_failed
@@ -47,7 +49,7 @@ async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
         for timeout in {}, {"timeout_s": options.timeout_s}:
             found = (await client.statuses(**timeout)).values()
             if statuses := [each for each in found if isinstance(each, NodeStatus) and each.cluster_id]:
-                yield Cluster(whole, description, statuses)
+                yield Cluster(options, whole, description, statuses)
                 return
         raise Failed("no node has answered with its status in time")
 
@@ -55,7 +57,14 @@ async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
 class Cluster:
     """id: that of the cluster. version: of the program, in force. sources: those of the objects here."""
 
-    def __init__(self, whole: Objects, description: Description, statuses: Sequence[NodeStatus]) -> None:
+    def __init__(
+        self,
+        options: ClusterOptions,
+        whole: Objects,
+        description: Description,
+        statuses: Sequence[NodeStatus],
+    ) -> None:
+        self._options, self._statuses = options, {each.id: each for each in statuses}
         self._records = whole.records
         self._releases = sorted({each.upgrade.version for each in statuses if each.upgrade is not None})
         self._described = {each.name: each for each in description.sources}
@@ -74,7 +83,7 @@ class Cluster:
                 f"{source.label} has other types on the node: use --objects of the release that it runs"
             )
 
-    def require_writable(self, source: Source) -> None:
+    async def require_writable(self, source: Source) -> None:
         """Raises Failed unless all members can store new records of this source."""
         self.require_readable(source)
         if len(self._releases) > 1:
@@ -86,6 +95,32 @@ class Cluster:
             raise Failed(
                 f"{source.label} cannot be imported before version {self._latest} of the program is in force: {why}"
             )
+        if self._described[source.name].is_unused and (why := await self._why_members_may_differ()):
+            raise Failed(f"{source.label} is unused, so some members may not have it yet, and {why}")
+
+    async def _why_members_may_differ(self) -> str | None:
+        """None: all members have the same sources. The version does not show that, because a new attribute needs none."""
+        known = {id: each for id, each in self._statuses.items() if each.cluster_id == self.id}
+        newest = max(known.values(), key=lambda each: each.commit_index)
+        missing = {
+            peer.id: self._options.nodes.get(peer.id) or parse_address(peer.address)
+            for peer in newest.peers
+            if peer.id not in known
+        }
+        if missing:
+            self._options.require_encryption(*missing.values())
+            async with new_client(replace(self._options, nodes=missing)) as client:
+                for id, found in (await client.statuses(timeout_s=self._options.timeout_s)).items():
+                    if not isinstance(found, NodeStatus):
+                        return (
+                            f"node {id} does not answer: start it, give its address in --nodes, or remove it"
+                        )
+                    known[id] = self._statuses[id] = found
+        members = [newest, *(known[peer.id] for peer in newest.peers)]
+        # An earlier totora has no checksum. While it is a member, the leader refuses every import.
+        if len({each.records_checksum for each in members} - {0}) > 1:
+            return "the members have different attributes: import when all run the same release"
+        return None
 
     @asynccontextmanager
     async def export(

@@ -63,6 +63,7 @@ class Import:
         self.written = 0
         self.is_writing = False
         self._readable: set[Source] = set()
+        self._writable: set[Source] = set()
         self._names_bytes = sum(len("".join(each.name).encode()) + 8 for each in cluster.sources)
         self._room_bytes = choices.entry_max_bytes - self._names_bytes - _ENTRY_BYTES
 
@@ -90,6 +91,7 @@ class Import:
                 outcome = self._outcome(line, current)
                 self.counts[outcome] += 1
                 if outcome in (Outcome.ADD, Outcome.CHANGE):
+                    await self._require_writable(line)
                     writes.append(self._write_for(line, current))
                 if outcome is not Outcome.UNCHANGED:
                     yield line, outcome, current
@@ -125,11 +127,15 @@ class Import:
         initial = None if line.is_from_here else line.source.initial(line.record[0])
         return Outcome.CHANGE if initial is not None and digest_of(initial) == digest else Outcome.CONFLICT
 
-    def _write_for(self, line: Line, current: bytes | None) -> Write:
+    async def _require_writable(self, line: Line) -> None:
         try:
-            self._cluster.require_writable(line.source)
+            if line.source not in self._writable:
+                await self._cluster.require_writable(line.source)
+                self._writable.add(line.source)
         except Failed as error:
             raise Failed(f"line {line.number:,}: {error}") from error
+
+    def _write_for(self, line: Line, current: bytes | None) -> Write:
         write = Write(line.number, line.source, line.record, self._expectation(line.source, current))
         if (size_bytes := _size(write.record, write.expected)) > self._room_bytes:
             fits_alone = _size(write.record, None) <= self._room_bytes

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import chain, repeat
 from typing import Annotated, Final, TypeAlias
+from zlib import crc32
 
 import msgspec
 
 from ...core.rules import Rule
 from ...errors import InvalidRequest
 from ..containers.pages import page_of
-from ..encoding.state import state_of
 from ..own import group_of
 from ..replicated import Replicated, command, query
 from ..running import require_moment
@@ -35,11 +35,12 @@ Name: TypeAlias = tuple[str, str]
 
 
 class Described(msgspec.Struct, frozen=True):
-    """A source as a node has it. types, waits_for: see `Source`."""
+    """A source as a node has it. types, waits_for, is_unused: see `Source`."""
 
     name: Name
     types: bytes
     waits_for: str | None
+    is_unused: bool
 
 
 class Description(msgspec.Struct, frozen=True):
@@ -71,16 +72,25 @@ class Records(Replicated):
         super().__init__(RECORDS)
         self.exports = Exports()
         self.latest = 1
+        self._checksum = 0
         self._sources: dict[Name, Source] | None = None
 
     @property
     def _version(self) -> int:
         return self.program_version or 1
 
-    def _available(self) -> dict[Name, Source]:
+    def _all(self) -> dict[Name, Source]:
         if self._sources is None:
             self._sources = {each.name: each for each in sources_of(group_of(self).objects.values())}
-        return {name: each for name, each in self._sources.items() if each.is_available(self._version)}
+        return self._sources
+
+    def _available(self) -> dict[Name, Source]:
+        return {name: each for name, each in self._all().items() if each.is_available(self._version)}
+
+    def names_checksum(self) -> int:
+        """Of the names of all sources of this program, and never 0. It does not read the state."""
+        self._checksum = self._checksum or 1 + crc32(msgspec.msgpack.encode(sorted(self._all())))
+        return self._checksum
 
     def _find(self, names: tuple[Name, ...]) -> list[Source]:
         available = self._available()
@@ -93,7 +103,7 @@ class Records(Replicated):
     def describe(self) -> Description:
         """The sources of this node."""
         described = (
-            Described(name, each.types, each.waits_for(self._version, self.latest))
+            Described(name, each.types, each.waits_for(self._version, self.latest), each.is_unused)
             for name, each in self._available().items()
         )
         return Description(self._version, self.latest, tuple(described))
@@ -145,7 +155,7 @@ class Records(Replicated):
         if len(changes) > CHANGES_MAX:
             raise InvalidRequest(f"an entry has at most {CHANGES_MAX:,} records")
         group_of(self).depend_on(Rule.IMPORTS)
-        present = tuple(name for name in names if not self._is_removed(name))
+        present = tuple(name for name in names if not self._is_of_other_release(name))
         sources = dict(zip(present, self._find(present), strict=True))
         conflicts: list[int] = []
         writes: list[Callable[[], object]] = []
@@ -166,7 +176,10 @@ class Records(Replicated):
                     source.replica.__totora__.waiters.wake()
         return conflicts
 
-    def _is_removed(self, name: Name) -> bool:
-        """Whether this program has removed an attribute. Members with the previous one still write the rest of the entry."""
+    def _is_of_other_release(self, name: Name) -> bool:
+        """Whether this program has removed an attribute, or does not have it yet, as after going back.
+
+        It must still write the rest of the entry, like the members that have the attribute.
+        """
         replica = group_of(self).objects.get(name[0])
-        return replica is not None and name[1] in state_of(type(replica)).removed
+        return replica is not None and replica.__totora_transactional__ and name not in self._all()

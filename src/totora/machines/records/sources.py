@@ -82,6 +82,11 @@ class Source(ABC):
         since = max(program_of(own.since), self.replica.__totora_converted__)
         return since <= version and not 0 < own.removed <= version
 
+    @property
+    def is_unused(self) -> bool:
+        """Whether it is an attribute with its initial value. A release may add one without a new version."""
+        return False
+
     def waits_for(self, version: int, latest: int) -> str | None:
         """Why an import must wait until the latest version of the program is in force; None: it need not."""
         if max(self.schema.removals, default=0) > version:
@@ -147,13 +152,20 @@ class RowSource(Source):
     def _store(self) -> Store:
         return stores_of(self.replica)[self._attribute.name]
 
+    @property
+    def is_unused(self) -> bool:
+        try:
+            return self._attribute.is_at_beginning(getattr(self.replica, self._attribute.name))
+        except ValueError:  # An import must be able to replace a value that does not decode.
+            return False
+
     def waits_for(self, version: int, latest: int) -> str | None:
         if version >= latest:
             return None
         if why := super().waits_for(version, latest):
             return why
         # An added attribute has no version. But no command may change it before the new version is in force.
-        if self._attribute.is_at_beginning(getattr(self.replica, self._attribute.name)):
+        if self.is_unused:
             return "it is unused, so the previous version may not have it"
         return None
 
