@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from ..core.version_numbers import includes, joined, program_of
+from ..core.version_numbers import includes, joined, library_of, program_of
 from .catalog import Catalog, Command, ObjectTypes, ValueType
 from .compatibility import Difference, SchemaComparison, Use
 from .conflicts import Conflict, Missing
@@ -147,6 +147,8 @@ class Upgrade:
         command, owner = self._now.commands[name], name.rpartition(".")[0]
         if 0 < command.removed <= self._former.baseline:
             return
+        if command.is_builtin and library_of(command.since):
+            return  # It comes with rules of totora, which a restore may require of the data of an earlier release.
         known = (
             each for each, former in self._former.commands.items() if includes(self._version, former.since)
         )
