@@ -184,6 +184,8 @@ EVENTS: Final = frozenset(
         "persisted",
         "proposed",
         "age_requested",
+        "upgrade_begun",
+        "upgrade_ended",
         "read_requested",
         "transfer_requested",
         "change_requested",

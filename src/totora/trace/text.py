@@ -24,6 +24,8 @@ _EVENTS: Final = {
     "tick": "its timer expires",
     "proposed": "gets new entries",
     "age_requested": "is asked to advance the time of the log",
+    "upgrade_begun": "begins to try the migrations",
+    "upgrade_ended": "has tried the migrations",
     "clock_read": "reads the system clock",
     "entries_read": "has read entries from the disk",
     "link_up": "connects to a peer",
