@@ -368,7 +368,7 @@ def test_divergent_commands_are_reported(monkeypatch: pytest.MonkeyPatch) -> Non
         if not (payloads := list(payloads)):
             return
         if len(twice) == 1 and self not in twice:
-            self.machine.apply(self._codec.decode(payloads[0]))
+            self.machine.apply(self.local.codec.decode(payloads[0]))
         twice.append(self)
         apply(self, payloads)
 

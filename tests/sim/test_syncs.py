@@ -133,7 +133,7 @@ def live(seeds: Iterable[int]) -> None:
 def test_syncs_are_found() -> None:
     """The list below must match the current code."""
     names = [sync.function for sync in syncs()]
-    assert {"_flush", "_begin_segment", "_repair_tail", "_write"} <= set(names)
+    assert {"_flush", "_begin_segment", "_repair_tail", "write_checked"} <= set(names)
 
 
 @pytest.mark.parametrize("sync", syncs(), ids=str)
