@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from itertools import chain, repeat
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, ClassVar, Final, TypeAlias
 from zlib import crc32
 
 import msgspec
@@ -67,6 +67,8 @@ class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 class Records(Replicated):
     """It has no replicated state. latest: the version of this program."""
+
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("exports", "_checksum", "_sources")
 
     def __init__(self) -> None:
         super().__init__(RECORDS)
