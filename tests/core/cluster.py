@@ -208,6 +208,7 @@ class Cluster:
     joiners: additional servers, which wait to be added.
     priorities: the servers' priorities for leadership.
     machine_versions: the version of the state machine that each server supports. It may be changed before a restart.
+    migration_versions: the versions of the state machine that have migrations.
     rules: the version of the rules that each server supports. It may be changed before a restart.
     hard_states: the terms and votes on the disks. Default: the term of the last entry, and no vote.
     record: receives all steps of the servers, as the records of a trace.
@@ -226,12 +227,14 @@ class Cluster:
         joiners: int = 0,
         priorities: Mapping[int, int] | None = None,
         machine_versions: Mapping[int, int] | None = None,
+        migration_versions: tuple[int, ...] = (),
         rules: Mapping[int, int] | None = None,
         record: Callable[[Record], None] | None = None,
     ) -> None:
         self.settings = settings or Settings()
         self.priorities = dict(priorities or {})
         self.machine_versions = dict(machine_versions or {})
+        self.migration_versions = migration_versions
         self.rules = dict(rules or {})
         self._record = record
         self.now = 0
@@ -283,6 +286,7 @@ class Cluster:
             store_id=store_id(id),
             now=self.now,
             machine_version=self.machine_versions.get(id, 0),
+            migration_versions=self.migration_versions,
             rules=self.rules.get(id, 0),
         )
         if self._record is not None:

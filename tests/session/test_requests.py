@@ -7,8 +7,21 @@ from typing import Any
 
 import pytest
 
+from totora.config import SECONDS_MAX
 from totora.errors import InvalidRequest, Overloaded
-from totora.session.requests import AppendRequest, Err, IndexRange, Ok, append_request, index_range
+from totora.session.requests import (
+    AppendRequest,
+    Err,
+    IndexRange,
+    Leased,
+    Level,
+    Ok,
+    Stale,
+    append_request,
+    index_range,
+    level_of,
+    timeout_ns_of,
+)
 
 
 @pytest.mark.parametrize(
@@ -32,6 +45,14 @@ from totora.session.requests import AppendRequest, Err, IndexRange, Ok, append_r
         (lambda: append_request(["a"], prev_log_index=-1, prev_log_term=0), "at least 0"),
         (lambda: append_request(["a"], prev_log_index=0, prev_log_term=-1), "at least 0"),
         (lambda: AppendRequest(["a"], 1), "both"),
+        (lambda: index_range(1, 2**63), "end_index is a whole number"),
+        (lambda: index_range(True, 2), "start_index is a whole number"),
+        (lambda: Stale(0), "max_age_s is a positive number"),
+        (lambda: Stale(True), "max_age_s is a positive number"),
+        (lambda: Stale(float("nan")), "max_age_s is a positive number"),
+        (lambda: Stale(SECONDS_MAX + 1), "max_age_s is a positive number"),
+        (lambda: level_of("stale"), r"read is Stale\(max_age_s\), Leased\(\), or None"),
+        (lambda: timeout_ns_of("1"), "timeout_s is a number of seconds"),  # type: ignore[arg-type]
     ],
 )
 def test_invalid_requests_are_rejected(construct: Callable[[], Any], why: str) -> None:
@@ -54,3 +75,16 @@ def test_unwrap_returns_or_raises() -> None:
     with pytest.raises(Overloaded) as raised:
         Err(error).unwrap()
     assert raised.value is error
+
+
+def test_levels_of_reads() -> None:
+    assert level_of(None) == Level(max_age_ns=0, leased=False)
+    assert level_of(Leased()) == Level(max_age_ns=0, leased=True)
+    assert level_of(Stale(1.5)) == Level(max_age_ns=1_500_000_000, leased=False)
+    assert level_of(Stale(1e-12)).max_age_ns == 1
+
+
+def test_timeout_is_limited_to_what_a_message_can_contain() -> None:
+    assert timeout_ns_of(0.25) == 250_000_000
+    assert timeout_ns_of(-1) == 0
+    assert timeout_ns_of(float("inf")) == round(SECONDS_MAX * 1e9)

@@ -1,0 +1,172 @@
+"""Tests of upgrades that the leader prepares: after a hold, and if the version has migrations (docs/design/rules.md)."""
+
+from __future__ import annotations
+
+import pytest
+
+from totora.config import Settings
+from totora.core import effects as fx
+from totora.core import events as ev
+from totora.core.batch import Kind
+from totora.core.versions import may_have_older_members
+
+from .changes import ask, in_force
+from .cluster import Cluster, chosen, store_id
+
+SUCCESS = ev.UpgradeEnded(has_succeeded=True)
+FAILURE = ev.UpgradeEnded(note=b"the migration failed")
+CANCELLATION = ev.UpgradeEnded()
+
+
+def redeployed(*, hold: bool = False) -> Cluster:
+    """Return a cluster at version 1 and rules 1, whose servers were all restarted with version 2. Server 1 leads.
+
+    Without a hold, version 2 has migrations. With one, it has none, and the servers also know rules 2.
+    """
+    ones = dict.fromkeys((1, 2, 3), 1)
+    c = Cluster(
+        3,
+        settings=Settings(hold=hold),
+        machine_versions=ones,
+        migration_versions=() if hold else (2,),
+        rules=ones,
+    )
+    c.elect(1)
+    c.advance(150)
+    for id in ones:
+        c.crash(id)
+    for id in ones:
+        c.machine_versions[id], c.rules[id] = 2, 2 if hold else 1
+        c.restart(id)
+    c.elect(1)
+    c.advance(150)
+    assert in_force(c) == {1}
+    return c
+
+
+def read_indexes(c: Cluster) -> list[int]:
+    return [ready.read_index for ready in c.found(1, fx.ReadReady)]
+
+
+def test_new_leader_appends_no_commands_during_the_trial() -> None:
+    c = redeployed()
+    log = list(c.log(1))
+    assert c.propose(1, b"x", key=("test", 0)) == [fx.Refused(("test", 0), "transfer")]
+    c.advance(500)
+    assert c.log(1) == log
+
+
+def test_success_appends_the_entry_with_which_the_migrations_ran() -> None:
+    c = redeployed()
+    prepared, log = c.leader(1).upgrade, list(c.log(1))
+    c.advance(200)
+    c.step(1, ev.UpgradeBegun())  # A second request must not replace the entry.
+    c.step(1, SUCCESS)
+    c.advance(150)
+    assert [c.log(id) for id in c.nodes] == [[*log, prepared]] * 3
+    assert in_force(c) == {2}
+    c.propose(1, b"x")
+    assert c.payloads(1) == [b"x"]
+
+
+def test_failure_is_recorded_and_not_repeated() -> None:
+    c = redeployed()
+    c.step(1, FAILURE)
+    c.advance(500)
+    last = c.log(2)[-1]
+    assert (last.kind, [bytes(note) for note in last.payloads()]) == (Kind.NOOP, [FAILURE.note])
+    assert in_force(c) == {1}
+    c.propose(1, b"x")
+    assert c.payloads(1) == [b"x"]
+
+
+@pytest.mark.parametrize(("end", "entries"), [(SUCCESS, 1), (FAILURE, 1), (CANCELLATION, 0)])
+def test_reads_wait_until_the_outcome_is_committed(end: ev.UpgradeEnded, entries: int) -> None:
+    c = redeployed()
+    last_index = c.nodes[1].log.last_index
+    c.read(1)
+    c.advance(300)
+    assert read_indexes(c) == []
+    c.step(1, end)
+    c.deliver()
+    assert read_indexes(c) == [last_index + entries]
+    assert c.nodes[1].log.last_index == last_index + entries
+
+
+def test_held_version_and_rules_rise_with_one_entry() -> None:
+    c = redeployed(hold=True)
+    log = list(c.log(1))
+    assert log[-1].rules == 1
+    c.step(1, ev.UpgradeBegun())
+    assert c.log(1) == log
+    c.step(1, SUCCESS)
+    c.advance(300)
+    assert [(batch.machine_version, batch.rules) for batch in c.log(3)[len(log) :]] == [(2, 2)]
+
+
+@pytest.mark.parametrize("event", [ev.UpgradeBegun(), SUCCESS, FAILURE])
+def test_follower_ignores_upgrades(event: ev.UpgradeBegun | ev.UpgradeEnded) -> None:
+    assert redeployed().step(2, event) == []
+
+
+@pytest.mark.parametrize("end", [SUCCESS, FAILURE])
+def test_end_without_a_beginning_is_ignored(end: ev.UpgradeEnded) -> None:
+    assert redeployed(hold=True).step(1, end) == []
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        ev.LinkLost(3),
+        ev.LinkUp(3, store_id(3), machine_version=1, rules=2),
+        ev.LinkUp(3, store_id(3), machine_version=2, rules=1),
+    ],
+    ids=["unreachable", "earlier version", "earlier rules"],
+)
+def test_upgrade_is_dropped_if_a_member_may_have_gone_back(event: ev.Event) -> None:
+    c = redeployed(hold=True)
+    log = list(c.log(1))
+    c.step(1, ev.UpgradeBegun())
+    c.step(1, event)
+    c.step(1, SUCCESS)
+    assert c.log(1) == log
+    assert c.leader(1).upgrade is None
+
+
+def test_upgrade_is_dropped_if_a_change_of_the_members_takes_its_index() -> None:
+    c = redeployed()
+    ask(c, remove=[3])
+    c.advance(300)
+    log = list(c.log(1))
+    assert log[-1].kind == Kind.CONFIGURATION
+    c.step(1, SUCCESS)
+    assert c.log(1) == log
+    assert c.leader(1).upgrade is None
+
+
+@pytest.mark.parametrize("end", [SUCCESS, FAILURE])
+def test_leader_that_hands_over_appends_no_outcome(end: ev.UpgradeEnded) -> None:
+    c = redeployed()
+    c.step(1, ev.TransferRequested(c.key(), 2))
+    assert c.leader(1).is_leaving
+    assert chosen(c.step(1, end), fx.Persist) == []
+    assert c.leader(1).upgrade is None
+
+
+def test_leader_that_hands_over_begins_no_upgrade() -> None:
+    c = redeployed(hold=True)
+    c.step(1, ev.TransferRequested(c.key(), 2))
+    c.step(1, ev.UpgradeBegun())
+    assert c.leader(1).upgrade is None
+
+
+def test_unreachable_member_may_be_older_until_the_version_is_in_force() -> None:
+    c = redeployed()
+    state = c.nodes[1].state
+    assert not may_have_older_members(state)
+    c.disconnect(1, 3)
+    assert may_have_older_members(state)
+    c.connect(1, 3)
+    c.step(1, SUCCESS)
+    c.disconnect(1, 3)
+    assert not may_have_older_members(state)
