@@ -20,10 +20,12 @@ class LeaderChecks:
     full or failing is not dialled again and again.
 
     term: the latest term in an answer.
+    is_enabled: False: the client stays at its node as long as that answers.
     """
 
     def __init__(self) -> None:
         self.term: Term = 0
+        self.is_enabled = True
         self._requests = 0
         self._due_ns = 0
         self._interval_ns = CHECK_NS
@@ -36,7 +38,7 @@ class LeaderChecks:
         """Whether to check now, after an answer from this term; 0: the answer has none."""
         if term > self.term:
             self.term, self._due_ns, self._interval_ns = term, 0, CHECK_NS
-        if self._requests < REQUESTS_MIN or now < self._due_ns:
+        if not self.is_enabled or self._requests < REQUESTS_MIN or now < self._due_ns:
             return False
         self._requests, self._due_ns = 0, now + self._interval_ns
         return True

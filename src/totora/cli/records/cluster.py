@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from ...aio.client import Client
+from ...aio.client import Client, stay_at_node
 from ...errors import ConfigurationError, InvalidRequest, RaftError
 from ...machines.objects import Objects
 from ...machines.records.records import Change, Description
@@ -40,6 +40,7 @@ async def client_of(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
 async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[Cluster]:
     """Raises Failed like `client_of`."""
     async with client_of(options, whole) as client:
+        stay_at_node(client)  # Only the node that has begun an export has its pages.
         try:
             description = await whole.records.describe()
         except InvalidRequest as error:
