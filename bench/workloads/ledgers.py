@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, MutableMapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
@@ -33,7 +33,7 @@ class Ledger(Replicated):
 
     record: ClassVar[Callable[..., Any]] = Account
     if TYPE_CHECKING:
-        accounts: MutableMapping[str, Any]
+        accounts: Any  # A dict or a Table, with the records of the subclass.
 
     @command
     def load(self, first: int, count: int) -> None:
@@ -53,11 +53,11 @@ class Ledger(Replicated):
 
     @command
     def total_in_command(self) -> int:
-        return sum(account.cents for account in self.accounts.values())
+        return int(sum(account.cents for account in self.accounts.values()))
 
     @query
     def total(self) -> int:
-        return sum(account.cents for account in self.accounts.values())
+        return int(sum(account.cents for account in self.accounts.values()))
 
     @query
     def size(self) -> int:
