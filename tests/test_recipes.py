@@ -52,6 +52,7 @@ app = FastAPI()
 users.sign_up.using(timeout_s=60).wait("ann@example.com", "Ann")
 """)
     command = block(guide("jobs"), "sh", "wait -n").strip().replace("app:app", "app:app --uds http")
+    (tmp_path / "out").touch()  # The shell opens it only after it has forked.
     terminal.run(f"{command} >out 2>&1 &")
     for words in "to ann@example.com: Welcome, Ann!", "Uvicorn running":
         eventually_in_thread(words, lambda words=words: words in (tmp_path / "out").read_text())
