@@ -5,15 +5,17 @@
 {"$datetime": "2026-01-31T12:00:00Z"}   a time whose place allows any type
 {"$ext": [1, "/w=="]}                   an extension of MessagePack
 {"$pairs": [[[1, 2], "a"]]}             a dictionary whose keys are neither text nor integers
+{"$int": "0x1f00"}                      an integer with more digits than Python converts; it is only written
 """
 
 from __future__ import annotations
 
 import json
 import math
+import sys
 from base64 import b64decode, b64encode
 from collections import Counter
-from collections.abc import Container
+from collections.abc import Callable, Container
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -59,8 +61,27 @@ def parse(text: str) -> Any:
         raise ValueError("a number is out of range") from None
 
 
-def write_float(value: float) -> Any:
-    return value if math.isfinite(value) else {"$float": json.dumps(value)}
+def dump(data: Any, encode: Callable[[Any], bytes] = msgspec.json.encode) -> bytes:
+    """Encode data as JSON, also with the texts and integers that msgspec refuses."""
+    try:
+        return encode(data)
+    except ValueError:
+        if isinstance(data, str):
+            return json.dumps(data).encode()  # This escapes a lone surrogate.
+        if isinstance(data, int):
+            return encode({"$int": hex(data)})
+        if isinstance(data, dict):
+            return b"{%b}" % b",".join(dump(key) + b":" + dump(data[key], encode) for key in data)
+        if isinstance(data, list | tuple):
+            return b"[%b]" % b",".join(dump(item, encode) for item in data)
+        raise
+
+
+def write_float(value: int | float) -> Any:
+    """An integer that no float can represent stays what it is."""
+    if isinstance(value, int):
+        return float(value) if abs(value) <= sys.float_info.max else value
+    return float(value) if math.isfinite(value) else {"$float": json.dumps(value)}
 
 
 def write_bytes(value: bytes, *, may_be_text: bool) -> Any:

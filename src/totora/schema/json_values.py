@@ -30,6 +30,7 @@ from .json_scalars import (
     MARKS,
     PAIRS,
     TEXT_TYPES,
+    dump,
     read_marked,
     read_number,
     read_time,
@@ -212,7 +213,11 @@ class _Place:
         if isinstance(value, Enum):
             return self.write(value.value)
         if isinstance(value, int | float):
-            return str(value) if self._takes_decimals() else write_float(float(value))
+            return (
+                str(Decimal(value) if type(value) is int else value)
+                if self._takes_decimals()
+                else write_float(value)
+            )
         if isinstance(value, bytes | bytearray | memoryview):
             return write_bytes(bytes(value), may_be_text=self._has_bytes)
         if isinstance(value, TEXT_TYPES) and not self._is_untyped:
@@ -235,7 +240,7 @@ class _Place:
     def _write_map(self, value: Mapping[Any, Any]) -> Any:
         of_keys, of_values = self._key or self._untyped, self._value or self._untyped
         keys, values = list(map(of_keys.write, value)), list(map(of_values.write, value.values()))
-        if of_keys._has_integer_keys() and all(type(key) is int for key in keys):
+        if of_keys._has_integer_keys() and all(type(key) is int and key.bit_length() <= 64 for key in keys):
             return dict(zip(map(str, keys), values, strict=True))
         if all(type(key) is str for key in keys) and not (len(keys) == 1 and keys[0] in MARKS):
             return dict(zip(keys, values, strict=True))
@@ -313,7 +318,7 @@ class _Place:
 
 
 def _order(item: Any) -> tuple[int, Any]:
-    return (0, item) if type(item) in (int, float) else (1, _SORTED(item))
+    return (0, item) if type(item) in (int, float) else (1, dump(item, _SORTED))
 
 
 def _tagged(records: list[_Record], tag: Any) -> _Record:

@@ -62,7 +62,7 @@ class View(NamedTuple):
             return msgspec.to_builtins(
                 dict(value) if hasattr(value, "frozen") else value, str_keys=True, enc_hook=_other
             )
-        except (TypeError, RecursionError):  # It has keys that are no text, or a cycle.
+        except (TypeError, ValueError, RecursionError):  # It has keys that have no text, or a cycle.
             return self.decoded()
 
 

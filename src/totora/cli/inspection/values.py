@@ -10,7 +10,7 @@ import msgspec
 from ...machines.builtin.dead_letters import DeadLetters
 from ...machines.builtin.delays import Delays
 from ...machines.replicated import Replicated
-from ...schema.json_scalars import write_bytes
+from ...schema.json_scalars import dump, write_bytes
 from ...schema.json_values import JsonForm
 from ...wire.entries import EntryCodec
 from ..support.text import to_json
@@ -58,7 +58,7 @@ def values_of(replica: Replicated) -> Callable[[bytes], Any] | None:
 
 def key_text(key: Any) -> str:
     """The JSON form of a key as the key of an object."""
-    return key if isinstance(key, str) else msgspec.json.encode(key).decode()
+    return key if isinstance(key, str) else dump(key).decode()
 
 
 class WantedKey:

@@ -6,9 +6,8 @@ import os
 from collections.abc import Container, Sequence
 from typing import Final, TextIO
 
-import msgspec
-
 from ...errors import Compacted
+from ...schema.json_scalars import dump
 
 NEW_NUMBERS: Final = (
     "its log positions, revisions, fencing tokens and job ids are higher than those of the old cluster"
@@ -46,7 +45,7 @@ def to_json(value: object) -> str:
 
     Characters that control a terminal or that some programs treat as line ends are escaped.
     """
-    return msgspec.json.encode(value).decode().translate(_JSON_ESCAPES)
+    return dump(value).decode().translate(_JSON_ESCAPES)
 
 
 def count(number: int, one: str, many: str | None = None) -> str:

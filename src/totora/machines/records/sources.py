@@ -306,11 +306,20 @@ class CounterSource(_ValueSource):
         return 1
 
     def get(self, key: bytes) -> bytes | None:
-        return encode(self._machine.value)
+        return self._encoded()
 
     def frozen(self) -> Steps[Iterator[Record]]:
         yield 1
-        return iter([(NO_KEY, encode(self._machine.value), 0)])
+        return iter([(NO_KEY, self._encoded(), 0)])
+
+    def _encoded(self) -> bytes:
+        try:
+            return encode(self._machine.value)
+        except OverflowError:
+            raise InvalidRequest(
+                f"the counter {self.label!r} has more than 64 bits, which a record cannot have: leave it out, or bring "
+                "it back into that range with `add`. `totora state` shows its value"
+            ) from None
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
         return partial(setattr, self._machine, "value", self.decode(record[1]))
