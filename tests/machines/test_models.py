@@ -380,7 +380,7 @@ def test_snapshot_with_a_model_needs_this_release(kind, items):
 def test_models_are_encoded_in_steps():
     rows = {"a": [Seat(row=at) for at in range(3_000)], "b": []}
     replica = holder(rows=(dict[str, list[Seat]], rows))
-    *steps, part = state_of(type(replica)).attributes["rows"].part("Shop", rows, sort_sets=False)
+    *steps, part = state_of(type(replica)).attributes["rows"].part("Shop", rows, pytest.fail, sort_sets=False)
     assert len(steps) >= 2
     assert part == models.encode(("Shop", "rows", rows))
 

@@ -1,5 +1,6 @@
 """Tests of states that a snapshot does not restore exactly."""
 
+import json
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from enum import StrEnum
@@ -11,8 +12,10 @@ import pytest
 
 from tests.machines.holders import CONTAINERS, holder
 from tests.sim.bookings import Service
-from totora import Context, ReplayMismatch, Replicated, command, query
+from totora import Context, ReplayMismatch, Replicated, SnapshotFailed, command, query
 from totora.aio.server.apply.notes import Note
+from totora.core import versions
+from totora.core.rules import Rule
 from totora.machines import Objects
 
 
@@ -210,3 +213,33 @@ def test_dropped_detail_is_reported_and_survives_a_restart(name, wait_s, monkeyp
         assert "Keeper.values[...]" in event["cause"]
         (value,) = service.deploy(keeper(hint, name)).objects[1].values
         assert details(value) == details(make())
+
+
+@pytest.mark.parametrize("rules", [Rule.WIDE_VALUES - 1, Rule.WIDE_VALUES])
+def test_value_that_messagepack_lacks_is_saved_when_all_members_can_read_it(rules, monkeypatch):
+    monkeypatch.setattr(versions, "RULES", rules)
+
+    class Bookings(Replicated):
+        names: dict[str, int]
+
+        @command
+        def book(self, body: str) -> None:
+            self.names.update(json.loads(body))
+
+        @query
+        def all(self) -> str:
+            return json.dumps(self.names)
+
+    body = json.dumps({"\ud83d": 2**64})
+    with Service() as service:
+        service.deploy(Bookings).ask(1, "book", body)
+        service.advance(12)
+        if rules < Rule.WIDE_VALUES:
+            with pytest.raises(SnapshotFailed, match=r"Bookings\.names has .* upgrade it on all members"):
+                service.call(lambda node: node.snapshot(), at=1)
+            assert not service.files(1, ".checkpoint")
+        else:
+            service.call(lambda node: node.snapshot(), at=1)
+            assert not service.events("checkpoint_failed")
+        assert service.stop(1).deploy(Bookings, 1).advance(8).seats() == [body] * 3
+        assert not service.events("diverged")

@@ -81,6 +81,8 @@ class Rule(IntEnum):
     """A restore from a backup keeps the events."""
     KEYED_STOP_ITERATION = 6
     """StopIteration of a command with an idempotency key is its outcome, and does not become RuntimeError."""
+    WIDE_VALUES = 6
+    """Snapshots and checkpoints can contain integers of more than 64 bits, and texts with lone surrogates."""
 
 
 RULES: Final[int] = max(Rule).value

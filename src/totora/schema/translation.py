@@ -18,6 +18,7 @@ from ..core.version_numbers import PROGRAM_VERSION_MAX
 from ..errors import VersionTooNew
 from .defaults import are_equal
 from .schema import Compound, Field, Kind, Record, Schema, members_of
+from .wide_values import decode_wide
 
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE: Final = msgspec.msgpack.Decoder().decode
@@ -93,7 +94,7 @@ class Rewriter:
                 return self._dictionary(kind, data) if is_map else None
             return _array(map(self.rewrite, cycle(kind.of), map(bytes, _ITEMS(data)))) if is_array else None
         if not is_array and not is_map:
-            self._check(kind, _DECODE(data))
+            self._check(kind, decode_wide(data) or _DECODE(data))
         return None
 
     def _dictionary(self, kind: Compound, data: bytes) -> bytes:

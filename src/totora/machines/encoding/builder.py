@@ -1,11 +1,13 @@
 """`Builder`: decodes stored values that msgspec cannot restore, because it calls the code of their classes.
 
 That code may reject a value: a command has changed a field after the check, or the check reads the time. And in
-a state with cycles (`snapshots.cycles`), it would run before the references are restored.
+a state with cycles (`snapshots.cycles`), it would run before the references are restored. It also
+decodes `wide_values`, which msgspec does not know.
 """
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -16,6 +18,7 @@ from msgspec import inspect as mi
 
 from ...schema.decoding import decoder_of, model_with
 from ...schema.models import UNSET_KEY, is_model
+from ...schema.wide_values import decode_wide, may_be_wide
 from .layout import Layout, Variant
 from .pieces import items_of
 
@@ -70,7 +73,7 @@ class Builder:
             try:
                 return _decoder_of(variant.record)(data)
             except Exception as error:  # The code of the user may raise anything.
-                if isinstance(error, MemoryError) or not variant.may_reject:
+                if isinstance(error, MemoryError) or not (variant.may_reject or may_be_wide(data)):
                     raise
         fields, kind = dict(self._values(stored, variant)), variant.kind
         if kind is dict:
@@ -100,11 +103,14 @@ class Builder:
 
 
 def _scalar(data: Any, layout: Layout) -> Any:
-    value = _DECODE(data)
+    wide = decode_wide(data)
+    value = wide or _DECODE(data)
     kinds = [each.kind for each in layout.values() if not each.branches and each.record is None]
     if type(value) in kinds or layout.is_untyped:
         return value
-    for kind in kinds:
+    if isinstance(wide, int) and float in kinds:
+        return float(wide) if abs(wide) <= sys.float_info.max else wide
+    for kind in () if wide else kinds:
         with suppress(msgspec.ValidationError):
             return _decoder_of(kind)(data)
     raise ValueError(f"Unexpected `{type(value).__name__}`")

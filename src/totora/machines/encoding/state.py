@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from typing import Any, ClassVar, Final, get_args, get_origin
@@ -19,6 +19,7 @@ from ...schema.models import encode
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
 from ...schema.type_info import has_models
+from ...schema.wide_values import WIDE_ERRORS, encode_wide, may_be_wide, wide_pieces
 from ..containers.buckets import Buckets
 from .builder import Builder
 from .generics import arguments, filled_in
@@ -173,20 +174,28 @@ class Attribute:
         branches = [branch for variant in self.layout.values() for branch in variant.branches]
         return any(item.may_change for branch in branches for item in branch.layout.values())
 
-    def part(self, owner: str, value: Any, *, sort_sets: bool) -> Iterator[bytes | None]:
+    def part(
+        self, owner: str, value: Any, on_wide: Callable[[str], None], *, sort_sets: bool
+    ) -> Iterator[bytes | None]:
         """Encode the value, or one of its buckets. Yields None after each step, and then the part.
 
-        owner: the name of the object.
+        owner: the name of the object. on_wide: called with the label if there are `wide_values`.
 
         Raises SnapshotFailed if that is not possible.
         """
         try:
             if sort_sets and not self.has_one_encoding:
-                value = in_order(value)
-            if self.has_models:
-                part = yield from large_part(owner, self.stored, model_pieces(value))
-            else:  # This refuses a model, which would be restored as a dictionary.
-                part = msgspec.msgpack.encode((owner, self.stored, value))
+                value = in_order(value, encode_wide)
+            # Without the hook this refuses a model, which would be restored as a dictionary.
+            usual = encode if self.has_models else msgspec.msgpack.encode
+            try:
+                if self.has_models:
+                    part = yield from large_part(owner, self.stored, model_pieces(value))
+                else:
+                    part = usual((owner, self.stored, value))
+            except WIDE_ERRORS:
+                part = yield from large_part(owner, self.stored, wide_pieces(value, usual))
+                on_wide(self.label)
         except RecursionError as error:
             raise SnapshotFailed(too_deep(self.label, value)) from error
         except (TypeError, ValueError, OverflowError) as error:
@@ -230,7 +239,8 @@ class Attribute:
         try:
             return self._decode_typed(data)
         except Exception as error:  # The code of a record may raise anything.
-            if isinstance(error, MemoryError) or not any(each.may_reject for each in self.layout.values()):
+            may_reject = any(each.may_reject for each in self.layout.values())
+            if isinstance(error, MemoryError) or not (may_reject or may_be_wide(data)):
                 raise
             with suppress(ValueError):  # The error of msgspec has the path.
                 return Builder().value(data, self.layout)

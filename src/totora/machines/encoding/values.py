@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import enum
 import reprlib
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from copy import copy
+from itertools import repeat
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
@@ -161,20 +162,20 @@ def _is_frozen(kind: Any) -> bool:
     return issubclass(kind, enum.Enum) or (dataclass is not None and dataclass.frozen)
 
 
-def in_order(value: Any) -> Any:
+def in_order(value: Any, encoder: Callable[[Any], bytes] = encode) -> Any:
     """A copy of the value in which sets are sorted lists, so that equal values have equal encodings."""
     if isinstance(value, set | frozenset):
-        return sorted(map(in_order, value), key=lambda member: encode(as_text(member)))
+        return sorted(map(in_order, value, repeat(encoder)), key=lambda member: encoder(as_text(member)))
     if isinstance(value, dict):
-        return {key: in_order(inner) for key, inner in value.items()}
+        return {key: in_order(inner, encoder) for key, inner in value.items()}
     if isinstance(value, list | tuple):
-        return [in_order(inner) for inner in value]
+        return [in_order(inner, encoder) for inner in value]
     if names := fields_of(type(value)):
         assign = msgspec.structs.force_setattr if isinstance(value, msgspec.Struct) else object.__setattr__
         value = copy(value)
         for name in names:
             if hasattr(value, name):
-                assign(value, name, in_order(getattr(value, name)))
+                assign(value, name, in_order(getattr(value, name), encoder))
     return value
 
 

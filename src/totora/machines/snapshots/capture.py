@@ -65,6 +65,11 @@ class Capture:
         """The same for small changes, which do not prevent checkpoints."""
         self.lost: Final = self._scan.lost
         """The attributes that have losses."""
+        self.wide_label: str | None = None
+        """An attribute with `wide_values`; None: there is none. Known after the last part."""
+
+    def _on_wide(self, label: str) -> None:
+        self.wide_label = label
 
     def prepend(self, part: bytes) -> None:
         """Put a part that is no state before all others. `verify` skips it."""
@@ -230,7 +235,7 @@ class Capture:
             except (TypeError, ValueError, OverflowError) as error:
                 raise attribute.failed(path[0], error) from error
             return
-        for part in attribute.part(path[0], value, sort_sets=self._sort_sets):
+        for part in attribute.part(path[0], value, self._on_wide, sort_sets=self._sort_sets):
             if part is not None:
                 self._parts.append([part])
             yield
@@ -254,7 +259,7 @@ class Capture:
         self, attribute: Attribute, path: Path, buckets: Iterable[dict[str, Any]]
     ) -> Iterator[bytes]:
         for bucket in buckets:
-            (part,) = filter(None, attribute.part(path[0], bucket, sort_sets=self._sort_sets))
+            (part,) = filter(None, attribute.part(path[0], bucket, self._on_wide, sort_sets=self._sort_sets))
             deque(self._scanned(attribute, (*path, next(iter(bucket))), bucket), maxlen=0)
             yield part
 

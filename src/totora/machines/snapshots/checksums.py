@@ -22,6 +22,7 @@ from msgspec import inspect as mi
 
 from ...schema.field_types import as_text
 from ...schema.type_info import RecordInfo, children, types_in
+from ...schema.wide_values import encode_each
 from ...wire.results import canonical_number
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from .keys import as_decoded, encoded_keys, key_fields
@@ -232,13 +233,15 @@ def _add_chunk(sums: _Sums, column: _Column, values: list[Any], seeds: list[int]
             yield from _inside(sums, column, variant, group, hashes)
 
 
-def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterator[bytes]:
+def _encoded(values: Sequence[Any], variant: Variant | None) -> Iterable[bytes]:
     """What is hashed of values of one class, without the values inside them."""
     if variant is None:  # A missing field, or what `__post_init__` has made of one.
         return repeat(b"")
     if variant.branches or variant.record is not None:
         return repeat(_ENCODE([variant.tag]))
-    return map(_ENCODE, map(canonical_number, values) if variant.kind is float else values)
+    return (
+        map(_ENCODE, map(canonical_number, values)) if variant.kind is float else encode_each(values, _ENCODE)
+    )
 
 
 def _inside(

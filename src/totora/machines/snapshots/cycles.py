@@ -16,6 +16,7 @@ import msgspec
 
 from ...errors import SnapshotFailed
 from ...schema.models import encode
+from ...schema.wide_values import encode_each, encode_wide
 from ..encoding.builder import Members
 from ..encoding.layout import Access, Branch, Layout, Variant
 from ..encoding.state import Attribute
@@ -201,7 +202,11 @@ def _children(value: Any, variant: Variant) -> Iterator[tuple[Any, Any, Any, Lay
     elif isinstance(value, dict):
         # The checksums of the tree must not depend on the order of the keys.
         keys = list(value)
-        ranks = keys if set(map(type, keys)) in ({str}, {int}) else list(map(encode, in_order(keys)))
+        ranks = (
+            keys
+            if set(map(type, keys)) in ({str}, {int})
+            else encode_each(in_order(keys, encode_wide), encode)
+        )
         for at in sorted(range(len(keys)), key=ranks.__getitem__):
             yield at, keys[at], value[keys[at]], variant.branches[-1].layout
     else:

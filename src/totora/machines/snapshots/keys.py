@@ -9,6 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from ...schema.field_types import as_text
+from ...schema.wide_values import encode_each
 from ...wire.results import canonical_number
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.unset_fields import class_defaults, decoded_default
@@ -33,7 +34,7 @@ def encoded_keys(branch: Branch, dictionaries: Sequence[Any], *, has_fields: boo
     keys = list(branch.take(dictionaries))
     if any(each.record is not None or each.kind in (float, frozenset) for each in branch.layout.within()):
         keys = _canonical(keys, branch.layout, DEPTH_MAX if has_fields else 0)
-    return list(map(_ENCODE, keys))
+    return encode_each(keys, _ENCODE)
 
 
 def _canonical(keys: list[Any], layout: Layout, depth: int) -> list[Any]:
@@ -62,7 +63,7 @@ def _canonical_group(keys: list[Any], variant: Variant, depth: int) -> Iterable[
         return (
             lists
             if variant.branches[0].access is Access.ITEMS
-            else (sorted(map(_ENCODE, each)) for each in lists)
+            else (sorted(encode_each(each, _ENCODE)) for each in lists)
         )
     if columns:
         return zip(*columns, strict=True)

@@ -23,6 +23,7 @@ import msgspec
 from ...errors import SnapshotFailed
 from ...schema.decoding import decoder_of
 from ...schema.models import encode, is_model
+from ...schema.wide_values import encode_each, encode_wide, may_be_wide
 from ..encoding.builder import Builder, Members
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.values import in_order
@@ -237,8 +238,10 @@ class Scan:
             return list(decoder_of(list[variant.record])(encode(records)))  # type: ignore[name-defined]
         with suppress(Exception):
             layout = Layout({variant.kind: variant})
-            copies = [Builder().value(encode(each), layout) for each in records]
-            self.has_rejected = True
+            encoded = encode_each(records, encode)
+            copies = [Builder().value(each, layout) for each in encoded]
+            # Releases that read wide values also read rejected records.
+            self.has_rejected |= not any(map(may_be_wide, encoded))
             return copies
         return None
 
@@ -358,6 +361,10 @@ def _differs(name: str, *groups: Sequence[Any]) -> bool:
     if any((a is msgspec.UNSET) != (b is msgspec.UNSET) for a, b in zip(one, other, strict=True)):
         return True
     try:
-        return one != other and encode(in_order(one)) != encode(in_order(other))
+        return one != other and _sorted_bytes(one) != _sorted_bytes(other)
     except Exception:  # An attribute that is no field may be any object, with any `__eq__`.
         return True
+
+
+def _sorted_bytes(value: Any) -> bytes:
+    return encode_wide(in_order(value, encode_wide))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NoReturn
 
@@ -372,7 +373,7 @@ class _Adapter(Rewriter):
         return bool(self._comparison.rounded) if is_int else kind in self._comparison.lost
 
     def _check(self, kind: Compound | str, value: object) -> None:
-        if self._rounding is not None and isinstance(value, int) and float(value) != value:
+        if self._rounding is not None and isinstance(value, int) and _is_rounded(value):
             self._refuse(self._rounding)
         for constant, found in self._comparison.lost.get(kind, {}).items():
             if constant.is_in(value):
@@ -394,3 +395,7 @@ class _Adapter(Rewriter):
                 self._refuse(loss)
         self._rounding = outer
         return values
+
+
+def _is_rounded(number: int) -> bool:
+    return abs(number) > sys.float_info.max or float(number) != number

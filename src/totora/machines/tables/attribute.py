@@ -13,6 +13,7 @@ import msgspec
 from ...errors import ConfigurationError, InvalidRequest
 from ...schema.decoding import decoder_of
 from ...schema.depth import DEPTH_MAX, is_too_deep
+from ...schema.wide_values import may_be_wide
 from ..containers.buckets import Buckets
 from ..containers.rows import Rows
 from ..encoding.builder import Builder
@@ -84,6 +85,11 @@ class RowAttribute(Attribute):
         store = stores_of(replica)[self.name]
         if tree is not None:
             raise self.not_convertible("objects that refer to each other")
+        if may_be_wide(value):
+            try:
+                self._decode(value, None)
+            except ValueError as error:
+                raise self.not_convertible("an integer of more than 64 bits, or a lone surrogate") from error
         if self.keys is None:
             if not is_first:
                 raise ConfigurationError(f"{self.label} is stored in several parts: annotate it as Table")

@@ -34,6 +34,7 @@ class CustomCapture:
     losses: Sequence[str] = ()
     changes: Sequence[str] = ()
     needs_new_release = False
+    wide_label: str | None = None
 
     def __init__(self, machine: SnapshotMachine[Any, Any, Any, Any]) -> None:
         parts = machine.snapshot()

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 from ....config import Threshold
+from ....core.rules import Rule
 from ....core.summary import Snapshot
 from ....errors import SnapshotFailed, StorageError
 from ....ports import Clock, Worker
@@ -116,6 +117,7 @@ class SaveJob:
 class StateSaver:
     """Runs the jobs of one node. applier: None: the log is the state, and snapshots have no parts.
 
+    rules: returns those that are in force.
     loss: a value of the last state that a snapshot does not restore; None: there was none.
     changes: the details of the last state that a restore drops, although it allows checkpoints.
     step_count: rises with each piece of work that is done.
@@ -128,11 +130,13 @@ class StateSaver:
         worker: Worker,
         log: Callable[..., None],
         threshold: Threshold,
+        rules: Callable[[], int],
     ) -> None:
         self._applier = applier
         self._clock = clock
         self._worker = worker
         self._log = log
+        self._rules = rules
         self._group_bytes = threshold(GROUP_BYTES)
         self._job: SaveJob | None = None
         self.loss: str | None = None
@@ -208,6 +212,11 @@ class StateSaver:
                 break
         else:
             job.is_read = True
+        if job.state and (label := job.state.capture.wide_label) and self._rules() < Rule.WIDE_VALUES:
+            raise SnapshotFailed(
+                f"{label} has an integer of more than 64 bits or a text with a lone surrogate, which an earlier totora "
+                "cannot read: upgrade it on all members first, and end any hold"
+            )
         if group:
             self._submit(job, partial(job.write, group))
         if job.is_read:

@@ -1,0 +1,95 @@
+"""Wide values: integers beyond 64 bits, and texts with lone surrogates. MessagePack has neither, but a command can compute them.
+
+Only snapshots and their checksums contain them, as an extension with the type of a timestamp and a length that no timestamp has.
+So each usual decoder fails at one, also where any type is allowed, and none can return another value in its place.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import chain
+from typing import Any, Final
+
+import msgspec
+
+from .copies import with_fields
+from .models import encode
+
+WIDE_ERRORS: Final = (OverflowError, UnicodeEncodeError)
+"""What an encoder of msgspec raises for a wide value."""
+
+_TIMESTAMP: Final = -1
+_PREFIX: Final = b"totora wide value "
+_SEARCH: Final = re.compile(b"\xff" + _PREFIX).search
+_INTEGER, _TEXT = b"i", b"s"
+_HEAD_BYTES: Final = {0xC7: 3, 0xC8: 4, 0xC9: 6}
+"""The size of the header of an extension, by its first byte."""
+
+
+def wide_pieces(value: Any, usual: Callable[[Any], bytes] = encode) -> Iterator[bytes]:
+    """The encoding of a value in pieces. Those without a wide value are what the usual encoder gives."""
+    if (data := _usual_or_none(usual, value)) is not None:
+        yield data
+    elif isinstance(value, int):
+        yield _extension(_INTEGER + value.to_bytes(value.bit_length() // 8 + 1, signed=True))
+    elif isinstance(value, str):
+        yield _extension(_TEXT + value.encode(errors="surrogatepass"))
+    elif isinstance(value, dict | list | tuple | set | frozenset):
+        is_mapping = isinstance(value, dict)
+        yield (b"\xdf" if is_mapping else b"\xdd") + len(value).to_bytes(4)
+        for item in chain.from_iterable(value.items()) if isinstance(value, dict) else value:
+            yield from wide_pieces(item, usual)
+    else:
+        yield usual(with_fields(value, partial(_field, usual)))
+
+
+def _usual_or_none(usual: Callable[[Any], bytes], value: Any) -> bytes | None:
+    try:
+        return usual(value)
+    except WIDE_ERRORS:
+        return None
+
+
+def _field(usual: Callable[[Any], bytes], value: Any) -> Any:
+    """Other fields stay as they are, because their record may leave them out or convert them."""
+    try:
+        usual(value)
+    except WIDE_ERRORS:
+        return msgspec.Raw(encode_wide(value, usual))
+    except TypeError:
+        pass
+    return value
+
+
+def _extension(data: bytes) -> bytes:
+    return encode(msgspec.msgpack.Ext(_TIMESTAMP, _PREFIX + data))
+
+
+def encode_wide(value: Any, usual: Callable[[Any], bytes] = encode) -> bytes:
+    """`wide_pieces` in one step."""
+    return b"".join(wide_pieces(value, usual))
+
+
+def encode_each(values: Sequence[Any], usual: Callable[[Any], bytes]) -> list[bytes]:
+    """`encode_wide` for each value. Without wide values the loop runs in C."""
+    try:
+        return list(map(usual, values))
+    except WIDE_ERRORS:
+        return [encode_wide(value, usual) for value in values]
+
+
+def may_be_wide(data: Any) -> bool:
+    """False: these bytes contain no wide value."""
+    return _SEARCH(data) is not None
+
+
+def decode_wide(data: Any) -> int | str | None:
+    """The wide value that these bytes are. None: they are something else."""
+    view = memoryview(data)
+    start = _HEAD_BYTES.get(view[0])
+    if start is None or not (found := _SEARCH(view, start - 1, start + len(_PREFIX))):
+        return None
+    kind, rest = view[found.end() : found.end() + 1], bytes(view[found.end() + 1 :])
+    return int.from_bytes(rest, signed=True) if kind == _INTEGER else rest.decode(errors="surrogatepass")

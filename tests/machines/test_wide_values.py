@@ -1,0 +1,140 @@
+"""Snapshots keep the integers and texts that MessagePack lacks, in every place of a plain class."""
+
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, TypedDict
+
+import msgspec
+import pydantic
+import pytest
+
+from tests.machines.holders import holder, restart
+from totora import ConfigurationError, Table, Transactional, command, evolved
+from totora.machines import Buckets, Objects
+from totora.machines.encoding.state import PART
+
+VALUES = {
+    "large": 2**64,
+    "small": -(2**63) - 1,
+    "without digits": -(10**5_000),
+    "surrogate": "a\ud83d",
+    "halves of a pair": "\ud83d\udc4d",
+}
+
+
+@evolved(renamed={"value": "former"})
+@dataclass(frozen=True)
+class Checked:
+    value: int | str
+    is_int: bool = False
+
+    def __post_init__(self):
+        object.__setattr__(self, "is_int", type(self.value) is int)
+
+
+class Packed(msgspec.Struct, array_like=True, tag=True, frozen=True):
+    value: int | str
+
+
+class Pair(NamedTuple):
+    value: int | str
+    other: int = 0
+
+
+class Fields(TypedDict):
+    value: int | str
+
+
+class Model(pydantic.BaseModel):
+    value: int | str
+    other: int = 0
+
+
+@dataclass
+class Loop:
+    value: int | str
+    next: "dict[int | str, Loop]" = field(default_factory=dict)
+
+    def __eq__(self, other):
+        return (self.value, [*self.next]) == (other.value, [*other.next])
+
+
+def loop(value):
+    found = Loop(value)
+    found.next = {value: found, 1: found, "a": found}
+    return found
+
+
+PLACES = {
+    "attribute": (int | str | None, lambda value: value),
+    "list": (list[int | str], lambda value: [1, value, "a"]),
+    "long list": (list[int | str], lambda value: [*range(40_000), value]),
+    "key": (dict[int | str, int], lambda value: {value: 1, "a": 2}),
+    "member": (set[tuple[int | str, int]], lambda value: {(value, 1), (value, 2)}),
+    "set in a key": (dict[frozenset[int | str], int], lambda value: {frozenset([value, 1]): 1}),
+    "record in a key": (dict[Checked, Packed], lambda value: {Checked(value): Packed(value)}),
+    "tuple": (Pair | None, Pair),
+    "typed dictionary": (list[Fields], lambda value: [{"value": value}]),
+    "model": (list[Model], lambda value: [Model.model_construct(value=value)]),
+    "untyped": (dict[Any, Any], lambda value: {value: [(value, 1.0)], (value,): None}),
+    "cycle": (Loop | None, loop),
+    "buckets": (Buckets[int | str], lambda value: Buckets([("a", value)])),
+}
+
+
+def holding(place, value):
+    hint, make = PLACES[place]
+    return holder(value=(hint, make(value)))
+
+
+@pytest.mark.parametrize("value", VALUES)
+@pytest.mark.parametrize("place", PLACES)
+def test_value_is_restored_and_compared(place, value):
+    replica = holding(place, VALUES[value])
+    capture = Objects([replica]).capture().verify_all()
+    restored, losses = restart(replica)
+    assert (capture.wide_label, losses) == ("Shop.value", [])
+    is_equal = restored.value == replica.value  # Some have no `repr`.
+    assert is_equal
+    assert Objects([restored]).checksums() == capture.checksums
+    assert Objects([holding(place, VALUES[value] * 2)]).checksums() != capture.checksums
+
+
+def test_loss_beside_it_is_found():
+    record = Checked("\ud83d")
+    object.__setattr__(record, "is_int", True)
+    _, (loss,) = restart(holder(value=(list[Checked], [record])))
+    assert "'is_int'" in loss
+
+
+@pytest.mark.parametrize("value", [2**64, 2**64 + 1, 10**400], ids=["exact", "rounded", "no float"])
+def test_change_to_float_is_refused_if_it_rounds(value):
+    parts, edited = Objects([holder(value=(int, value))]).snapshot(), holder(value=(float, 0.0))
+    if value == 2**64:
+        Objects([edited]).restore(parts)
+        assert repr(edited.value) == repr(float(value))
+    else:
+        with pytest.raises(ConfigurationError, match="float"):
+            Objects([edited]).restore(parts)
+
+
+@pytest.mark.parametrize("value", VALUES)
+def test_decoder_of_an_earlier_release_refuses_it(value):
+    """Also in a place that allows any type."""
+    parts = Objects([holding("untyped", VALUES[value])]).snapshot()
+    (data,) = (data for _, name, data in map(PART.decode, parts) if name == "value")
+    with pytest.raises(msgspec.DecodeError):
+        msgspec.msgpack.decode(data)
+
+
+@pytest.mark.parametrize("hint", [str, Any])
+def test_transactional_class_refuses_it(hint):
+    plain = holder(value=(dict[str, hint], {"a": "\ud83d"}))
+
+    class Rows(Transactional):
+        value: Table[str, hint]
+
+        @command
+        def nothing(self) -> None: ...
+
+    with pytest.raises(ConfigurationError, match=r"Rows\.value.*@migration"):
+        Objects([Rows(plain.__totora__.name)]).restore(Objects([plain]).snapshot())
