@@ -54,6 +54,8 @@ class Loop:
     value: int | str
     next: "dict[int | str, Loop]" = field(default_factory=dict)
 
+    __hash__ = None
+
     def __eq__(self, other):
         return (self.value, [*self.next]) == (other.value, [*other.next])
 

@@ -186,6 +186,51 @@ def test_finalize_needs_the_release_on_all_members():
     run(scenario)
 
 
+async def make_differ(site, *ids):
+    """Hold a release with node 1 as the leader, and wait until a difference of these nodes is logged."""
+    await site.roll(CORRECTED, hold=True)
+    await site.hosts[1].running.transfer(1)
+    for id in ids:
+        site.objects[id][1].lines.append(f"only on node {id}")
+    await site.objects[1][1].write("second")
+    for _ in range(10 * WINDOW_S):
+        if site.events("diverged"):
+            return
+        await site.world.sleep(0.2)
+    raise AssertionError("the difference was not found")
+
+
+@pytest.mark.parametrize("force", [False, True])
+@pytest.mark.parametrize("ids", [(1,), (3,), (2, 3)], ids=["leader", "follower", "no majority"])
+def test_finalize_is_refused_until_a_difference_is_repaired(ids, force):
+    async def scenario(site):
+        await make_differ(site, *ids)
+        with pytest.raises((ConfigurationError, Unavailable), match=r"Audit\.lines"):
+            await site.finalize(force=force)
+        assert {each.version_in_force for each in site.upgrades()} == {1}
+        for id in ids:
+            await site.hosts[id].running.repair(source=min({1, 2, 3} - {*ids}))
+        await site.world.sleep(2)
+        assert (await site.finalize()).version_in_force == 2
+
+    run(scenario)
+
+
+def test_finalize_asks_a_member_that_has_just_started():
+    """The others have restarted since its last report."""
+
+    async def scenario(site):
+        await make_differ(site, 3)
+        await site.hosts[3].stop()
+        await site.roll(CORRECTED, 1, 2, hold=True)
+        finalizing = asyncio.ensure_future(site.finalize())
+        await site.start(CORRECTED, 3, hold=True)
+        with pytest.raises(ConfigurationError, match="node 3 differs"):
+            await finalizing
+
+    run(scenario)
+
+
 def test_going_back_after_snapshots_loses_only_new_attributes_and_fields():
     extended = (
         CORRECTED.replace("    mail: str\n", "    mail: str\n    source: str = ''\n")

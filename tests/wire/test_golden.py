@@ -113,8 +113,8 @@ MESSAGES: Final = {
         "250000002500000016423578952f57940703ce000493e0c41064646464646464646464646464646464ce00040000cd03e8"
     ),
     "StateReport": (
-        "2900000029000000e203215f9a0f91930703c2ba656e74727920352068617320616e6f746865722072657375"
-        "6c74c2c2c2c30000c0"
+        "2a0000002a000000dc6ab6eb9b0f91930703c2ba656e74727920352068617320616e6f746865722072657375"
+        "6c74c2c2c2c30000c0a0"
     ),
     "ClockReport": ("0b0000000b00000039469057920dcf18fae27693b40000"),
     "RequestClock": ("0b0000000b000000969438e69250cf000000012a05f200"),
@@ -261,6 +261,10 @@ BEFORE_LEASES: Final = {
 """What is said by those who know of no leases."""
 
 OF_3016B68: Final = {
+    "StateReport": (
+        "2900000029000000e203215f9a0f91930703c2ba656e74727920352068617320616e6f746865722072657375"
+        "6c74c2c2c2c30000c0"
+    ),
     "StatusReport": (
         "c0010000c0010000377f0236932360de0017a2696401a4726f6c65a66c6561646572a47465726d04a66c6561"
         "64657201aa6c6173745f696e6465780aac636f6d6d69745f696e64657809ad6170706c6965645f696e646578"
@@ -357,6 +361,11 @@ def test_node_of_3016b68_holds_nothing() -> None:
     for name, decode in (("Hello", decode_hello), ("Welcome", decode_answer)):
         ((header, _),) = FrameReader(HANDSHAKE_BYTES_MAX).feed(bytes.fromhex(OF_3016B68[name]))
         assert [decode(header)] == [sample for sample in HANDSHAKES if named(sample) == name]
+
+
+def test_node_of_3016b68_reports_no_unresolved_difference() -> None:
+    (report,) = (sample for sample in SAMPLES if named(sample) == "StateReport")
+    assert receive(bytes.fromhex(OF_3016B68["StateReport"])) == [report]
 
 
 def without_commands(sample: Any) -> Any:

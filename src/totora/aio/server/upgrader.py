@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from ...core.batch import HEADER_BYTES, Batch, join_payloads
 from ...core.events import UpgradeBegun, UpgradeEnded
+from ...core.messages import StateReport
 from ...core.roles import Leader
 from ...core.rules import Rule
 from ...core.version_numbers import program_of
@@ -46,6 +47,14 @@ class _Outcome(NamedTuple):
     failure: str | None
 
 
+class _Poll(NamedTuple):
+    """An operator's request while the members are asked about their states, at most until `deadline_ns`."""
+
+    resolve: Callable[[UpgradeStatus | RaftError], None]
+    force: bool
+    deadline_ns: int
+
+
 class Upgrader:
     """The upgrades of one node. replica: None: it has no state machine.
 
@@ -65,6 +74,7 @@ class Upgrader:
         self._is_waiting = False
         self._resolve: Callable[[UpgradeStatus | RaftError], None] | None = None
         self._outcome: _Outcome | None = None
+        self._poll: _Poll | None = None
 
     @property
     def is_trying(self) -> bool:
@@ -110,10 +120,31 @@ class Upgrader:
         summary = state.log.summary
         if (final_version(state), final_rules(state)) == (summary.machine_version, summary.rules):
             resolve(self.status())
+        elif self._replica is None:
+            self._begin(resolve)
         else:
-            self._resolve = resolve
-            self._engine.upgrade(UpgradeBegun())
-            self.review()
+            context = self._replica.context
+            self._poll = _Poll(resolve, force, context.clock.now_ns() + context.settings.election_max_ns)
+            self._replica.auditor.poll()
+
+    def _begin(self, resolve: Callable[[UpgradeStatus | RaftError], None]) -> None:
+        self._resolve = resolve
+        self._engine.upgrade(UpgradeBegun())
+        self.review()
+
+    def _review_poll(self, replica: Replica, poll: _Poll) -> None:
+        """The new release may be the cause of a difference, and going back the remedy. So none may be known."""
+        reports = replica.auditor.polled()
+        if None in reports.values() and replica.context.clock.now_ns() < poll.deadline_ns:
+            return
+        self._poll = None
+        try:
+            self._require_ready(force=poll.force)
+            _require_agreement(reports)
+        except (ConfigurationError, Unavailable) as error:
+            poll.resolve(error)
+        else:
+            self._begin(poll.resolve)
 
     def _require_ready(self, *, force: bool) -> None:
         raft = self._engine.raft
@@ -121,7 +152,7 @@ class Upgrader:
         if not isinstance(leader, Leader) or leader.is_leaving:
             raise Unavailable(f"node {raft.id} does not lead")
         is_settled = raft.commit_index >= max(leader.first_index, leader.upgrade_index)
-        if self._resolve or self._trial or leader.upgrade or not is_settled:
+        if self._resolve or self._poll or self._trial or leader.upgrade or not is_settled:
             raise Unavailable("an election or an upgrade is in progress")
         if not self._is_fit:
             raise Unavailable(f"the state of node {raft.id}, which leads, is in doubt")
@@ -189,6 +220,9 @@ class Upgrader:
     def review(self) -> None:
         """Take the next step. Call this regularly, and after a commit while `is_trying`."""
         raft = self._engine.raft
+        if self._poll is not None and self._replica is not None:
+            self._review_poll(self._replica, self._poll)
+            return
         if self._trial is not None:
             self._trial.review()
             if not self._trial.is_over:
@@ -265,4 +299,17 @@ class Upgrader:
 
     def stop(self) -> None:
         """The node stops."""
+        if self._poll is not None:
+            self._resolve, self._poll = self._poll.resolve, None
         self._respond(Unavailable("the leader has stopped"))
+
+
+def _require_agreement(reports: Mapping[NodeId, StateReport | None]) -> None:
+    for id, report in sorted(reports.items()):
+        if report is not None and report.diverged:
+            raise ConfigurationError(
+                f"finalizing cannot be undone, so first resolve the difference that node {id} reports: {report.diverged}"
+            )
+    for id, report in sorted(reports.items()):
+        if report is None or not report.is_trusted:
+            raise Unavailable(f"node {id} has not confirmed its state yet")

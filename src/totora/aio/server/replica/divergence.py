@@ -33,6 +33,8 @@ from .verdict import decide
 RETRY_NS: Final = 60_000_000_000
 """The time after a failed repair until the node tries again by itself."""
 
+_DISPUTED: Final = "the members have differed, and no comparison has shown since that they agree"
+
 
 @dataclass(slots=True)
 class _Doubt:
@@ -434,7 +436,18 @@ class Auditor:
             is_trusted=self._check is None and self._mismatch is None,
             can_supply=can_save and not self.is_wrong and self.repair.source is None,
             unconfirmed_index=self.unconfirmed_index,
+            diverged=self.difference or (_DISPUTED if self._checkpoints.is_disputed else ""),
         )
+
+    def poll(self) -> None:
+        """Ask all members for their reports. Those that they sent by themselves may be outdated, or still to come."""
+        self._reports.polled.clear()
+        self._reports.ask_all(self._report())
+
+    def polled(self) -> dict[NodeId, StateReport | None]:
+        """The reports of this node and the connected members since `poll`. None: it has not answered."""
+        reports = self._reports
+        return {self._context.raft.id: self._report(), **{id: reports.polled.get(id) for id in reports.peers}}
 
     def received(self, peer: NodeId, report: StateReport) -> None:
         self._reports.received(peer, report, self._report())

@@ -1,4 +1,4 @@
-"""`Reports`: what this node and the other members know about their states. They are only sent while one is in doubt."""
+"""`Reports`: what the members know about their states. They are only sent while one is in doubt, and before `finalize`."""
 
 from __future__ import annotations
 
@@ -39,6 +39,8 @@ class Reports:
         """The checkpoint for each member that wants one. None: it could not be taken."""
         self.views: dict[LogIndex, StateView] = {}
         self.disputed_index: LogIndex = 0
+        self.polled: dict[NodeId, StateReport] = {}
+        """The reports that have arrived since the last `Auditor.poll`."""
 
     def add_view(self, view: StateView) -> None:
         self.views[view.index] = view
@@ -87,7 +89,7 @@ class Reports:
             self._send_to(peer, msgspec.structs.replace(own, wants_answer=True, wanted_index=wanted_index))
 
     def received(self, peer: NodeId, report: StateReport, own: StateReport) -> None:
-        self._received[peer] = report
+        self._received[peer] = self.polled[peer] = report
         if report.checkpoint is not None:
             self._repair.offered(peer, report.checkpoint)
         if report.wants_answer:
