@@ -7,6 +7,7 @@ import datetime as dt
 import errno
 import os
 import ssl
+from collections import Counter
 from contextlib import AsyncExitStack
 
 import pytest
@@ -85,7 +86,13 @@ def test_each_certificate_is_watched_until_it_is_renewed(old, tmp_path, caplog, 
     """The connections of the peers and the client stay open, with the old certificates."""
     monkeypatch.setattr(expiry, "CHECK_EVERY_S", 0.01)
     monkeypatch.setattr(expiry, "WARN_EVERY_S", 0.01)
-    files = Files(tmp_path, old)
+    files, checks = Files(tmp_path, old), Counter()
+
+    def counted(context):
+        checks[context] += 1
+        return current_context(context)
+
+    monkeypatch.setattr(expiry, "current_context", counted)
 
     async def scenario():
         nodes = free_addresses(2)
@@ -102,7 +109,10 @@ def test_each_certificate_is_watched_until_it_is_renewed(old, tmp_path, caplog, 
             assert {names.removeprefix("the CA ").split()[0] for names in warned(caplog)} == {old} - {None}
             files.write()
             caplog.clear()
-            await asyncio.sleep(0.1)  # Several checks are due in this time.
+            before = checks.copy()
+            await eventually(
+                "further checks", lambda: all(checks[each] > before[each] + 5 for each in before)
+            )
             assert warned(caplog) == []
 
     run(scenario())

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from signal import SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2
@@ -114,6 +113,15 @@ def script(kind, text, **options):
         yield wrapper, int(parent)
 
 
+def wait_until_handled(wrapper, parent):
+    """Wait until the signals of the wrapper have had all their effects.
+
+    A signal or a report wakes its receiver before the sender continues. So a receiver that sleeps afterwards has acted on it.
+    """
+    for pid in wrapper.pid, parent:
+        eventually_in_thread(f"process {pid} sleeps or has ended", lambda pid=pid: state_of(pid) in "SZ")
+
+
 def outcome(wrapper):
     assert wrapper.wait(HANG_S) == 0, Path("errors").read_text()
     return Path("out").read_text().strip()
@@ -187,12 +195,12 @@ def test_processes_that_ignore_sigterm_are_killed(kind, cause):
 @pytest.mark.parametrize("number", [SIGTERM, SIGINT, SIGHUP, SIGQUIT])
 def test_further_signals_do_not_shorten_the_cleanup_of_a_job(number):
     text = f"trap 'echo TERM >>log; cat >>log; exit' TERM; sleep 600 & echo $! >>pids; {READY}; wait"
-    with script("job", text) as (wrapper, _):
+    with script("job", text) as (wrapper, parent):
         wrapper.send_signal(number)
         wait_for("log")
         for each in supervisor.ENDING:
             wrapper.send_signal(each)
-        time.sleep(0.2)  # This gives a wrong signal the time to arrive.
+        wait_until_handled(wrapper, parent)
         wrapper.communicate(b"cleaned", HANG_S)
         assert (outcome(wrapper), words_in("log")) == (f"interrupted {number}", ["TERM", "cleaned"])
 
@@ -211,11 +219,11 @@ def test_command_gets_each_signal_of_its_group_once_and_continues(kind):
     numbers = SIGINT, SIGQUIT, SIGHUP, SIGUSR1, SIGUSR2, SIGINT
     traps = "; ".join(f"trap 'echo {number:d} >>log' {number:d}" for number in numbers)
     text = f"{traps}; {READY}; until test -e end; do sleep 0.02 & wait; done; exit 7"
-    with script(kind, text, grace_s=0.01, last_grace_s=0.01) as (wrapper, _):
+    with script(kind, text, grace_s=0.01, last_grace_s=0.01) as (wrapper, parent):
         for count, number in enumerate(numbers, 1):
             os.killpg(wrapper.pid, number)
             wait_for("log", count)
-        time.sleep(0.2)  # This gives a wrong signal the time to arrive.
+            wait_until_handled(wrapper, parent)
         Path("end").touch()
         assert (outcome(wrapper), words_in("log")) == ("7", [f"{number:d}" for number in numbers])
 
