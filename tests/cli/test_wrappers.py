@@ -27,6 +27,8 @@ pytestmark = pytest.mark.ci
 
 CALLER = sys.executable, "-I", "-S", str(Path(__file__).with_name("caller.py"))
 
+WRAPPERS = "lock", "elect", "once", "run"
+
 PROGRAMS = {
     "uvloop": ("-m", "totora"),
     "asyncio": ("-c", "import sys; sys.modules['uvloop'] = None; from totora.cli.main import main; main()"),
@@ -241,15 +243,79 @@ def row(request, project):
     return observe, {"exit code": timeout["exit code"], **agreed} if "exit code" in timeout else agreed
 
 
+def wrapper_of(name, nodes, loop="uvloop"):
+    """The words before the command. nodes: None: the wrapper waits for a member that does not run."""
+    key, addresses = uuid.uuid4().hex, free_addresses(1 if nodes else 2)
+    free = ",".join(f"{id}={host}:{port}" for id, (host, port) in addresses.items())
+    if name == "run":
+        options = ["shop:service", "--id", "1", "--data", key, "--nodes", free]
+    else:
+        options = [
+            key,
+            "--nodes",
+            nodes or free,
+            "--ttl",
+            "600",
+            *(["--per", "1d"] if name == "once" else []),
+        ]
+    return [sys.executable, *PROGRAMS[loop], name, *options, "--"]
+
+
 @pytest.mark.parametrize("loop", PROGRAMS)
-@pytest.mark.parametrize("name", ["lock", "elect", "once", "run"])
+@pytest.mark.parametrize("name", WRAPPERS)
 def test_command_sees_the_same_as_under_flock_and_timeout(row, name, loop, nodes):
     observe, expected = row
-    key = uuid.uuid4().hex
-    if name == "run":
-        address = "{}:{}".format(*free_addresses(1)[1])
-        options = ["shop:service", "--id", "1", "--data", key, "--nodes", f"1={address}"]
-    else:
-        options = [key, "--nodes", nodes, "--ttl", "600", *(["--per", "1d"] if name == "once" else [])]
-    seen = observe([sys.executable, *PROGRAMS[loop], name, *options, "--"])
+    seen = observe(wrapper_of(name, nodes, loop))
     assert {name: seen[name] for name in expected} == expected
+
+
+def handles(process, number):
+    status = Path(f"/proc/{process.pid}/status").read_text()
+    return int(re.search(r"SigCgt:\s*(\w+)", status)[1], 16) >> (number - 1) & 1
+
+
+@contextmanager
+def in_phase(phase, name, nodes, **state):
+    """A wrapper that waits for its cluster, or whose command runs."""
+    with called(
+        [*wrapper_of(name, nodes if phase == "running" else None), "sleep", "600"], **state
+    ) as process:
+        if phase == "running":
+            sleeper(process)
+        eventually_in_thread("it handles signals", lambda: handles(process, signal.SIGTERM))
+        yield process
+
+
+@pytest.mark.parametrize("phase", ["waiting", "running"])
+@pytest.mark.parametrize("name", WRAPPERS)
+def test_wrapper_dies_of_ctrl_c(name, phase, nodes):
+    """As `flock` does. After an exit code, a shell assumes that the signal was handled, and continues its loop."""
+    with in_phase(phase, name, nodes) as process:
+        os.killpg(process.pid, signal.SIGINT)
+        assert process.wait(HANG_S) == -signal.SIGINT
+        assert "Traceback" not in Path("errors").read_text()
+
+
+def test_wrapper_dies_of_ctrl_c_during_its_imports(nodes):
+    script = """if True:
+        import signal, sys
+        sys.addaudithook(lambda event, args: event == "import" and args[0] == "click" and signal.raise_signal(2))
+        from totora.cli.main import main
+        main()
+    """
+    with called([sys.executable, "-c", script, "lock", "x", "--nodes", nodes, "--", "true"]) as process:
+        assert (process.wait(HANG_S), Path("errors").read_text()) == (-signal.SIGINT, "totora: interrupted\n")
+
+
+def test_own_exit_code_of_the_command_is_no_signal(nodes):
+    with called([*wrapper_of("lock", nodes), "sh", "-c", "exit 130"]) as process:
+        assert process.wait(HANG_S) == 130
+
+
+@pytest.mark.parametrize(("name", "phase"), [*((name, "waiting") for name in WRAPPERS), ("lock", "running")])
+def test_sigint_that_the_caller_ignores_ends_nothing(name, phase, nodes):
+    """The first signal that counts gives the exit code."""
+    with in_phase(phase, name, nodes, ignored=[int(signal.SIGINT)]) as process:
+        process.send_signal(signal.SIGINT)
+        process.terminate()
+        assert process.wait(HANG_S) in (143, 0)  # SIGTERM is a success for a node that has begun.

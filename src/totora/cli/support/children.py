@@ -18,7 +18,7 @@ from typing import Any, Final, Literal, TypeVar
 import click
 
 from ...aio.system.native_threads import new_queue, start_thread, unpatched
-from . import supervisor
+from . import ctrl_c, supervisor
 from .exits import Failed, Interrupted
 from .inherited import inherited
 
@@ -287,7 +287,12 @@ async def run_server(command: Sequence[str], variables: Mapping[str, str], grace
 @contextmanager
 def handling_signals(numbers: Iterable[int], handle: Callable[[int], None]) -> Generator[None]:
     """Unlike `loop.add_signal_handler`, this restores the former handlers, and does not wait until the loop is free."""
-    before = {each: signal.signal(each, lambda number, _: handle(number)) for each in numbers}
+
+    def on_signal(number: int, _: object) -> None:
+        ctrl_c.received.add(number)
+        handle(number)
+
+    before = {each: signal.signal(each, on_signal) for each in numbers}
     try:
         yield
     finally:

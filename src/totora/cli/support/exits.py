@@ -1,6 +1,6 @@
 """How a command ends. The exit codes are: 0 success, 1 failure, 2 invalid usage, 130 Ctrl-C, 143 SIGTERM.
 
-After a failure, one line on stderr gives the reason.
+After a failure, one line on stderr gives the reason. See `ctrl_c` for the commands that wrap another one.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Any, NoReturn, TextIO
 import click
 
 from ...errors import RaftError
+from . import ctrl_c
 from .text import escape, why
 
 
@@ -47,6 +48,7 @@ class Commands(click.Group):
             print(_interrupted(ctx, interrupted.number, str(interrupted)), file=sys.stderr)
             ctx.exit(128 + interrupted.number)
         except KeyboardInterrupt:
+            ctrl_c.received.add(signal.SIGINT)
             print(_interrupted(ctx, signal.SIGINT, ""), file=sys.stderr)
             ctx.exit(128 + signal.SIGINT)
         except (Failed, RaftError, OSError) as error:
@@ -74,6 +76,9 @@ def _interrupted(ctx: click.Context, number: int, account: str) -> str:
 def leave(number: int) -> NoReturn:
     """End the process at once, from a signal handler. An exception could be raised in code that discards it."""
     os.write(2, (_interrupted(click.get_current_context(), number, "") + "\n").encode())
+    if ctrl_c.is_fatal(128 + number):
+        signal.signal(number, signal.SIG_DFL)
+        signal.raise_signal(number)
     os._exit(128 + number)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Awaitable, Callable, Coroutine
+from itertools import filterfalse
 from types import FrameType
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
@@ -13,6 +14,7 @@ from ...aio.remote.diagnosis import ASK_S, why_unavailable
 from ...aio.system.loops import new_event_loop
 from ...config import Settings
 from ...errors import NotLeader, OutcomeUnknown, RaftError, Unavailable
+from . import ctrl_c
 from .cluster_options import ClusterOptions
 from .exits import Failed, Interrupted, leave
 
@@ -39,7 +41,8 @@ class _Signals:
         self._before: dict[int, Any] = {}
 
     def __enter__(self) -> _Signals:
-        self._before = {number: signal.signal(number, self._on_signal) for number in _SIGNALS}
+        handled = filterfalse(ctrl_c.is_ignored, _SIGNALS)
+        self._before = {number: signal.signal(number, self._on_signal) for number in handled}
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -48,6 +51,7 @@ class _Signals:
             signal.signal(number, handler if self.heard is None else signal.SIG_IGN)
 
     def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        ctrl_c.received.add(number)
         task = self._task
         if task is None or self._stop_mode == "at once":
             leave(number)

@@ -246,15 +246,14 @@ class Supervisor:
 
     def _on_reported(self, number: int) -> None:
         to_group = self._went_to_group(number)
-        is_stop = number == signal.SIGTERM or (number == signal.SIGINT and not to_group)
         if self._is_server:
-            if is_stop:
+            if number == signal.SIGTERM or (number == signal.SIGINT and not to_group):
                 self._stop_signal = max(self._stop_signal, number)
                 self._begin_stop(self._grace_s)
                 if number in self._ignored:  # A shell starts its background jobs with SIGINT ignored.
                     number = signal.SIGTERM
             self._forward(number, to_group=to_group)
-        elif is_stop or (number in ENDING and not to_group and number not in self._ignored):
+        elif number == signal.SIGTERM or (number in ENDING and not to_group and number not in self._ignored):
             self._stop_signal = self._stop_signal or number
             self._terminate(self._grace_s, number if to_group else None)
         else:

@@ -1,0 +1,30 @@
+"""How the commands that wrap another one treat SIGINT. Like `flock`, they die of it, unless their caller ignores it.
+
+After Ctrl-C, a shell ends its script only if its child has died of the signal. The exit code 130 means that it was handled.
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+from typing import Final
+
+WRAPPERS: Final = ("lock", "elect", "once", "run")
+INTERRUPTED: Final = 128 + signal.SIGINT
+
+received: Final[set[int]] = set()
+"""The signals that this process has handled. The wrapped command may exit with 130 without one."""
+
+
+def _is_wrapper() -> bool:
+    return len(sys.argv) > 1 and sys.argv[1] in WRAPPERS
+
+
+def is_ignored(number: int) -> bool:
+    """Whether this signal must not get a handler. A shell starts its background jobs with SIGINT ignored."""
+    return number == signal.SIGINT and _is_wrapper() and signal.getsignal(number) == signal.SIG_IGN
+
+
+def is_fatal(code: object) -> bool:
+    """Whether the process must die of SIGINT in place of this exit code."""
+    return code == INTERRUPTED and signal.SIGINT in received and _is_wrapper()
