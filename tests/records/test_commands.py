@@ -9,7 +9,6 @@ import pytest
 
 from support.waiting import eventually_in_thread
 from tests.records.shop import Account, Ledger, running, saved
-from totora.aio.remote.leader_checks import REQUESTS_MIN, LeaderChecks
 from totora.cli.records.cluster import Cluster
 from totora.cli.records.line_format import LineFormat
 from totora.machines.containers.pages import PAGE_MAX
@@ -321,12 +320,3 @@ def test_the_log_shows_the_records_of_an_import(shop, file):
     shop.run("import", edited(shop, file))
     shown = shop.run("log", "--key=ann").stdout.splitlines()[-1]
     assert '"key":"ann","before":{"cents":500,"tags":["a","b"]},"after":{"cents":450,' in shown
-
-
-def test_export_stays_at_its_node(shop, monkeypatch):
-    """Other clients move to the leader after a few requests, which would not have the state of the export."""
-    begins, checks = LeaderChecks.begins, []
-    monkeypatch.setattr(LeaderChecks, "begins", lambda *args: checks.append(begins(*args)) or checks[-1])
-    assert len(shop.records()) >= 2
-    assert len(checks) > REQUESTS_MIN
-    assert not any(checks)

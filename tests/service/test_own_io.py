@@ -111,6 +111,7 @@ def call(style, method, *args):
 @pytest.mark.parametrize("style", ["blocking", "asyncio", "uvloop"])
 def test_calls_do_not_change_threads(app, style, monkeypatch):
     app.prices.delete.using(key="first").wait("pear")  # The client asks once whether the cluster knows keys.
+    app.journal.all.using(read=Stale(60)).wait()  # The first stale read keeps it at its node.
     journal, prices, loan = app.journal, app.prices, app.lend()
     with monkeypatch.context() as patch:
         patch.delattr(Portal, "_start")

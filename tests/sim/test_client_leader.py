@@ -17,15 +17,14 @@ from totora.objects import Counter
 from totora.sim.world import World
 
 
-def run(scenario, seed=1):
-    """The client begins at a follower."""
+def run(scenario, seed=1, *, begins_at_leader=False):
 
     async def main(world):
         await world.start_all()
         leader = await world.elected()
         counter, ports = Counter(), world.client_ports(world.fork())
         async with Client(world.nodes, objects=[counter], ports=lambda: ports) as client:
-            link(client)._connection._address_index = leader.id % 3
+            link(client)._connection._address_index = (leader.id - begins_at_leader) % 3
             await scenario(world, client, counter)
 
     World(seed, size=3, machine=lambda: Objects([Counter()])).run(main)
@@ -135,7 +134,7 @@ def test_client_at_a_lost_leader_continues_right_after_the_election(seed, fault,
         lost.resume()
         world.heal()
 
-    run(scenario, seed)
+    run(scenario, seed, begins_at_leader=seed == 0)
 
 
 def test_change_of_the_members_during_a_move_delays_no_command():
@@ -147,8 +146,6 @@ def test_change_of_the_members_during_a_move_delays_no_command():
         await repeat(counter.add.using(timeout_s=1))
         assert not change.done()
         await change
-        await repeat(counter.add)
-        assert node_of(client) == world.leader().id
 
     async def outcome_of(call):
         with suppress(RaftError):

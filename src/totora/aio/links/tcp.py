@@ -340,7 +340,9 @@ class Links:
                     "files (ulimit -n)",
                 )
             elif clients < INVITED_MAX and self._may_invite():
-                answer = replace(answer, invites=INVITED_MAX - clients)
+                answer = replace(
+                    answer, invites=INVITED_MAX - clients, election_min_ns=self._settings.election_min_ns
+                )
         elif isinstance(answer, Welcome) and self._has_duplicate(hello):
             answer = Refusal(
                 "store", f"a second node uses the id {hello.node_id}: give every node its own id"

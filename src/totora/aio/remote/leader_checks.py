@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...types import Term
+from ...types import NodeStatus, Term
 
 REQUESTS_MIN: Final = 3
 """A client that has needed the leader less often since its last check stays where it is."""
 
 CHECK_NS: Final = 10_000_000_000
 CHECK_MAX_NS: Final = 320_000_000_000
+
+CUT_OFF: Final = 0.9
+"""A leader that has not heard from a majority for this part of the shortest election timeout is about to be replaced."""
 
 
 class LeaderChecks:
@@ -20,7 +23,7 @@ class LeaderChecks:
     full or failing is not dialled again and again.
 
     term: the latest term in an answer.
-    is_enabled: False: the client stays at its node as long as that answers.
+    is_enabled: False: the client stays at its own node.
     """
 
     def __init__(self) -> None:
@@ -31,7 +34,7 @@ class LeaderChecks:
         self._interval_ns = CHECK_NS
 
     def leader_needed(self, count: int = 1) -> None:
-        """This many requests need the leader. Stale reads and watches do not."""
+        """This many commands or linearizable queries were made."""
         self._requests += count
 
     def begins(self, now: int, term: Term) -> bool:
@@ -45,3 +48,12 @@ class LeaderChecks:
 
     def found(self, *, is_at_leader: bool) -> None:
         self._interval_ns = CHECK_NS if is_at_leader else min(2 * self._interval_ns, CHECK_MAX_NS)
+
+
+def is_cut_off(status: NodeStatus, election_min_ns: int) -> bool:
+    """Whether this node leads without a majority. It takes longer to step down than the others take to replace it."""
+    limit_s = CUT_OFF * election_min_ns / 1e9
+    silences = [
+        peer.silent_s for peer in status.peers if peer.member == "voter" and peer.silent_s is not None
+    ]
+    return 2 * sum(silent_s >= limit_s for silent_s in silences) > len(silences)

@@ -59,7 +59,6 @@ class Turn(msgspec.Struct, frozen=True):
 
     position: None: the client must open a session before its next command.
     last_outcome: that of the request of the turn before.
-    leader_requests: how many requests of this loan have needed the leader, before this one.
     """
 
     request_id: int
@@ -67,7 +66,6 @@ class Turn(msgspec.Struct, frozen=True):
     commit_index: LogIndex
     steps: dict[int, Any]
     last_outcome: object = None
-    leader_requests: int = 0
 
 
 class OwnRequest(msgspec.Struct, frozen=True):
@@ -84,10 +82,6 @@ class OwnRequest(msgspec.Struct, frozen=True):
     timeout_ns: int
     respond: Callable[[object], None]
 
-    @property
-    def needs_leader(self) -> bool:
-        return self.level is None or not self.level.max_age_ns
-
 
 GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None], None]
 
@@ -97,6 +91,7 @@ class Loan:
 
     until_ns: no request begins after this time. attempt_ns: see `Attempts`. packages: see `decode_results`.
     give_back: calls `ClientLink.given_back` on the event loop, with this loan and the same arguments.
+    allows_stale: whether it may be used for stale reads, because the client stays at its own node.
     """
 
     def __init__(
@@ -108,7 +103,10 @@ class Loan:
         attempt_ns: int,
         packages: frozenset[str],
         give_back: GiveBack,
+        *,
+        allows_stale: bool,
     ) -> None:
+        self.allows_stale: Final = allows_stale
         self.socket: Final = socket
         self.until_ns: Final = until_ns
         self.turn = turn
@@ -173,12 +171,11 @@ class Loan:
         An error of a method is not created here, because that ignores all exceptions, also those of signal handlers.
         """
         turn, header = request.turn, only_header(data)
-        count = turn.leader_requests + request.needs_leader
         if request.level is not None:
             answered = _DECODE_ANSWERED(header)
             if answered.request_id == turn.request_id and not answered.answer.raised:
                 outcome = decode_answer(answered.answer, self._packages)
-                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, outcome, count)
+                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, outcome)
         elif turn.position is not None:
             done = _DECODE_DONE(header)
             if (
@@ -188,7 +185,7 @@ class Loan:
             ):
                 (outcome,) = decode_results(done.results, done.first_index, self._packages)
                 position = turn.position.after(request.sent_ns)
-                return Turn(turn.request_id + 1, position, done.first_index, {}, outcome, count)
+                return Turn(turn.request_id + 1, position, done.first_index, {}, outcome)
         return None
 
     def abandon(self, request: OwnRequest) -> object:

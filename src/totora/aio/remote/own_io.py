@@ -96,6 +96,8 @@ class OwnIo:
                 timeout_ns = timeout_ns_of(options["timeout_s"])
             if "read" in options:
                 level = level_of(options["read"])
+                if level.max_age_ns and not loan.allows_stale:
+                    return None
             payload = self._codec._encode_call(call, changes, options.get("key"))
         except InvalidRequest as error:
             raise_interrupt(error, self._codec._encode_call, call, changes, options.get("key"))

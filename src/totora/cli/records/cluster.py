@@ -10,11 +10,13 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from ...aio.client import Client, stay_at_node
+from ...aio.client import Client, only_this_node, stay_at_node
+from ...config import SECONDS_MAX
 from ...errors import ConfigurationError, InvalidRequest, RaftError
 from ...machines.objects import Objects
 from ...machines.records.records import Change, Description
 from ...machines.records.sources import Record, Source, sources_of
+from ...session.requests import Stale
 from ...types import NodeStatus, parse_address
 from ..support.cluster_options import ClusterOptions
 from ..support.exits import Failed
@@ -22,6 +24,9 @@ from ..support.running import new_client, why_failed
 
 _END_S: Final = 1.0
 """The timeout for telling a node that an export has ended. Without that, the node frees it later."""
+
+_ANY_AGE: Final = Stale(SECONDS_MAX)
+"""The state of an export never changes, so reading it needs no leader."""
 
 
 @asynccontextmanager
@@ -40,7 +45,6 @@ async def client_of(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
 async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[Cluster]:
     """Raises Failed like `client_of`."""
     async with client_of(options, whole) as client:
-        stay_at_node(client)  # Only the node that has begun an export has its pages.
         try:
             description = await whole.records.describe()
         except InvalidRequest as error:
@@ -50,7 +54,7 @@ async def connected(options: ClusterOptions, whole: Objects) -> AsyncGenerator[C
         for timeout in {}, {"timeout_s": options.timeout_s}:
             found = (await client.statuses(**timeout)).values()
             if statuses := [each for each in found if isinstance(each, NodeStatus) and each.cluster_id]:
-                yield Cluster(options, whole, description, statuses)
+                yield Cluster(options, client, whole, description, statuses)
                 return
         raise Failed("no node has answered with its status in time")
 
@@ -61,12 +65,13 @@ class Cluster:
     def __init__(
         self,
         options: ClusterOptions,
+        client: Client[Any],
         whole: Objects,
         description: Description,
         statuses: Sequence[NodeStatus],
     ) -> None:
         self._options, self._statuses = options, {each.id: each for each in statuses}
-        self._records = whole.records
+        self._client, self._records = client, whole.records
         self._releases = sorted({each.upgrade.version for each in statuses if each.upgrade is not None})
         self._described = {each.name: each for each in description.sources}
         self._latest = description.latest
@@ -129,19 +134,21 @@ class Cluster:
     ) -> AsyncGenerator[tuple[int, AsyncIterator[list[tuple[Source, Record]]]]]:
         """The number of records in one state of these sources, and their pages."""
         id = token_bytes(16)
+        stay_at_node(self._client)  # Only the node that has begun an export has its pages.
         total = await self._records.begin_export(id, tuple(each.name for each in sources))
 
         async def pages() -> AsyncIterator[list[tuple[Source, Record]]]:
             number = 1
-            while page := await self._records.page(id, number):
+            while page := await self._records.page.using(read=_ANY_AGE)(id, number):
                 yield [(sources[position], record) for position, record in page]
                 number += 1
 
-        try:
-            yield total, pages()
-        finally:
-            with suppress(RaftError):
-                await self._records.end_export.using(timeout_s=_END_S)(id)
+        with only_this_node(self._client):
+            try:
+                yield total, pages()
+            finally:
+                with suppress(RaftError):
+                    await self._records.end_export.using(timeout_s=_END_S, read=_ANY_AGE)(id)
 
     async def read(self, keys: Sequence[tuple[Source, bytes]]) -> list[bytes | None]:
         """The present values of these records; None: it does not exist."""
