@@ -42,7 +42,7 @@ CHANGES: Final = cluster_options(60.0, "Timeout for the command. The change cont
 def members() -> None:
     """List the members of the cluster, and add, promote, remove or replace them, or set the leader lease, while it runs.
 
-    First start a new node with `totora node --join`. It receives the log, and votes once it has caught up. If the command times
+    First start a new node with the option --join. It receives the log, and votes once it has caught up. If the command times
     out, the change continues. There is one change at a time.
     """
 
