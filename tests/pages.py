@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from textwrap import dedent
 from typing import Final, Self
 
 from support import long_timeouts
@@ -34,13 +35,17 @@ def script_arguments(script: Path) -> list[str]:
 
 
 def block(page: str, language: str, word: str) -> str:
-    """The code block that contains this word."""
-    (found,) = (
-        text
-        for text in re.findall(rf"^```{language}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
-        if word in text
-    )
-    return str(found)
+    """The code block that contains this word. It may be part of a list."""
+    blocks = re.findall(rf"^ *```{language}\n(.*?)^ *```$", page, re.MULTILINE | re.DOTALL)
+    (found,) = (text for text in map(dedent, blocks) if word in text)
+    return found
+
+
+def shape(line: str) -> str:
+    """Replace the parts of a line that differ between runs."""
+    for words, word in ((r"follower|leader", "role"), (r"[\d.,]+", "N"), (r"\s+", " ")):
+        line = re.sub(words, word, line)
+    return line.strip()
 
 
 def guide(name: str) -> str:

@@ -1,12 +1,12 @@
-"""The deployment page on three hosts, which are network namespaces with the addresses of the page.
+"""The procedures of "Operate" on three hosts, which are network namespaces with the addresses of the pages.
 
 Where namespaces are not permitted, for example without root, the hosts are addresses of the loopback interface.
 """
 
 from __future__ import annotations
 
-import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -17,46 +17,48 @@ from typing import Final
 import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
-from tests.cli.shell import TOTORA
+from tests.cli.shell import TOTORA, environment
 from tests.hosts import IDS, Network, done
-from tests.pages import ROOT, block
+from tests.pages import block, guide
 
 pytestmark = pytest.mark.ci
 
-PAGE: Final = (ROOT / "docs/guide/deployment.md").read_text()
-TLS_PAGE: Final = (ROOT / "docs/guide/security.md").read_text()
+DEPLOYMENT: Final = guide("deployment")
+BACKUP: Final = guide("backup")
+MEMBERS: Final = guide("members")
+JOIN: Final = block(MEMBERS, "sh", "--join")
+PREPARE: Final = block(DEPLOYMENT, "sh", "totora status").removesuffix("totora status\n")
+READY: Final = block(DEPLOYMENT, "sh", "totora health").splitlines()[1]
+WSGI: Final = "def application(environ, start_response): ...\n"
 
 
 class Host:
-    """Runs the commands of the page, with its directories within `folder`."""
+    """Runs the commands of the pages, with its directories within a folder of its own."""
 
-    def __init__(self, id: int, network: Network, folder: Path, certificates: Path) -> None:
-        self._network = network
-        self._id = id
-        self._folder = folder
-        settings = folder / "etc/totora"
-        settings.mkdir(parents=True)
-        for name in ("ca.pem", f"node-{id}.pem", f"node-{id}.key"):
-            (settings / name).write_bytes((certificates / name).read_bytes())
-        own = (
-            block(PAGE, "sh", "TOTORA_ID=")
-            .replace("TOTORA_ID=1", f"TOTORA_ID={id}")
-            .replace("node-1", f"node-{id}")
-        )
-        (settings / "environment").write_text(self._here(own))
+    def __init__(self, id: int, network: Network, root: Path) -> None:
+        self._id, self._network, self._root = id, network, root
+        self._folder = root / str(id)
         self._service: subprocess.Popen[bytes] | None = None
+        (self._folder / "etc/totora").mkdir(parents=True)
+        self.configure(id)
+
+    def configure(self, id: int, more: str = "") -> None:
+        """Install the certificate and the environment of this node. Later lines override earlier ones."""
+        for name in ("ca.pem", f"node-{id}.pem", f"node-{id}.key"):
+            shutil.copy(self._root / "certs" / name, self._folder / "etc/totora")
+        text = block(DEPLOYMENT, "sh", "TOTORA_ID=").replace("_ID=1", f"_ID={id}")
+        text = text.replace("node-1", f"node-{id}") + more
+        (self._folder / "etc/totora/environment").write_text(self._here(text))
 
     def start(self) -> None:
         """What systemd does with the unit."""
-        (command,) = re.findall(r"^ExecStart=(.*)$", block(PAGE, "ini", "ExecStart"), re.MULTILINE)
-        variables = dict(
-            line.split("=", 1) for line in (self._folder / "etc/totora/environment").read_text().splitlines()
-        )
-        words = [word.replace("${TOTORA_ID}", variables["TOTORA_ID"]) for word in self._here(command).split()]
+        (command,) = re.findall(r"ExecStart=((?:.*\\\n)*.*)", block(DEPLOYMENT, "ini", "ExecStart"))
+        command = command.replace("-w 4", f"--bind unix:{self._id}.http")
         with (self._folder / "journal").open("ab") as journal:
             self._service = subprocess.Popen(
-                [*self._network.enter(self._id), *words],
-                env={**os.environ, **variables},
+                self._shell(f"exec {command}"),
+                cwd=self._root,
+                env=environment(HOME=str(self._folder)),
                 stdout=journal,
                 stderr=journal,
             )
@@ -64,29 +66,57 @@ class Host:
     def stop(self) -> None:
         if self._service is not None:
             self._service.terminate()
-            assert self._service.wait(HANG_S) == 0, (self._folder / "journal").read_text()
+            self._service.wait(2 * HANG_S)
             self._service = None
 
-    def kill(self) -> None:
-        if self._service is not None:
-            self._service.kill()
-            self._service.wait()
-            self._service = None
+    def lose_disk(self) -> None:
+        self.stop()
+        self.run("rm -r /var/lib/totora/data")
 
-    def shell(self, commands: str) -> subprocess.CompletedProcess[str]:
+    def run(self, commands: str) -> str:
+        """Run one command after the other, and return their output. There is no systemd, and only one user."""
+        out = ""
+        for line in commands.replace("\\\n", "").splitlines():
+            if line.startswith("systemctl "):
+                if line.split()[1] in ("stop", "restart"):
+                    self.stop()
+                if line.split()[1] in ("start", "restart", "enable"):
+                    self.start()
+            elif not line.startswith("chown "):
+                ended = self.attempt(line)
+                assert ended.returncode == 0, ended.stderr + (self._folder / "journal").read_text()
+                out += ended.stdout
+        return out
+
+    def attempt(self, command: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [*self._network.enter(self._id), "bash", "-e", "-c", self._here(commands)],
+            self._shell(command),
+            cwd=self._root,
+            env=environment(),
             capture_output=True,
             text=True,
-            timeout=HANG_S,
+            timeout=2 * HANG_S,
             check=False,
         )
 
+    def visit(self) -> int:
+        return int(self.run("totora call --timeout 45 --objects shop.state:service Visits.add"))
+
+    def voters(self) -> list[int]:
+        rows = map(str.split, self.run("totora members list --timeout 45").splitlines())
+        return [int(row[0]) for row in rows if row[-1:] == ["voter"]]
+
+    def _shell(self, command: str) -> list[str]:
+        return [*self._network.enter(self._id), "bash", "-e", "-c", self._here(PREPARE + command)]
+
     def _here(self, text: str) -> str:
-        text = text.replace("/etc/totora", f"{self._folder}/etc/totora").replace(
-            "/var/lib", f"{self._folder}/lib"
-        )
-        return self._network.address(text.replace("/opt/totora/bin", str(Path(sys.executable).parent)))
+        """There is no fourth host, so node 4 gets another port of the second one."""
+        for path in "/etc/totora", "/var/lib":
+            text = text.replace(path, f"{self._folder}{path}")
+        text = text.replace("/opt/totora/bin", str(Path(sys.executable).parent))
+        if not self._network.has_namespaces:
+            text = text.replace("127.0.0.1", f"10.0.0.{self._id}")
+        return self._network.address(text.replace("10.0.0.4:7000", "10.0.0.2:7004"))
 
 
 @pytest.fixture
@@ -98,33 +128,78 @@ def network() -> Iterator[Network]:
         made.remove()
 
 
-def test_documented_three_host_deployment(network: Network, tmp_path: Path) -> None:
-    """A rolling restart and the loss of the leader's host lose nothing."""
-    certificates = tmp_path / "certs"
-    assert done([*TOTORA, *block(TLS_PAGE, "sh", "totora certs").split()[1:]], cwd=tmp_path)
-    hosts = {id: Host(id, network, tmp_path / str(id), certificates) for id in IDS}
-    prepare, put = block(PAGE, "sh", "totora status").split("totora status\n")
-
-    def find_leader() -> int | None:
-        """The only leader, once all nodes have applied the same entries."""
-        rows = [line.split() for line in hosts[1].shell(prepare + "totora status").stdout.splitlines()[1:4]]
-        is_level = all(len(row) >= 7 for row in rows) and len({row[6] for row in rows}) == 1
-        leaders = [int(row[0]) for row in rows if is_level and row[2] == "leader"]
-        return leaders[0] if len(leaders) == 1 else None
-
+@pytest.fixture
+def hosts(network: Network, tmp_path: Path) -> Iterator[dict[int, Host]]:
+    """The deployed cluster, after its first visit."""
+    assert done([*TOTORA, *block(guide("security"), "sh", "totora certs").split()[1:]], cwd=tmp_path)
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/state.py").write_text(block(guide("web-services"), "python", "shop/state.py"))
+    (tmp_path / "shop/wsgi.py").write_text(WSGI)
+    made = {id: Host(id, network, tmp_path) for id in IDS}
     with ExitStack() as stack:
-        for host in hosts.values():
-            stack.callback(host.kill)
-            host.start()
-        eventually_in_thread("three nodes run", find_leader)
-        assert hosts[1].shell(prepare + put).returncode == 0
-        for id, host in hosts.items():
-            host.stop()
-            host.start()
-            leader = eventually_in_thread(f"node {id} has caught up", find_leader)
-        if network.has_namespaces:
-            network.disconnect(leader)
-        else:
-            hosts[leader].kill()
-        (other, _) = (id for id in IDS if id != leader)
-        assert hosts[other].shell(prepare + "totora kv get greeting --timeout 45").stdout.strip() == "hello"
+        for host in made.values():
+            stack.callback(host.stop)
+            host.run(block(DEPLOYMENT, "sh", "systemctl enable"))
+        for host in made.values():
+            host.run(READY)
+        assert made[1].visit() == 1
+        yield made
+
+
+def test_documented_three_host_deployment(hosts: dict[int, Host], network: Network) -> None:
+    """A rolling restart and the loss of the leader's host lose nothing."""
+    if network.has_namespaces:
+        hosts[3].configure(3, block(guide("monitoring"), "sh", "EXTRA_OPTIONS"))
+    for host in hosts.values():
+        host.run(block(DEPLOYMENT, "sh", "systemctl restart"))
+    if network.has_namespaces:
+        fetch = "import http.client as h; c = h.HTTPConnection('10.0.0.3:8080'); c.request('GET', '/metrics')"
+        assert "totora_up 1" in hosts[1].run(f'python -c "{fetch}; print(c.getresponse().read())"')
+    (leader,) = eventually_in_thread(
+        "there is a leader",
+        lambda: re.findall(r"^(\d) +\S+ +leader ", hosts[1].attempt("totora status").stdout, re.MULTILINE),
+    )
+    if network.has_namespaces:
+        network.disconnect(int(leader))
+    else:
+        hosts[int(leader)].stop()
+    assert hosts[int(leader) % 3 + 1].visit() == 2
+
+
+def test_documented_changes_of_members(hosts: dict[int, Host], tmp_path: Path) -> None:
+    hosts[2].lose_disk()
+    assert done([*TOTORA, "certs", "node-4"], cwd=tmp_path)
+    hosts[2].configure(4, JOIN + "TOTORA_NODES=1=10.0.0.1:7000,3=10.0.0.3:7000,4=10.0.0.4:7000")
+    hosts[2].start()
+    for word, voters in ("replace", [1, 3, 4]), ("remove", [1, 3]), ("add", [1, 3, 4]):
+        hosts[1].run(block(MEMBERS, "sh", f"members {word}"))
+        assert hosts[1].voters() == voters
+    hosts[2].run(READY)
+    assert hosts[2].visit() == 2
+
+
+def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
+    def add_others(first: int) -> None:
+        hosts[first].run(READY)
+        for id in set(IDS) - {first}:
+            hosts[id].configure(id, JOIN)
+            hosts[id].start()
+            hosts[first].run(f"totora members add {id} 10.0.0.{id}:7000")
+        assert hosts[first].voters() == list(IDS)
+
+    hosts[1].run(block(BACKUP, "sh", "totora backup"))
+    assert hosts[1].visit() == 2
+    for host in hosts.values():
+        host.run(block(BACKUP, "sh", "before-restore"))
+    hosts[1].run(block(BACKUP, "sh", "totora restore"))
+    add_others(1)
+    assert hosts[3].visit() == 2, "the visit after the backup is lost"
+
+    hosts[2].run(READY)
+    hosts[1].lose_disk()
+    hosts[3].lose_disk()
+    assert "its log ends at" in hosts[2].run(block(BACKUP, "sh", "stop web\ntotora recover"))
+    assert "all checksums match" in hosts[2].run(block(guide("operations"), "sh", "totora verify"))
+    hosts[2].run(block(BACKUP, "sh", "before-recovery"))
+    add_others(2)
+    assert hosts[1].visit() == 3

@@ -16,7 +16,7 @@ from typing import Final
 import pytest
 
 from tests.levels import by_level
-from tests.pages import ROOT, script_arguments, with_free_ports
+from tests.pages import ROOT, script_arguments, shape, with_free_ports
 from tests.programs import Program
 from tests.released.interface import MODULES
 from totora import __version__
@@ -112,13 +112,6 @@ def test_command_output_matches_docs(snippet: Snippet, tmp_path: Path) -> None:
     for line in lines:
         if not line.startswith("$ "):
             assert shape(line) in printed, f"{line!r} is not printed, but {printed}"
-
-
-def shape(line: str) -> str:
-    """Replace the parts of a line that differ between runs."""
-    for words, word in ((r"follower|leader", "role"), (r"[\d.,]+", "N"), (r"\s+", " ")):
-        line = re.sub(words, word, line)
-    return line.strip()
 
 
 def test_pages_have_snippets() -> None:

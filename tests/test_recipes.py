@@ -1,12 +1,13 @@
 """Runs the pages whose code is spread over several files. `tests/test_pages.py` runs the snippets that stand alone."""
 
 import json
+import re
 
 import pytest
 
 from support.ports import free_addresses
 from support.waiting import eventually_in_thread
-from tests.pages import Terminal, block, guide, patched, write_files
+from tests.pages import Terminal, block, guide, patched, shape, write_files
 
 pytestmark = pytest.mark.ci
 
@@ -111,3 +112,33 @@ def test_release_is_held_taken_back_and_finalized_and_a_record_corrected(termina
     assert "200 -> 250" in terminal.run(dry_run)
     terminal.run(write)
     assert terminal.run(f"{call}balance bob") == "250\n"
+
+
+def test_data_is_called_corrected_and_inspected(terminal, tmp_path):
+    """The commands of the pages "Call, export and import" and "Read the state and the log" print what they show."""
+    data, inspection = guide("data"), guide("inspection")
+
+    def check_output(page, word):
+        (shown,) = re.findall(rf"^ +\$ (totora {word} .*)\n((?: +\S.*\n)+)", page, re.MULTILINE)
+        printed = set(map(shape, terminal.run(shown[0]).splitlines()))
+        assert set(map(shape, shown[1].splitlines())) <= printed
+        return shown[0]
+
+    ((host, port),) = free_addresses(1).values()
+    terminal.run(f"export TOTORA_NODES=1={host}:{port}; totora run bank:service --id 1 --data 1 2>events &")
+    for arguments in "open ann 1000", "open bob 0", "transfer ann bob 100 --key r7":
+        terminal.run(f"totora call --timeout 60 --objects bank:service Ledger.{arguments}")
+    check_output(inspection, "state")
+    check_output(inspection, "log")
+    entry = terminal.run("totora log --objects bank:service --command open --key ann").split()[0]
+    terminal.run(block(guide("backup"), "sh", "totora backup"))
+    (tmp_path / "past.py").write_text(block(inspection, "py", "state_at").replace("1203", entry))
+    assert terminal.run("python past.py") == "1000\n"
+
+    for _ in range(2):
+        assert terminal.run(block(data, "sh", "totora call")) == "null\n200\n"
+    terminal.run(block(data, "sh", "totora export"))
+    records = tmp_path / "records.jsonl"
+    records.write_text(records.read_text().replace('"cents":800', '"cents":950'))
+    terminal.run(check_output(data, "import").removesuffix(" --dry-run"))
+    assert terminal.run("totora call --objects bank:service Ledger.balance ann") == "950\n"
