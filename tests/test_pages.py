@@ -193,10 +193,10 @@ def test_pages_agree_on_the_version() -> None:
         assert __version__ in (ROOT / page).read_text(), page
 
 
-def test_guide_explains_every_setting() -> None:
+def test_reference_explains_every_setting() -> None:
     import totora
 
-    text = (ROOT / "docs" / "guide" / "settings.md").read_text()
+    text = (ROOT / "docs" / "reference" / "settings.md").read_text()
     assert [field.name for field in fields(totora.Settings) if f"`{field.name}`" not in text] == []
 
 

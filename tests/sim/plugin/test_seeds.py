@@ -8,6 +8,7 @@ from typing import Final
 
 import pytest
 
+from tests.pages import block
 from tests.sim.plugin.runs import HEAD, Run, printed, run, run_pytest
 
 pytest_plugins = ["pytester"]
@@ -356,7 +357,7 @@ GUIDE: Final = (ROOT / "docs" / "guide" / "testing-your-machine.md").read_text()
 
 @pytest.mark.ci
 def test_guide_lock_example_reports_line(pytester: pytest.Pytester) -> None:
-    source, shown = re.findall(r"^```(?:python|text)\n(.*?)^```$", GUIDE, re.MULTILINE | re.DOTALL)[:2]
+    source, shown = block(GUIDE, "python", "class Lock"), block(GUIDE, "text", "test_lock.py")
     pytester.makepyfile(test_lock=source)
     result = run_pytest(pytester, "-W", "error")
     result.assert_outcomes(failed=1)
