@@ -13,7 +13,19 @@ from tests.machines.holders import only_command
 from tests.machines.records import NAMED, RECORDS, holder, in_state, struct
 from tests.storage.directory import files_of
 from tests.storage.typed_logs import directory, opened
-from totora import Baseline, ConfigurationError, Removed, Since, command, evolved, migration
+from totora import (
+    Baseline,
+    ConfigurationError,
+    InvalidRequest,
+    Removed,
+    Replicated,
+    Service,
+    Since,
+    command,
+    evolved,
+    migration,
+    query,
+)
 from totora.aio.api.machine_api import codec_of
 from totora.machines import Buckets, Objects
 from totora.objects import Counter, Dict, Locks, Queue, Set
@@ -418,3 +430,23 @@ def test_later_object_runs_earlier_migrations_when_it_is_added(before):
     assert added.value is None
     machine.migrate(3, 4)
     assert added.value == 10
+
+
+def test_removed_object_without_commands_refuses_queries():
+    class Rates(Replicated):
+        rate: int = 7
+
+        @query
+        def current(self) -> int:
+            return self.rate
+
+    class Shop(Replicated):
+        @command
+        def sell(self) -> None: ...
+
+    rates = Rates()
+    with (
+        Service(Shop(), Removed(2, rates)).testing(),
+        pytest.raises(InvalidRequest, match="removed in version 2"),
+    ):
+        rates.current.wait()
