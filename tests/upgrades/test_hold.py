@@ -17,6 +17,7 @@ from totora import Client, ConfigurationError, Node, RaftError, Unavailable, Ver
 from totora.aio.server.replica.trial import Trial
 from totora.cli.commands.status import report
 from totora.core import versions
+from totora.core.rules import Rule
 from totora.core.version_numbers import program_of
 from totora.session import engine
 
@@ -290,6 +291,27 @@ def test_failed_migration_changes_nothing(hold):
         assert await site.objects[2][2].add(1) == 4  # The failed version would have removed this object.
 
     run(scenario)
+
+
+def test_migration_is_tried_on_a_state_that_only_the_new_rules_can_save(monkeypatch):
+    first = FIRST.replace("self.lines.append(line)", "self.calls = 2**64").replace("Users(), ", "")
+    site = Site()
+
+    async def scenario(world):
+        with monkeypatch.context() as patch:
+            patch.setattr(versions, "RULES", Rule.WIDE_VALUES - 1)
+            await site.start(first, 1, 2, 3)
+            await world.elected()
+            await site.objects[1][0].write("first")
+        await site.roll(
+            first.replace("# audit", "@migration(2)\n    def fail(self) -> None: 1 / 0"), hold=True
+        )
+        with pytest.raises(ConfigurationError, match=r"ZeroDivisionError.*nothing has changed"):
+            await site.finalize()
+        in_force = {(each.version_in_force, each.rules_in_force) for each in site.upgrades()}
+        assert in_force == {(1, Rule.WIDE_VALUES - 1)}
+
+    site.world.run(scenario)
 
 
 def test_failed_attempt_leaves_no_timers_events_or_jobs():

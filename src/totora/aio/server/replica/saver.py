@@ -41,6 +41,7 @@ class SaveJob:
     must_be_exact: write no file if it would not restore every value.
     must_be_complete: nor if a restore would drop a detail of one (`Capture.changes`).
     must_be_compatible: fail if an earlier release could not read the file.
+    is_temporary: only this process reads the file, so the rules in force do not limit its values.
     results_after: see `KeptResults.parts`.
 
     snapshot: the finished file. failure: why there is none; None: it was not wanted, or the job was cancelled.
@@ -55,6 +56,7 @@ class SaveJob:
         must_be_exact: bool = False,
         must_be_complete: bool = False,
         must_be_compatible: bool = False,
+        is_temporary: bool = False,
         results_after: LogIndex = 0,
     ) -> None:
         self._create = create
@@ -63,6 +65,7 @@ class SaveJob:
         self.must_be_exact = must_be_exact
         self.must_be_complete = must_be_complete
         self.must_be_compatible = must_be_compatible
+        self.is_temporary = is_temporary
         self.results_after = results_after
         self.snapshot: Snapshot | None = None
         self.failure: str | None = None
@@ -212,7 +215,8 @@ class StateSaver:
                 break
         else:
             job.is_read = True
-        if job.state and (label := job.state.capture.wide_label) and self._rules() < Rule.WIDE_VALUES:
+        label = None if job.state is None or job.is_temporary else job.state.capture.wide_label
+        if label and self._rules() < Rule.WIDE_VALUES:
             raise SnapshotFailed(
                 f"{label} has an integer of more than 64 bits or a text with a lone surrogate, which an earlier totora "
                 "cannot read: upgrade it on all members first, and end any hold"

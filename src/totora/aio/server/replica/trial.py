@@ -63,7 +63,7 @@ class Trial:
         self._applier.calls.parked.wake_all()  # Otherwise the worker would wake them, while the event loop uses them.
         # Only the parts are read again, so the file needs no summary of the log.
         create = partial(self._files.begin, self._applier.applied_index, self._batch.term, b"")
-        job = SaveJob(create, lambda job: self._soon(self._saved, job), must_be_exact=True)
+        job = SaveJob(create, lambda job: self._soon(self._saved, job), must_be_exact=True, is_temporary=True)
         try:
             job.state = StateParts((), self._objects.capture_for_trial(), self._context.program)
         except SnapshotFailed as error:
