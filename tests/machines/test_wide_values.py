@@ -1,14 +1,15 @@
 """Snapshots keep the integers and texts that MessagePack lacks, in every place of a plain class."""
 
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypedDict
+from functools import reduce
+from typing import Any, Literal, NamedTuple, TypedDict
 
 import msgspec
 import pydantic
 import pytest
 
 from tests.machines.holders import holder, restart
-from totora import ConfigurationError, Table, Transactional, command, evolved
+from totora import ConfigurationError, SnapshotFailed, Table, Transactional, command, evolved
 from totora.machines import Buckets, Objects
 from totora.machines.encoding.state import PART
 
@@ -19,6 +20,9 @@ VALUES = {
     "surrogate": "a\ud83d",
     "halves of a pair": "\ud83d\udc4d",
 }
+
+LOOK_ALIKE = b"\xc7\x14\xfftotora wide value i\x01"
+"""Bytes of a user that are the encoding of a wide value."""
 
 
 @evolved(renamed={"value": "former"})
@@ -106,6 +110,71 @@ def test_loss_beside_it_is_found():
     object.__setattr__(record, "is_int", True)
     _, (loss,) = restart(holder(value=(list[Checked], [record])))
     assert "'is_int'" in loss
+
+
+@dataclass
+class Upload:
+    data: Any
+    is_valid: bool = True
+    is_closed = False
+
+    def __post_init__(self):
+        if self.is_closed or not self.is_valid:
+            raise ValueError("rejected")
+
+
+class Described(Upload):
+    def __post_init__(self):
+        super().__post_init__()
+        self.kind = type(self.data).__name__
+
+
+@pytest.mark.parametrize("data", [b"", LOOK_ALIKE, 2**64], ids=["ordinary", "look-alike", "wide"])
+def test_rejection_that_causes_a_loss_keeps_the_log(data):
+    upload = Described(data)
+    upload.is_valid = False
+    with pytest.raises(SnapshotFailed, match="'kind'"):
+        restart(holder(value=(list[Described], [upload])))
+
+
+def test_bytes_that_look_like_it_excuse_no_wrong_value():
+    """An earlier release could not read such a snapshot."""
+    with pytest.raises(SnapshotFailed, match="Invalid enum value"):
+        restart(holder(value=(list[tuple[bytes, Literal["a"]]], [(LOOK_ALIKE, "b")])))
+
+
+def test_row_with_bytes_that_look_like_it_is_restored_without_a_check(monkeypatch):
+    class Rows(Transactional):
+        value: Table[str, Upload]
+
+        @command
+        def add(self) -> None:
+            self.value["a"] = Upload(LOOK_ALIKE)
+
+    rows, restored = Rows(), Rows()
+    machine = Objects([rows])
+    rows.add.direct()
+    parts = list(machine.snapshot())
+    with monkeypatch.context() as patch:  # A check that reads the time may reject the row later.
+        patch.setattr(Upload, "is_closed", True)
+        Objects([restored]).restore(parts)
+    assert restored.value["a"] == Upload(LOOK_ALIKE)
+
+
+@pytest.mark.parametrize("padding", [0, 16_000], ids=["same piece", "other piece"])
+def test_deep_value_beside_it_is_restored(padding):
+    """A large list is verified in pieces, but restored at once."""
+    items = [reduce(lambda inner, _: [inner], range(400), []), *[2**60] * padding, 2**64]
+    restored, _ = restart(holder(value=(list[Any], items)))
+    assert restored.value == items
+
+
+@pytest.mark.parametrize("digits", [30, 400, 4_300, 4_301])
+@pytest.mark.parametrize("sign", [1, -1])
+def test_integer_in_place_of_a_float_is_restored(sign, digits):
+    value = sign * (10 ** (digits - 1) + 1)
+    restored, losses = restart(holder(value=(list[float], [value])))
+    assert (restored.value == [value], losses) == (True, [])
 
 
 @pytest.mark.parametrize("value", [2**64, 2**64 + 1, 10**400], ids=["exact", "rounded", "no float"])

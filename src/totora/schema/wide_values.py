@@ -7,6 +7,7 @@ So each usual decoder fails at one, also where any type is allowed, and none can
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain
@@ -78,6 +79,11 @@ def encode_each(values: Sequence[Any], usual: Callable[[Any], bytes]) -> list[by
         return list(map(usual, values))
     except WIDE_ERRORS:
         return [encode_wide(value, usual) for value in values]
+
+
+def exceeds_floats(number: int) -> bool:
+    """Whether the conversion of this integer to a float fails."""
+    return abs(number) > sys.float_info.max
 
 
 def may_be_wide(data: Any) -> bool:

@@ -7,7 +7,6 @@ decodes `wide_values`, which msgspec does not know.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import lru_cache
@@ -18,7 +17,7 @@ from msgspec import inspect as mi
 
 from ...schema.decoding import decoder_of, model_with
 from ...schema.models import UNSET_KEY, is_model
-from ...schema.wide_values import decode_wide, may_be_wide
+from ...schema.wide_values import decode_wide, exceeds_floats, may_be_wide
 from .layout import Layout, Variant
 from .pieces import items_of
 
@@ -35,16 +34,20 @@ class Builder:
 
     is_tree: the value has placeholders. Classes that may contain one run no code, and sets of them stay empty.
     unfilled: those sets with their members, by their IDs.
+    has_rejected: whether a `__post_init__` has raised an exception, which does not count.
     """
 
     def __init__(self, *, is_tree: bool = False) -> None:
         self._is_tree = is_tree
+        self.has_rejected = False
         self.unfilled: Final[dict[int, tuple[set[Any], Members]]] = {}
 
     def value(self, data: Any, layout: Layout) -> Any:
         """Decode one of the variants of a layout."""
         if (found := items_of(data)) is None:
             return _scalar(data, layout)
+        if layout.is_untyped and dict in layout and not has_wide(data):
+            return _DECODE(data)  # Python would reach its recursion limit earlier than msgspec.
         is_mapping, items = found
         for variant in layout.values():
             if variant.is_collection and is_mapping == (variant.kind is dict):
@@ -73,7 +76,7 @@ class Builder:
             try:
                 return _decoder_of(variant.record)(data)
             except Exception as error:  # The code of the user may raise anything.
-                if isinstance(error, MemoryError) or not (variant.may_reject or may_be_wide(data)):
+                if isinstance(error, MemoryError) or not (variant.may_reject or has_wide(data)):
                     raise
         fields, kind = dict(self._values(stored, variant)), variant.kind
         if kind is dict:
@@ -87,7 +90,7 @@ class Builder:
         for name, value in fields.items():
             set_field(record, name, value)
         if not may_have_placeholder:
-            _initialize(record)
+            self.has_rejected |= not _initialize(record)
         return record
 
     def _values(self, stored: dict[str, msgspec.Raw], variant: Variant) -> Iterator[tuple[str, Any]]:
@@ -102,6 +105,18 @@ class Builder:
                 yield field.name, msgspec.UNSET if field.default is msgspec.NODEFAULT else field.default
 
 
+def has_wide(data: Any) -> bool:
+    """Whether an encoded value contains a wide one. Bytes of a user that look like one do not count."""
+    unchecked = [data]
+    while unchecked:
+        if may_be_wide(value := unchecked.pop()):
+            if (found := items_of(value)) is not None:
+                unchecked += found[1]
+            elif decode_wide(value) is not None:
+                return True
+    return False
+
+
 def _scalar(data: Any, layout: Layout) -> Any:
     wide = decode_wide(data)
     value = wide or _DECODE(data)
@@ -109,7 +124,7 @@ def _scalar(data: Any, layout: Layout) -> Any:
     if type(value) in kinds or layout.is_untyped:
         return value
     if isinstance(wide, int) and float in kinds:
-        return float(wide) if abs(wide) <= sys.float_info.max else wide
+        return wide if exceeds_floats(wide) else float(wide)
     for kind in () if wide else kinds:
         with suppress(msgspec.ValidationError):
             return _decoder_of(kind)(data)
@@ -129,8 +144,8 @@ def _fields(is_mapping: bool, items: list[msgspec.Raw], variant: Variant) -> dic
     return fields if all(_DECODE(fields[name]) == variant.tag for name in fields.keys() & tag_names) else None
 
 
-def _initialize(record: Any) -> None:
-    """Let a record compute its attributes that are no fields. A rejection does not count."""
+def _initialize(record: Any) -> bool:
+    """Let a record compute its attributes that are no fields. False: it has rejected its values."""
     hook = getattr(record, "__post_init__", None) or getattr(record, "__attrs_post_init__", None)
     try:
         if hook is not None:
@@ -138,6 +153,8 @@ def _initialize(record: Any) -> None:
     except Exception as error:
         if isinstance(error, MemoryError):
             raise
+        return False
+    return True
 
 
 def _blank(kind: type) -> Any:

@@ -19,9 +19,9 @@ from ...schema.models import encode
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
 from ...schema.type_info import has_models
-from ...schema.wide_values import WIDE_ERRORS, encode_wide, may_be_wide, wide_pieces
+from ...schema.wide_values import WIDE_ERRORS, encode_wide, wide_pieces
 from ..containers.buckets import Buckets
-from .builder import Builder
+from .builder import Builder, has_wide
 from .generics import arguments, filled_in
 from .large_dicts import large_part, model_pieces
 from .layout import layout_of
@@ -240,7 +240,7 @@ class Attribute:
             return self._decode_typed(data)
         except Exception as error:  # The code of a record may raise anything.
             may_reject = any(each.may_reject for each in self.layout.values())
-            if isinstance(error, MemoryError) or not (may_reject or may_be_wide(data)):
+            if isinstance(error, MemoryError) or not (may_reject or has_wide(data)):
                 raise
             with suppress(ValueError):  # The error of msgspec has the path.
                 return Builder().value(data, self.layout)

@@ -23,8 +23,8 @@ import msgspec
 from ...errors import SnapshotFailed
 from ...schema.decoding import decoder_of
 from ...schema.models import encode, is_model
-from ...schema.wide_values import encode_each, encode_wide, may_be_wide
-from ..encoding.builder import Builder, Members
+from ...schema.wide_values import encode_each, encode_wide, exceeds_floats
+from ..encoding.builder import Builder, Members, has_wide
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
 from ..encoding.values import in_order
 from .corrections import FACTORIES, Correction, Path, Shared, conversion, has_fixed_offset, variant_for
@@ -238,10 +238,10 @@ class Scan:
             return list(decoder_of(list[variant.record])(encode(records)))  # type: ignore[name-defined]
         with suppress(Exception):
             layout = Layout({variant.kind: variant})
-            encoded = encode_each(records, encode)
-            copies = [Builder().value(each, layout) for each in encoded]
-            # Releases that read wide values also read rejected records.
-            self.has_rejected |= not any(map(may_be_wide, encoded))
+            builder, encoded = Builder(), encode_each(records, encode)
+            copies = [builder.value(each, layout) for each in encoded]
+            # Without a wide value, msgspec has failed because of a rejection, which may be that of a validator.
+            self.has_rejected |= builder.has_rejected or not any(map(has_wide, encoded))
             return copies
         return None
 
@@ -258,6 +258,8 @@ class Scan:
             value = chunk.values[at]
             if is_model(type(value)):  # Earlier releases keep the log of such a state, which is exact.
                 raise SnapshotFailed(f"{chunk.label} {_described(value)}")
+            if type(value) is int and exceeds_floats(value):
+                continue  # Decoding keeps it, and the JSON of a correction might not.
             correction = None if chunk.is_hashed else conversion(chunk.path(at), value, chunk.layout)
             if correction is None:
                 self._lose(chunk, _described(value))

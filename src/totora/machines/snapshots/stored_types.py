@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, NoReturn
 
@@ -18,6 +17,7 @@ from ...schema.defaults import are_equal
 from ...schema.schema import Compound, Record, Schema
 from ...schema.translation import Rewriter, ToStored, is_default
 from ...schema.upgrade import Upgrade
+from ...schema.wide_values import exceeds_floats
 from ..encoding.state import PART, Attribute, state_of
 from ..encoding.unset_fields import has_added_fields
 from ..migrations import migrations_of
@@ -398,4 +398,4 @@ class _Adapter(Rewriter):
 
 
 def _is_rounded(number: int) -> bool:
-    return abs(number) > sys.float_info.max or float(number) != number
+    return exceeds_floats(number) or float(number) != number

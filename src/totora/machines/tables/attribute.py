@@ -13,10 +13,9 @@ import msgspec
 from ...errors import ConfigurationError, InvalidRequest
 from ...schema.decoding import decoder_of
 from ...schema.depth import DEPTH_MAX, is_too_deep
-from ...schema.wide_values import may_be_wide
 from ..containers.buckets import Buckets
 from ..containers.rows import Rows
-from ..encoding.builder import Builder
+from ..encoding.builder import Builder, has_wide
 from ..encoding.state import Attribute
 from ..own import Metadata
 from .codec import RowCodec
@@ -85,7 +84,7 @@ class RowAttribute(Attribute):
         store = stores_of(replica)[self.name]
         if tree is not None:
             raise self.not_convertible("objects that refer to each other")
-        if may_be_wide(value):
+        if has_wide(value):
             try:
                 self._decode(value, None)
             except ValueError as error:
