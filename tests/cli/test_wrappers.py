@@ -319,3 +319,24 @@ def test_sigint_that_the_caller_ignores_ends_nothing(name, phase, nodes):
         process.send_signal(signal.SIGINT)
         process.terminate()
         assert process.wait(HANG_S) in (143, 0)  # SIGTERM is a success for a node that has begun.
+
+
+def test_node_without_a_command_stops_at_sigint_that_the_caller_ignores(nodes):
+    """A script starts it in the background, and ends it with `kill -INT`, as it does with `totora serve`."""
+    with called(wrapper_of("run", None), ignored=[int(signal.SIGINT)]) as process:
+        eventually_in_thread("it handles signals", lambda: handles(process, signal.SIGTERM))
+        assert handles(process, signal.SIGINT)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(HANG_S) == -signal.SIGINT
+
+
+def test_wrapper_dies_of_ctrl_c_after_the_clean_up_of_the_service(nodes):
+    """Python forgets an unhandled KeyboardInterrupt when it evaluates a text, as it does for each named tuple."""
+    Path("late.py").write_text(
+        "import atexit\nfrom shop import service\natexit.register(lambda: print(eval('1 + 1')))"
+    )
+    words = [each.replace("shop:", "late:") for each in wrapper_of("run", None)]
+    with called([*words, "true"]) as process:
+        eventually_in_thread("it handles signals", lambda: handles(process, signal.SIGTERM))
+        process.send_signal(signal.SIGINT)
+        assert (process.wait(HANG_S), Path("output").read_text().splitlines()[-1]) == (-signal.SIGINT, "2")

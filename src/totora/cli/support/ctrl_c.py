@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import signal
 import sys
+from contextlib import suppress
 from typing import Final
 
 WRAPPERS: Final = ("lock", "elect", "once", "run")
@@ -20,11 +21,16 @@ def _is_wrapper() -> bool:
     return len(sys.argv) > 1 and sys.argv[1] in WRAPPERS
 
 
-def is_ignored(number: int) -> bool:
-    """Whether this signal must not get a handler. A shell starts its background jobs with SIGINT ignored."""
-    return number == signal.SIGINT and _is_wrapper() and signal.getsignal(number) == signal.SIG_IGN
-
-
 def is_fatal(code: object) -> bool:
     """Whether the process must die of SIGINT in place of this exit code."""
     return code == INTERRUPTED and signal.SIGINT in received and _is_wrapper()
+
+
+def keep_fatal() -> None:
+    """Call this last before the process ends with an unhandled KeyboardInterrupt.
+
+    Python 3.11 forgets that exception whenever it executes a text, as an exit handler of the user may do, and then exits with
+    1. It remembers the exception of the last text.
+    """
+    with suppress(KeyboardInterrupt):
+        exec("raise KeyboardInterrupt")  # noqa: S102

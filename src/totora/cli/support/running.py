@@ -9,6 +9,8 @@ from itertools import filterfalse
 from types import FrameType
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
+import click
+
 from ...aio.client import Client
 from ...aio.remote.diagnosis import ASK_S, why_unavailable
 from ...aio.system.loops import new_event_loop
@@ -31,6 +33,16 @@ uninterrupted: the command is cancelled, and its clean-up finishes within a boun
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 
 
+def _is_ignored(number: int) -> bool:
+    """Whether this signal must not get a handler. A shell starts its background jobs with SIGINT ignored.
+
+    Only the wrapper of a command follows that. Scripts stop a plain node with `kill -INT`.
+    """
+    context = click.get_current_context(silent=True)
+    has_command = context is not None and bool(context.params.get("command"))
+    return number == signal.SIGINT and has_command and signal.getsignal(number) == signal.SIG_IGN
+
+
 class _Signals:
     """Handles SIGINT and SIGTERM while a command runs. Handlers of the event loop would run only when the loop is free."""
 
@@ -41,7 +53,7 @@ class _Signals:
         self._before: dict[int, Any] = {}
 
     def __enter__(self) -> _Signals:
-        handled = filterfalse(ctrl_c.is_ignored, _SIGNALS)
+        handled = filterfalse(_is_ignored, _SIGNALS)
         self._before = {number: signal.signal(number, self._on_signal) for number in handled}
         return self
 
