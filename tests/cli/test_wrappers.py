@@ -335,8 +335,8 @@ def test_wrapper_dies_of_ctrl_c_after_the_clean_up_of_the_service(nodes):
     Path("late.py").write_text(
         "import atexit\nfrom shop import service\natexit.register(lambda: print(eval('1 + 1')))"
     )
-    words = [each.replace("shop:", "late:") for each in wrapper_of("run", None)]
-    with called([*words, "true"]) as process:
-        eventually_in_thread("it handles signals", lambda: handles(process, signal.SIGTERM))
-        process.send_signal(signal.SIGINT)
+    words = [each.replace("shop:", "late:") for each in wrapper_of("run", nodes)]
+    with called([*words, "sleep", "600"]) as process:
+        sleeper(process)
+        os.killpg(process.pid, signal.SIGINT)
         assert (process.wait(HANG_S), Path("output").read_text().splitlines()[-1]) == (-signal.SIGINT, "2")
