@@ -1,6 +1,7 @@
 """A call that finds its client idle does its own I/O, and behaves like every other call."""
 
 import asyncio
+import gc
 import os
 import re
 import resource
@@ -19,6 +20,7 @@ from tests.aio.interrupts import SOURCE, AlarmError, Injector
 from totora import Node, Replicated, Service, Settings, Stale, command, query, tls_contexts
 from totora.aio.api.portal import Portal
 from totora.aio.remote import client_link, own_io
+from totora.aio.remote.loan import OwnRequest
 from totora.aio.system.loops import new_event_loop
 from totora.aio.system.shared_socket import SharedSocket
 from totora.errors import ConfigurationError, InvalidRequest, NodeStopped, NotYet, RaftError, Unavailable
@@ -123,6 +125,20 @@ def test_calls_do_not_change_threads(app, style, monkeypatch):
         assert call(style, prices.get, "pear") == 4
         assert call(style, prices.delete, "pear")
     assert journal.caller._link.loan is loan
+
+
+def test_calls_leave_nothing_to_the_garbage_collector(app):
+    def requests():
+        return sum(type(each) is OwnRequest for each in gc.get_objects())
+
+    gc.disable()
+    try:
+        before = requests()
+        for _ in range(20):
+            app.journal.write.wait("a")
+        assert requests() < before + 10
+    finally:
+        gc.enable()
 
 
 @pytest.mark.parametrize("style", ["blocking", "asyncio"])
@@ -371,7 +387,7 @@ def test_command_after_the_node_has_left_is_known_to_have_failed(tmp_path):
     with closing(app.service):
         with app.node:
             loan = app.lend()
-        assert loan.socket.waiter()(HANG_S * 1e3)
+        assert loan.socket.wait(HANG_S * 1e3)
         with pytest.raises(Unavailable):
             app.journal.write.using(timeout_s=0.05).wait("a")
 

@@ -76,8 +76,8 @@ class Socket:
         self._is_lent = not self._is_aborted
         return self._is_lent
 
-    def waiter(self):
-        return lambda timeout_ms: self._unread
+    def wait(self, timeout_ms):
+        return bool(self._unread)
 
     def wake(self):
         pass

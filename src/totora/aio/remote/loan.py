@@ -21,18 +21,18 @@ from typing import Any, Final, Protocol, TypeAlias, runtime_checkable
 
 import msgspec
 
-from ...errors import ProtocolError
+from ...core.messages import Propose
 from ...session.proposals import Position
 from ...session.requests import Level
 from ...types import LogIndex, Term
-from ...wire import codec
 from ...wire.client import AskMachine, CommandsDone, MachineAnswered
-from ...wire.frames import only_header
-from ...wire.results import decode_answer, decode_results
+from ...wire.frames import frame, only_header
+from ...wire.results import only_value
 from .pending import time_for_node
 
 _CLAIMED, _SENT, _READABLE, _ANSWERED = range(4)
 
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE_DONE: Final = msgspec.msgpack.Decoder(CommandsDone).decode
 _DECODE_ANSWERED: Final = msgspec.msgpack.Decoder(MachineAnswered).decode
 
@@ -49,13 +49,15 @@ class Lendable(Protocol):
 
     def send(self, data: bytes) -> bytes: ...
 
-    def waiter(self) -> Callable[[float], object]: ...
+    def wait(self, timeout_ms: float) -> bool: ...
 
     def receive(self) -> bytes: ...
 
 
 class Turn(msgspec.Struct, frozen=True):
     """The numbers for one request, and the steps that it has taken. A step with the value None ends the loan.
+
+    The first step has the request as its value until that is answered, and the last one has the next turn.
 
     position: None: the client must open a session before its next command.
     last_outcome: that of the request of the turn before.
@@ -89,7 +91,7 @@ GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None],
 class Loan:
     """term: an answer from a later one ends the loan, because another node may lead.
 
-    until_ns: no request begins after this time. attempt_ns: see `Attempts`. packages: see `decode_results`.
+    until_ns: no request begins after this time. attempt_ns: see `Attempts`.
     give_back: calls `ClientLink.given_back` on the event loop, with this loan and the same arguments.
     allows_stale: whether it may be used for stale reads, because the client stays at its own node.
     """
@@ -101,7 +103,6 @@ class Loan:
         term: Term,
         until_ns: int,
         attempt_ns: int,
-        packages: frozenset[str],
         give_back: GiveBack,
         *,
         allows_stale: bool,
@@ -111,7 +112,7 @@ class Loan:
         self.until_ns: Final = until_ns
         self.turn = turn
         """The latest turn, or the one before it if its caller was interrupted."""
-        self._term, self._attempt_ns, self._packages = term, attempt_ns, packages
+        self._term, self._attempt_ns = term, attempt_ns
         self._give_back: Final = give_back
         self._borrower: OwnRequest | None = None
 
@@ -124,14 +125,16 @@ class Loan:
     def send(self, request: OwnRequest) -> bool:
         """Send a request after `claim`. False: `request.respond` gets the outcome."""
         turn = request.turn
+        message: AskMachine | Propose
         if request.level is not None:
             time_ns = min(time_for_node(request.timeout_ns), self._attempt_ns)
-            message = codec.encode(AskMachine(turn.request_id, time_ns, request.payload, *request.level))
+            message = AskMachine(turn.request_id, time_ns, request.payload, *request.level)
         else:
             assert turn.position is not None, "a command claims only a turn in an open session"
-            message = codec.encode(turn.position.call(turn.request_id, request.payload, request.timeout_ns))
+            message = turn.position.call(turn.request_id, request.payload, request.timeout_ns)
+        (data,) = frame(_ENCODE(message))
         try:
-            unsent = self.socket.send(message[0])
+            unsent = self.socket.send(data)
         except OSError as error:
             self._broken(request, error)
             return False
@@ -152,12 +155,15 @@ class Loan:
             return None
         try:
             turn = self._after(request, data)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, ProtocolError):
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             turn = None
         if turn is None or steps.setdefault(_ANSWERED, turn) is not turn:
             self._give_back(self, request, (b"", data))
             return None
         self.turn = turn
+        steps[_CLAIMED] = (
+            True  # The request refers to its turn, so only the garbage collector could free them.
+        )
         return turn.last_outcome
 
     def _broken(self, request: OwnRequest, error: OSError) -> None:
@@ -173,19 +179,14 @@ class Loan:
         turn, header = request.turn, only_header(data)
         if request.level is not None:
             answered = _DECODE_ANSWERED(header)
-            if answered.request_id == turn.request_id and not answered.answer.raised:
-                outcome = decode_answer(answered.answer, self._packages)
-                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, outcome)
+            if answered.request_id == turn.request_id and (value := only_value(answered.answer)) is not None:
+                return Turn(turn.request_id + 1, turn.position, turn.commit_index, {}, value)
         elif turn.position is not None:
             done = _DECODE_DONE(header)
-            if (
-                done.request_id == turn.request_id
-                and done.entry_term <= self._term
-                and not done.results.raised
-            ):
-                (outcome,) = decode_results(done.results, done.first_index, self._packages)
+            is_expected = done.request_id == turn.request_id and done.entry_term <= self._term
+            if is_expected and (value := only_value(done.results)) is not None:
                 position = turn.position.after(request.sent_ns)
-                return Turn(turn.request_id + 1, position, done.first_index, {}, outcome)
+                return Turn(turn.request_id + 1, position, done.first_index, {}, value)
         return None
 
     def abandon(self, request: OwnRequest) -> object:
@@ -199,8 +200,8 @@ class Loan:
     @property
     def request(self) -> OwnRequest | None:
         """The request that is in progress."""
-        request: OwnRequest | None = self.turn.steps.get(_CLAIMED)
-        return request
+        request = self.turn.steps.get(_CLAIMED)
+        return request if isinstance(request, OwnRequest) else None
 
     def end(self) -> tuple[Turn, OwnRequest | None, bool]:
         """Take the next step. Returns the last turn, its request, and whether its caller still has the socket."""

@@ -9,7 +9,8 @@ import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from threading import Lock, get_ident
+from queue import Empty, SimpleQueue
+from threading import get_ident
 from typing import Any, Final, Protocol, cast
 
 from ...errors import InvalidRequest, NodeStopped, RaftError
@@ -104,7 +105,10 @@ class OwnIo:
             return None
         except RaftError:
             return None
-        return OwnRequest(turn, payload, level, now, timeout_ns, respond) if timeout_ns > 0 else None
+        # The node may have left. After sending, the outcome of a command could only be reported as unknown.
+        if timeout_ns <= 0 or (changes and loan.socket.wait(0)):
+            return None
+        return OwnRequest(turn, payload, level, now, timeout_ns, respond)
 
     def _decode(self, call: object, changes: bool, key: str | None, outcome: object) -> object:
         """The result, or the error to raise. Raises only the exceptions of signal handlers."""
@@ -116,27 +120,23 @@ class OwnIo:
     # -- blocking calls
 
     def wait(self, call: object, changes: bool, options: Mapping[str, Any]) -> Any:
-        if (loan := self._free_loan()) is None or get_ident() == self._thread:
+        if get_ident() == self._thread or (loan := self._free_loan()) is None:
             return NOT_SENT
-        wait_ms = loan.socket.waiter()
-        # The node may have left. After sending, the outcome could only be reported as unknown.
-        if wait_ms(0):
-            return NOT_SENT
-        later = _Outcome()
-        if (request := self._request(loan, call, changes, options, later.set)) is None:
+        later: SimpleQueue[object] = SimpleQueue()
+        if (request := self._request(loan, call, changes, options, later.put)) is None:
             return NOT_SENT
         outcome = None
         try:
             if not loan.claim(request):
                 return NOT_SENT
             if loan.send(request):
-                wait_ms(min(request.timeout_ns, OWN_WAIT_NS) / 1e6)
+                loan.socket.wait(min(request.timeout_ns, OWN_WAIT_NS) / 1e6)
                 outcome = loan.receive(request)
         except BaseException:
             loan.abandon(request)
             raise
         if outcome is None:
-            outcome = later.wait(self._portal())
+            outcome = _wait_for(later, self._portal())
         result = self._decode(call, changes, options.get("key"), outcome)
         if isinstance(result, Exception):
             raise own_copy(result)
@@ -145,7 +145,8 @@ class OwnIo:
     # -- awaited calls
 
     def submit(self, call: object, changes: bool, options: Mapping[str, Any]) -> asyncio.Future[Any] | None:
-        if (loan := self._free_loan()) is None or (loop := current_loop()) is None or loan.socket.waiter()(0):
+        loop = current_loop()
+        if loop is None or loop is self._loop or (loan := self._free_loan()) is None:
             return None
         future: asyncio.Future[Any] = loop.create_future()
 
@@ -218,27 +219,14 @@ def _pass_on(loop: asyncio.AbstractEventLoop, finish: Callable[[object], None], 
         loop.call_soon_threadsafe(finish, outcome)
 
 
-class _Outcome:
-    """Passes an outcome from the event loop of the client to a thread."""
-
-    __slots__ = ("_is_missing", "_value")
-
-    def __init__(self) -> None:
-        self._value: object = None
-        self._is_missing = Lock()
-        self._is_missing.acquire()
-
-    def set(self, value: object) -> None:
-        self._value = value
-        self._is_missing.release()
-
-    def wait(self, portal: Portal) -> object:
-        """Raises NodeStopped if that event loop is gone."""
-        while self._value is None and not self._is_missing.acquire(timeout=CHECK_ALIVE_S):
-            portal.require_process()
-            if portal.is_closed and self._value is None:
-                raise NodeStopped(None)
-        return self._value
+def _wait_for(later: SimpleQueue[object], portal: Portal) -> object:
+    """The outcome from the event loop of the client. Raises NodeStopped if that event loop is gone."""
+    while True:
+        with suppress(Empty):
+            return later.get(timeout=CHECK_ALIVE_S)
+        portal.require_process()
+        if portal.is_closed and later.empty():
+            raise NodeStopped(None)
 
 
 class _Reader:

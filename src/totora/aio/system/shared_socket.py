@@ -28,7 +28,7 @@ _NOT_NOW: Final = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 class SharedSocket(asyncio.Transport):
     """A transport. From `lend` until `take_back`, its event loop does not use the socket, and only collects what is written.
 
-    The borrowers use `send`, `waiter` and `receive`, which change nothing in this object.
+    The borrowers use `send`, `wait` and `receive`, which change nothing that the event loop uses.
     """
 
     def __init__(
@@ -40,6 +40,8 @@ class SharedSocket(asyncio.Transport):
         self._descriptor: Final = sock.fileno()
         self._wake_ends: tuple[socket.socket, socket.socket] | None = None
         self._wake_descriptor = -1
+        self._spare: Final[dict[str, select.poll]] = {}
+        """A poll object that no thread uses. A dict gives it to one of them in a single step."""
         self._unsent = bytearray()
         self._is_lent = self._is_closed = False
 
@@ -181,15 +183,16 @@ class SharedSocket(asyncio.Transport):
         except _NOT_NOW:
             return b""
 
-    def waiter(self) -> Callable[[float], object]:
-        """A function for one thread that blocks until something has arrived or `wake` was called.
-
-        It takes a timeout in milliseconds, and its result is false if that has passed.
-        """
-        poll = select.poll()
-        poll.register(self._descriptor, select.POLLIN)
-        poll.register(self._wake_descriptor, select.POLLIN)
-        return poll.poll
+    def wait(self, timeout_ms: float) -> bool:
+        """Block until something has arrived or `wake` was called. False: the timeout has passed."""
+        poll = self._spare.pop("poll", None)
+        if poll is None:
+            poll = select.poll()
+            poll.register(self._descriptor, select.POLLIN)
+            poll.register(self._wake_descriptor, select.POLLIN)
+        events = poll.poll(timeout_ms)
+        self._spare["poll"] = poll
+        return bool(events)
 
     def duplicate(self) -> Descriptor:
         """A descriptor that another event loop can watch, and that stays open meanwhile. Raises OSError."""
