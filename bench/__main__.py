@@ -34,7 +34,7 @@ class Plan(NamedTuple):
 
 
 CASES: Final = {
-    "web_workers": Plan(210, "--seconds 0.4", "--rounds 1 --seconds 0.1 --workers 1,2"),
+    "web_workers": Plan(280, "--seconds 0.4", "--rounds 1 --seconds 0.1 --workers 1,2"),
     "compare": Plan(115, "--seconds 0.6 --without raft-rs", "--rounds 1 --seconds 0.2"),
     "failover": Plan(20, "--trials 3", "--trials 1"),
     "etcd_api": Plan(55, "", "--rounds 1 --seconds 0.3"),

@@ -1,13 +1,15 @@
 """Measure the calls of web workers on totora, PostgreSQL and Redis.
 
     python -m bench.web_workers [--rounds 9] [--seconds 0.5] [--workers 1,12] [--calls write read]
-        [--styles blocking asyncio] [--links plain TLS] [--systems totora PostgreSQL Redis]
+        [--styles blocking asyncio] [--links plain TLS]
+        [--systems totora 'totora (Replicated)' PostgreSQL Redis]
 
 Each worker is a process with one call in flight. A write increments one of 1,000 counters and returns
 its value; a read returns one. The systems take turns for each load of each round. Prints one JSON line
 for each system and load, with a value for each round, and the medians on stderr. The system
 "totora / PostgreSQL" has the ratios within each round. Systems that are not installed are skipped. A system
-that fails is reported, and the others go on.
+that fails is reported, and the others go on. "totora" runs a transactional class, and
+"totora (Replicated)" a plain one.
 """
 
 from __future__ import annotations
@@ -36,6 +38,7 @@ CHOICES: Final = {
     "links": ["plain", "TLS"],
     "systems": list(SYSTEMS),
 }
+RATIOS: Final = (("totora", "PostgreSQL"), ("totora (Replicated)", "PostgreSQL"), ("totora", "Redis"))
 WARM_UP_S: Final = 0.2
 
 
@@ -93,17 +96,17 @@ def deployed(system: str, folder: Path, certificates: Path | None, count: int) -
 
 
 def report(load: Load, rounds: dict[str, list[Figures]]) -> None:
-    for other in [system for system in rounds if system != "totora" and "totora" in rounds]:
-        rounds[f"totora / {other}"] = [
+    for one, other in [pair for pair in RATIOS if rounds.keys() >= set(pair)]:
+        rounds[f"{one} / {other}"] = [
             Figures(*(a / b for a, b in zip(own, theirs, strict=True)))
-            for own, theirs in zip(rounds["totora"], rounds[other], strict=False)
+            for own, theirs in zip(rounds[one], rounds[other], strict=False)
         ]
     for system, figures in rounds.items():
         columns = dict(zip(Figures._fields, zip(*figures, strict=True), strict=True))
         short = {name: [float(f"{value:.3g}") for value in values] for name, values in columns.items()}
         emit(system=system, **load._asdict(), **short)
         medians = "".join(f"  {name} {median(values):<7g}" for name, values in short.items())
-        print(f"{' '.join(map(str, load)):<24}{system:<20}{medians}", file=sys.stderr)
+        print(f"{' '.join(map(str, load)):<24}{system:<34}{medians}", file=sys.stderr)
 
 
 def compare(systems: Sequence[str], loads: Sequence[Load], rounds: int, seconds: float, folder: Path) -> None:
@@ -112,10 +115,10 @@ def compare(systems: Sequence[str], loads: Sequence[Load], rounds: int, seconds:
     found: dict[Load, dict[str, list[Figures]]] = {load: {} for load in loads}
     deployments: dict[tuple[str, str], Deployment] = {}
     with ExitStack() as stack:
-        for system, link in product(systems, links):
+        for number, (system, link) in enumerate(product(systems, links)):
             with reporting_failure(f"{system}, {link}"):
                 deployments[system, link] = stack.enter_context(
-                    deployed(system, folder / f"{system}-{link}", certificates.get(link), count)
+                    deployed(system, folder / str(number), certificates.get(link), count)
                 )
         os.sync()  # Otherwise the files that the servers have prepared are written during the load.
         for number, load in product(range(rounds), loads):

@@ -1,10 +1,10 @@
 """The state of totora's servers, written as the README teaches it."""
 
-from totora import Replicated, Service, command, query
+from totora import Service, Table, Transactional, command, query
 
 
-class Counters(Replicated):
-    counts: dict[str, int]
+class Counters(Transactional):
+    counts: Table[str, int]
 
     @command
     def add(self, key: str) -> int:

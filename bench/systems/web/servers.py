@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -18,10 +19,15 @@ from support.postgresql import NOT_AS_ROOT, postgresql_folder
 from support.processes import Processes
 from support.waiting import HANG_S, eventually_in_thread
 
-__all__ = ["SYSTEMS", "Servers", "create_certificates", "missing", "running"]
+__all__ = ["PROGRAMS", "SYSTEMS", "Servers", "create_certificates", "missing", "running"]
 
 TOTORA: Final = (sys.executable, "-m", "totora.cli")
 POLL_S: Final = 0.1
+PROGRAMS: Final = {
+    "totora": "bench.systems.web.counters",
+    "totora (Replicated)": "bench.systems.web.plain_counters",
+}
+"""The module of each system that runs on totora."""
 
 
 class Servers(NamedTuple):
@@ -71,11 +77,11 @@ def create_certificates(folder: Path) -> Path:
     return folder
 
 
-def _start_totora(servers: Servers) -> None:
+def _start_totora(module: str, servers: Servers) -> None:
     for id in (1, 2, 3):
         servers.start(
             id,
-            *(*TOTORA, "run", "bench.systems.web.counters:service", "--json", "--id", id),
+            *(*TOTORA, "run", f"{module}:service", "--json", "--id", id),
             *("--nodes", _nodes(servers.ports), "--data", servers.folder / str(id)),
             *servers.tls_options(id, "--tls-cert", "--tls-key", "--tls-ca"),
         )
@@ -134,7 +140,11 @@ def _start_redis(servers: Servers) -> None:
     )
 
 
-SYSTEMS: Final = {"totora": _start_totora, "PostgreSQL": _start_postgresql, "Redis": _start_redis}
+SYSTEMS: Final[dict[str, Callable[[Servers], None]]] = {
+    **{system: partial(_start_totora, module) for system, module in PROGRAMS.items()},
+    "PostgreSQL": _start_postgresql,
+    "Redis": _start_redis,
+}
 
 
 def missing(system: str) -> str:

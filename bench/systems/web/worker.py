@@ -12,10 +12,12 @@ import os
 import random
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from functools import partial
 from importlib import import_module
 from typing import Any, Final, NamedTuple
 
+from bench.systems.web.servers import PROGRAMS
 from support.ports import HOST
 from totora.aio.system.loops import new_event_loop
 
@@ -32,12 +34,12 @@ class Calls(NamedTuple):
     awaited: dict[str, Callable[[str], Awaitable[object]]]
 
 
-async def _totora(ports: list[int], certificates: str | None) -> Calls:
+async def _totora(module: str, ports: list[int], certificates: str | None) -> Calls:
     os.environ["TOTORA_NODES"] = ",".join(f"{id}={HOST}:{port}" for id, port in enumerate(ports, 1))
     if certificates:
         for name, file in (("CERT", "client.pem"), ("KEY", "client.key"), ("CA", "ca.pem")):
             os.environ[f"TOTORA_TLS_{name}"] = f"{certificates}/{file}"
-    counters = import_module("bench.systems.web.counters").counters
+    counters = import_module(module).counters
     return Calls(
         {"write": counters.add.wait, "read": counters.get.wait}, {"write": counters.add, "read": counters.get}
     )
@@ -78,7 +80,11 @@ async def _redis(ports: list[int], certificates: str | None) -> Calls:
     return Calls(calls_of("redis"), calls_of("redis.asyncio"))
 
 
-CLIENTS: Final = {"totora": _totora, "PostgreSQL": _postgresql, "Redis": _redis}
+CLIENTS: Final[dict[str, Callable[[list[int], str | None], Coroutine[Any, Any, Calls]]]] = {
+    **{system: partial(_totora, module) for system, module in PROGRAMS.items()},
+    "PostgreSQL": _postgresql,
+    "Redis": _redis,
+}
 
 
 def _timed_keys(seconds: float, times_s: list[float]) -> Iterator[str]:
