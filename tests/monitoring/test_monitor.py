@@ -137,6 +137,26 @@ def test_node_stays_ready_without_a_majority(tmp_path: Path) -> None:
     run(scenario())
 
 
+@pytest.mark.parametrize("leads", [False, True])
+def test_removed_node_is_alive_but_not_ready(leads: bool) -> None:
+    async def scenario() -> None:
+        async with cluster(3, settings=Settings(**TIMEOUTS)) as members:
+            await members[0][1].add()
+            leader = await eventually("a leader", lambda: members[0][0].status().leader)
+            id = leader if leads else leader % 3 + 1
+            node, monitor = members[id - 1][0], Monitor(members[id - 1][0])
+            while (status := (await monitor.answer("GET", "/readyz", {})).status) != 200:
+                assert status == 503  # The probe waits only briefly for the leader.
+            await members[id % 3][0].members.remove(id)
+            await eventually("it knows of its removal", lambda: node.status().member is None)
+            async with monitor.listen("127.0.0.1:0") as address:
+                response = await get(address, "/readyz")
+                assert (response.status, b"was removed from the cluster" in response.data) == (503, True)
+                assert (await get(address, "/livez")).status == 200
+
+    run(scenario())
+
+
 def test_node_that_finds_no_leader_is_not_ready() -> None:
     async def scenario() -> None:
         nodes = free_addresses(3)

@@ -19,7 +19,8 @@ class Readiness:
     """Whether a node has executed everything that the leader had committed when it last answered.
 
     A node stays ready during an election, and while it cannot reach the others. After a start, it becomes ready once a leader has
-    answered and the node has caught up. It is not ready while its state is being verified, or differs from a majority.
+    answered and the node has caught up. It is not ready while its state is being verified, or differs from a majority, nor
+    once it knows that it was removed from the cluster.
 
     ask_s: how long the leader may take to answer.
     """
@@ -48,6 +49,8 @@ class Readiness:
 
     def _problem(self) -> str | None:
         status = self._node.status()
+        if status.member is None:  # It gets no more entries, so the last answer of a leader says nothing.
+            return status.why or "this node is not a member of the cluster"
         if status.quarantined or status.verifying:
             return status.diverged or "the state is being compared with that of the other members"
         missing = (self._index or 0) - status.applied_index
