@@ -277,7 +277,7 @@ def noted(self, *, source: str, target: str, note: str = "") -> None: ...
         ([bank(move=command(removed=2)(move))], [bank(), Baseline(2)], 1, "first run the release without it"),
         ([bank(move=command(changed=2)(move))], [bank(move=command(removed=2)(move))], 2, "for version 3"),
         ([bank()], [bank(), Locks("seats")], 1, "'seats' is new: write Since(2, ...)"),
-        ([bank(), Queue(str, "mail")], [bank()], 1, "'mail' was removed: keep it in objects= as Removed(2"),
+        ([bank(), Queue(str, "mail")], [bank()], 1, "its data, keep it in objects= as Removed(2"),
         ([bank(), Removed(2, Counter())], [bank()], 2, "Baseline(2)"),
         ([Dict(str, "x")], [Set(str, "x")], 1, "'x' was of another class"),
         ([bank(fill=migration(2)(lambda self: None))], [bank(), Since(3, Counter())], 2, "Baseline(2)"),

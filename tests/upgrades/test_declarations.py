@@ -189,6 +189,47 @@ def test_renames_keep_the_data_and_earlier_declarations(version, data):
     assert (vars(shop.guests[1]), shop.history) == ({"name": "Ann", "years": 30}, ["in"])
 
 
+RENAMES = {
+    "class": ("Shop", "Store", {"class Shop": "class Store", "[Shop()": "[Store()"}),
+    "class in Since": ("Shop", "Store", {"class Shop": "class Store", "[Shop()": "[Since(9, Store())"}),
+    "dictionary": ("flags", "switches", {'"flags"': '"switches"'}),
+    "queue": ("mails", "letters", {'"mails"': '"letters"'}),
+}
+
+
+@pytest.mark.parametrize(("old", "new", "edit"), RENAMES.values(), ids=RENAMES)
+def test_renamed_object_is_advised_to_keep_its_name(old, new, edit, version, data, disk):
+    async def scenario(world):
+        world.hosts[1].disk = disk.copy()
+        with pytest.raises(ConfigurationError, match=advice):
+            await world.hosts[1].start()
+
+    advice = rf"the object '{old}' is missing: if you renamed .* name='{old}'.* discard its data.*Removed"
+    source = edited(version, edit)
+    World(1, size=1, machine=lambda: Objects(objects_of(source))).run(scenario)
+    printed = refusal(data, source)
+    assert re.search(advice, printed.splitlines()[1])
+    ((where, line),) = re.findall(r"^# (.*)\n(.*)", printed, re.MULTILINE)
+    assert (repr(new) in where, line) == (True, f'name="{old}"')
+    source = re.sub(rf'Since\(9, Store\(\)\)|Store\(\)|"{new}"', lambda found: named(found[0], line), source)
+    assert check_upgrade(data, objects_of(source)).warnings == ()
+
+
+def named(code, argument):
+    return f"Store({argument})" if "Store" in code else argument
+
+
+@pytest.mark.parametrize("new", [MORE, 'Dict(int, "more")', 'Counter("more")', 'Locks("more")'])
+def test_ready_made_object_is_not_taken_for_a_renamed_class(new, version, data):
+    printed = refusal(data, edited(version, {"Bank(), ": f"{new}, ", "Dict, Queue": "Dict, Locks, Queue"}))
+    assert 'name="' not in printed
+
+
+def test_code_that_removes_an_object_says_that_it_discards_the_data(version, data):
+    printed = refusal(data, edited(version, EDITS["add an object"], EDITS["remove an object"]))
+    assert f"discard the data of the object 'mails'\nRemoved({version + 1}, ...)" in printed
+
+
 def test_deleted_migration_needs_a_baseline(version, data):
     source = edited(version, {"    @migration(VERSION)\n": ""})
     assert check_upgrade(data, objects_of(pasted(source, refusal(data, source)))).warnings == ()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, assert_never
 
@@ -77,9 +77,9 @@ def find_conflicts(
         return None
     conflicts = _without_implied(conflicts, former, own)
     code = _Code(codec, whole, upgrade.next_version)
-    for conflict in conflicts:
-        for missing in conflict.missing:
-            code.add(missing)
+    declarations = [missing for conflict in conflicts for missing in conflict.missing]
+    for missing in _with_renames(declarations, upgrade, () if whole is None else whole.listed.keys()):
+        code.add(missing)
     texts = list(dict.fromkeys(conflict.text for conflict in conflicts))
     if 0 < own.version < program_of(version):
         texts.insert(
@@ -101,6 +101,17 @@ def _without_implied(conflicts: Sequence[Conflict], *catalogs: Catalog) -> list[
         return missing in listed and (is_part or (missing.name == "leases" and bool(others)))
 
     return [conflict for conflict in conflicts if not any(map(is_implied, conflict.missing))]
+
+
+def _with_renames(
+    declarations: Sequence[Missing], upgrade: Upgrade, objects: Collection[str]
+) -> list[Missing]:
+    """Where an object may have been renamed, offer its first name in place of `Removed`, which would discard its data."""
+    gone = [each.name for each in declarations if each.keyword == "Removed"]
+    pairs = [(old, new) for old in gone for new in objects if upgrade.may_be_renamed(old, new)]
+    paired = {name for pair in pairs for name in pair}
+    others = (each for each in declarations if each.place != "objects" or each.name not in paired)
+    return [*(Missing("objects", new, "name", value=old) for old, new in pairs), *others]
 
 
 class _Line:
@@ -141,6 +152,8 @@ class _Code:
         self._classes: Final = dict.fromkeys((*classes, *(() if whole is None else whole.signature.classes)))
         self._lines: Final[dict[str, _Line]] = {}
         """By the comment that says where each belongs."""
+        self._names: Final[dict[str, str]] = {}
+        """The arguments that keep the names of objects, by their comments."""
         self._baseline = 0
 
     def add(self, missing: Missing) -> None:
@@ -156,14 +169,18 @@ class _Code:
             case "objects" if missing.keyword == "Baseline":
                 self._baseline = max(self._baseline, int(missing.value or 0))
                 self._lines["in objects="] = _Line("Baseline", str(self._baseline))
+            case "objects" if missing.keyword == "name":
+                where = f"where you create the object {missing.name!r}, if it was called {missing.value!r}"
+                self._names[f"{where}; it needs no Since"] = f"name={_literal(missing.value)}"
             case "objects":
-                where = f"in objects=, around the object {missing.name!r}"
+                purpose = "to discard the data of" if missing.keyword == "Removed" else "around"
+                where = f"in objects=, {purpose} the object {missing.name!r}"
                 self._lines[where] = _Line(missing.keyword, str(self._version), "...")
             case _:
                 assert_never(missing.place)
 
     def lines(self) -> Iterator[str]:
-        for where, line in self._lines.items():
+        for where, line in (*self._names.items(), *self._lines.items()):
             yield from ("", f"# {where}", str(line))
 
     def _declare(self, missing: Missing, where: str, current: _Line) -> None:

@@ -69,6 +69,16 @@ class Upgrade:
             if any(self._values(name, values, types.values)):
                 yield from self._values(name, types.values, values)
 
+    def may_be_renamed(self, former: str, now: str) -> bool:
+        """Whether an object that is gone may be a new one under another name: they are of one kind, with fitting values."""
+        is_known = any(name.rpartition(".")[0] == now for name in self._former.commands)
+        if is_known or former in self._now.objects:
+            return False
+        if _kind(self._former, former) != _kind(self._now, now):
+            return False
+        stored = self._former.objects.get(former, ObjectTypes()).values
+        return not any(self._values(former, stored, self._now.objects[now].values))
+
     def _digest(self, command: Command) -> bytes:
         return command.schema.at(self._program).digest
 
@@ -121,8 +131,8 @@ class Upgrade:
             yield self._deleted(what, removed)
         elif is_object:
             yield Conflict(
-                f"{what} was removed: keep it in objects= as Removed({self.next_version}, ...) for one release; "
-                f"if you renamed its class, pass name={owner!r}",
+                f"{what} is missing: if you renamed it or its class, pass name={owner!r}; to remove it and "
+                f"discard its data, keep it in objects= as Removed({self.next_version}, ...) for one release",
                 (Missing("objects", owner, "Removed"),),
             )
         elif self._former.commands[name].is_builtin:
@@ -206,6 +216,14 @@ class Upgrade:
         for each in comparisons:
             yield from each.conflicts
             yield from (found for path, found in each.defaults.items() if path in missing)
+
+
+def _kind(catalog: Catalog, owner: str) -> set[str] | None:
+    """The commands that identify the class of a ready-made object in every release of totora; None: it is the user's."""
+    commands = {name: each for name, each in catalog.commands.items() if name.rpartition(".")[0] == owner}
+    if commands and not any(each.is_builtin for each in commands.values()):
+        return None
+    return {name.removeprefix(owner) for name, each in commands.items() if not library_of(each.since)}
 
 
 def _latest_declared(catalog: Catalog) -> int:
