@@ -102,7 +102,8 @@ def test_wrong_cluster_kind_is_reported(tmp_path: Path) -> None:
         for words in (("kv", "get", "x"), ("lock", "x", "--", "true"), ("elect", "x", "--", "true")):
             refused = ask(logs, *words).failed()
             assert refused.endswith(
-                ": this cluster has no keys and no locks: start its nodes with totora serve"
+                ": this cluster has no keys and no locks: start its nodes with totora serve, "
+                "or add totora.objects.Batteries to the objects of its service"
             )
 
 

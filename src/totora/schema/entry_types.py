@@ -196,9 +196,23 @@ class EntryTypes:
         digests = (command.schema.digest for command in self._of_objects_in(client).values())
         return bool(self.objects) and _joined(digests) == client.first
 
+    def version_for(self, client: CommandDigests) -> int:
+        """The version that added the last of the objects that a client declares without `Since`."""
+        return max((command.since for command in self._of_objects_in(client).values()), default=1)
+
+    @cached_property
+    def _first_of_objects(self) -> dict[str, Command]:
+        """The commands that each object had when it was added. For a client without `Since`, they are of version 1."""
+        commands = {name: each for name, each in self.first_forms.items() if not library_of(each.since)}
+        added: dict[str, int] = {}
+        for name, command in commands.items():
+            owner = name.rpartition(".")[0]
+            added[owner] = min(command.since, added.get(owner, command.since))
+        return {name: each for name, each in commands.items() if each.since == added[name.rpartition(".")[0]]}
+
     def _of_objects_in(self, other: CommandDigests) -> dict[str, Command]:
-        """The commands of version 1 of the objects of which the other program has at least one command."""
-        known, commands = other.short_digests(), self._of_version(1)
+        """The first commands of the objects of which the other program has at least one command in version 1."""
+        known, commands = other.short_digests(), self._first_of_objects
         shared = (name for name, command in commands.items() if command.schema.digest[:SHORT_BYTES] in known)
         objects = {name.rpartition(".")[0] for name in shared}
         return {name: command for name, command in commands.items() if name.rpartition(".")[0] in objects}

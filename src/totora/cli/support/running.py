@@ -146,7 +146,10 @@ async def why_failed(options: ClusterOptions, error: RaftError, *, of_objects: b
     """
     if is_of_another_type(error):
         if of_objects:
-            return "this cluster has no keys and no locks: start its nodes with totora serve"
+            return (
+                "this cluster has no keys and no locks: start its nodes with totora serve, "
+                "or add totora.objects.Batteries to the objects of its service"
+            )
         return "this cluster has no log of text: its nodes run totora serve, or a program of their own"
     if isinstance(error, Unavailable | NotLeader | OutcomeUnknown):
         async with new_client(options) as client:
