@@ -6,6 +6,7 @@ import os
 import re
 import resource
 import signal
+import socket
 import threading
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -180,10 +181,10 @@ def test_second_thread_does_not_wait_for_the_first(app):
 def test_signal_handler_may_call_during_a_call(app, step, monkeypatch):
     method = getattr(SharedSocket, step)
 
-    def interrupted(socket, *args):
+    def interrupted(shared, *args):
         monkeypatch.setattr(SharedSocket, step, method)
         signal.raise_signal(signal.SIGUSR1)
-        return method(socket, *args)
+        return method(shared, *args)
 
     former = signal.signal(signal.SIGUSR1, lambda *_: app.journal.write.wait("second"))
     try:
@@ -346,11 +347,11 @@ def test_call_continues_without_its_event_loop(app, is_closed, monkeypatch):
     async def start():
         app.journal.write("a")
 
-    def lose(socket, data):
+    def lose(shared, data):
         raise BrokenPipeError(32, "broken")
 
     monkeypatch.setattr(own_io, "OWN_WAIT_NS", 1_000_000)
-    monkeypatch.setattr(SharedSocket, "send", lose if is_closed else lambda socket, data: b"")
+    monkeypatch.setattr(SharedSocket, "send", lose if is_closed else lambda shared, data: b"")
     with closing(asyncio.new_event_loop()) as loop:
         loop.run_until_complete(start())
         link = app.journal.caller._link
@@ -363,6 +364,44 @@ def test_call_continues_without_its_event_loop(app, is_closed, monkeypatch):
             "it is sent again", lambda: link._commit_index and not link._proposals.pending and not link.loan
         )
     assert app.journal.all.wait() == ["a"]
+
+
+def reset(shared):
+    """End the node's side of this connection, so that it answers further data with a reset."""
+    address = shared.get_extra_info("socket").getsockname()
+    for name in os.listdir("/dev/fd"):
+        with suppress(OSError):
+            each = socket.socket(fileno=int(name))
+            try:
+                if each.getpeername() == address:
+                    each.shutdown(socket.SHUT_RDWR)
+            finally:
+                each.detach()
+
+
+@pytest.mark.parametrize("is_answered", [False, True])
+@pytest.mark.parametrize("use_uvloop", [False, True])
+def test_reset_leaves_nothing_in_the_event_loop_of_the_caller(app, use_uvloop, is_answered):
+    """After an error, uvloop drops the callback of a descriptor, but refuses its number until it is removed."""
+
+    async def main():
+        counts = []
+        for _ in range(8):
+            loan = app.lend()
+            if not is_answered:
+                reset(loan.socket)
+            answer = app.journal.all()
+            assert loan.socket.wait(HANG_S * 1e3)
+            if is_answered:
+                reset(loan.socket)
+                loan.socket.send(b"x")
+            assert await answer == []
+            counts.append(len(os.listdir("/dev/fd")))
+        return counts
+
+    with asyncio.Runner(loop_factory=lambda: new_event_loop(use_uvloop=use_uvloop)) as runner:
+        counts = runner.run(main())
+    assert min(counts[-2:]) <= max(counts[:2]) + 3
 
 
 def test_close_ends_a_waiting_call(app):
@@ -412,9 +451,9 @@ def test_failed_tls_handshake_is_explained(tmp_path, node_has_tls, reason):
 def test_fork_during_a_call_leaves_it_to_the_parent(app, monkeypatch):
     send, children = SharedSocket.send, []
 
-    def send_and_fork(socket, data):
+    def send_and_fork(shared, data):
         monkeypatch.setattr(SharedSocket, "send", send)
-        rest = send(socket, data)
+        rest = send(shared, data)
         children.append(os.fork())
         return rest
 

@@ -181,14 +181,19 @@ class OwnIo:
         """None: this event loop cannot watch the socket."""
         reader = self._reader
         if reader is None or not reader.is_active or reader.loop is not loop or reader.loan is not loan:
+            self.drop_reader()
             try:
                 reader = self._reader = _Reader(loop, loan)
             except (OSError, NotImplementedError):
                 return None
         return reader
 
-    def close(self) -> None:
-        self._reader = None
+    def drop_reader(self) -> None:
+        """No call waits for the reader any more."""
+        reader, self._reader = self._reader, None
+        if reader is not None and reader.is_active:
+            with suppress(RuntimeError):  # Its event loop is closed.
+                reader.loop.call_soon_threadsafe(reader.stop)
 
     # -- on the event loop of the client, because that of a caller may be blocked, stopped or closed
 
@@ -230,7 +235,10 @@ def _wait_for(later: SimpleQueue[object], portal: Portal) -> object:
 
 
 class _Reader:
-    """Watches the socket of a loan on the event loop of a caller, until something arrives that it does not expect.
+    """Watches the socket of a loan on the event loop of a caller, until `stop`, or until something unexpected arrives.
+
+    After an error of the socket, uvloop drops the callback, and refuses the number of the descriptor until it is removed. So
+    the event loop gets the `Descriptor` itself, and keeps it open until then.
 
     expected: the request that was sent last from this event loop, and the function that takes its outcome.
     """
@@ -240,13 +248,16 @@ class _Reader:
         self.expected: tuple[OwnRequest, Callable[[object], None]] | None = None
         self._descriptor: Final = cast(SharedSocket, loan.socket).duplicate()
         self.is_active = True
-        loop.add_reader(self._descriptor.number, self._read)
+        loop.add_reader(self._descriptor, self._read)
+
+    def stop(self) -> None:
+        self.is_active = False
+        self.loop.remove_reader(self._descriptor)
 
     def _read(self) -> None:
         expected, self.expected = self.expected, None
         if expected is None:
-            self.is_active = False
-            self.loop.remove_reader(self._descriptor.number)
+            self.stop()
             return
         request, finish = expected
         try:

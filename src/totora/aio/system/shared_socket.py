@@ -203,11 +203,14 @@ class Descriptor:
     """Closes a descriptor when nothing refers to it any more. An event loop tells nobody that it was closed."""
 
     def __init__(self, number: int) -> None:
-        self.number: Final = number
+        self._number: Final = number
         keep_from_children(number)
 
+    def fileno(self) -> int:
+        return self._number
+
     def __del__(self, close: Callable[[int], None] = os.close) -> None:
-        close(self.number)
+        close(self._number)
 
 
 async def connect_shared(
