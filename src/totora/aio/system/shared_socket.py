@@ -87,10 +87,13 @@ class SharedSocket(asyncio.Transport):
         except OSError as error:
             self._end(error)
             return
-        if size_bytes:
-            self._protocol.buffer_updated(size_bytes)
-        else:
+        if not size_bytes:
             self._end(None)
+            return
+        self._protocol.buffer_updated(size_bytes)
+        # If a reset has arrived together with the data, uvloop does not call again.
+        if not self._is_closed and (error_after := _take_error(self._socket)) is not None:
+            self._end(error_after)
 
     def _start_writing(self) -> None:
         self._write()
@@ -226,8 +229,8 @@ async def connect_shared(
         with suppress(BlockingIOError):
             sock.connect(address)
         await _ready(sock, loop.add_writer, loop.remove_writer)
-        if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
-            raise OSError(code, os.strerror(code))
+        if (error := _take_error(sock)) is not None:
+            raise error
         if tls is not None:
             sock = tls.wrap_socket(sock, server_hostname=name, do_handshake_on_connect=False)
             await _shake_hands(loop, sock)
@@ -237,6 +240,11 @@ async def connect_shared(
         raise
     transport.resume_reading()
     protocol.connection_made(transport)
+
+
+def _take_error(sock: socket.socket) -> OSError | None:
+    code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+    return OSError(code, os.strerror(code)) if code else None
 
 
 async def _shake_hands(loop: asyncio.AbstractEventLoop, sock: ssl.SSLSocket) -> None:
