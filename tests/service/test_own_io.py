@@ -25,7 +25,7 @@ from totora.aio.remote.loan import OwnRequest
 from totora.aio.system.loops import new_event_loop
 from totora.aio.system.shared_socket import SharedSocket
 from totora.errors import ConfigurationError, InvalidRequest, NodeStopped, NotYet, RaftError, Unavailable
-from totora.objects import Dict
+from totora.objects import Dict, Locks, Queue
 
 TRACED = (str(SOURCE),)
 
@@ -75,9 +75,11 @@ class App:
             authority.cert_pem.write_to_path(ca)
             authority.issue_cert("node-1").private_key_and_cert_chain_pem.write_to_path(own)
             files, tls = {"tls_cert": own, "tls_key": own, "tls_ca": ca}, tls_contexts(own, own, ca)
-        self.node = Node(1, nodes, objects=[Journal(), Dict(int), Dict(Mark, "marks")], tls=tls)
-        settings = Settings(request_timeout_s=HANG_S)
-        self.service = Service(self.journal, self.prices, self.marks, nodes=nodes, settings=settings, **files)
+        self.locks, self.jobs = Locks(), Queue(str)
+        objects = [Journal(), Dict(int), Dict(Mark, "marks"), Locks(), Queue(str)]
+        self.node = Node(1, nodes, objects=objects, tls=tls)
+        own = self.journal, self.prices, self.marks, self.locks, self.jobs
+        self.service = Service(*own, nodes=nodes, settings=Settings(request_timeout_s=HANG_S), **files)
 
     def lend(self):
         """Make calls until the next one can do its own I/O."""
@@ -126,6 +128,43 @@ def test_calls_do_not_change_threads(app, style, monkeypatch):
         assert call(style, prices.get, "pear") == 4
         assert call(style, prices.delete, "pear")
     assert journal.caller._link.loan is loan
+
+
+@pytest.mark.parametrize("style", ["blocking", "asyncio"])
+@pytest.mark.parametrize("delay_s", [0, 0.001])
+def test_put_of_a_job_does_not_change_threads(app, style, delay_s, monkeypatch):
+    put = app.jobs.put
+    put.wait("first", delay_s=delay_s)  # The client asks once whether the cluster knows delays.
+    app.lend()
+
+    async def main():
+        await put("second", delay_s=delay_s)
+
+    with monkeypatch.context() as patch:
+        patch.delattr(Portal, "_start")
+        put.wait("second", delay_s=delay_s) if style == "blocking" else asyncio.run(main())
+    assert [app.jobs.take.wait().value for _ in range(2)] == ["first", "second"]
+
+
+def test_calls_between_those_of_a_lock_do_their_own_io(app):
+    link = app.journal.caller._link
+
+    def does_its_own_io():
+        with app.locks.lock("a"):
+            loan = link.loan
+            app.journal.write.wait("a")
+            return loan is not None and link.loan is loan
+
+    for _ in range(5):
+        eventually_in_thread("the call does its own I/O", does_its_own_io)
+
+
+def test_client_that_only_takes_locks_stops_lending(app):
+    link, loans = app.journal.caller._link, []
+    for _ in range(2 * client_link.UNUSED_LOANS_MAX):
+        with app.locks.lock("a"):
+            loans.append(link.loan)
+    assert not any(loans[client_link.UNUSED_LOANS_MAX :])
 
 
 def test_calls_leave_nothing_to_the_garbage_collector(app):
@@ -380,7 +419,7 @@ def reset(shared):
 
 
 @pytest.mark.parametrize("is_answered", [False, True])
-@pytest.mark.parametrize("use_uvloop", [False, True])
+@pytest.mark.parametrize("use_uvloop", [pytest.param(False, marks=pytest.mark.ci), True])
 def test_reset_leaves_nothing_in_the_event_loop_of_the_caller(app, use_uvloop, is_answered):
     """After an error, uvloop drops the callback of a descriptor, but refuses its number until it is removed."""
 

@@ -161,9 +161,8 @@ class Loan:
             self._give_back(self, request, (b"", data))
             return None
         self.turn = turn
-        steps[_CLAIMED] = (
-            True  # The request refers to its turn, so only the garbage collector could free them.
-        )
+        # The request refers to its turn, so only the garbage collector could free them.
+        steps[_CLAIMED] = True
         return turn.last_outcome
 
     def _broken(self, request: OwnRequest, error: OSError) -> None:
