@@ -12,7 +12,7 @@ from tests.aio.clients import link
 from totora import Client, Settings, Stale
 from totora.aio.remote.leader_checks import REQUESTS_MIN
 from totora.cli.records.cluster import Cluster
-from totora.errors import RaftError
+from totora.errors import RaftError, Unavailable
 from totora.machines.objects import Objects
 from totora.objects import Counter
 from totora.sim.world import Host, World
@@ -156,6 +156,32 @@ def test_client_stays_at_its_own_node_afterwards(kind):
             await site.add(10)
             assert site.node == site.own.id
             await site.leader.running.transfer(6 - site.own.id - site.world.leader().id)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("outage", ["partition", "loss of the majority"])
+@pytest.mark.parametrize("own_node_restarts", [False, True])
+def test_stale_read_is_a_fallback_for_reads_at_the_leader(outage, own_node_restarts):
+    async def scenario(site):
+        await site.add(10)
+        if own_node_restarts:
+            site.own.kill()
+            await site.own.start()
+        for _ in range(40):
+            assert await site.counter.get() == 10
+            await site.world.sleep(0.3)
+        assert site.node == site.leader.id
+        if outage == "partition":
+            site.cut_off()
+        else:
+            for host in site.world.hosts.values():
+                if host is not site.own:
+                    host.kill()
+        assert await site.counter.get.using(read=Stale(5))() == 10
+        await site.world.sleep(5)
+        with pytest.raises(Unavailable):
+            await site.counter.get.using(read=Stale(5))()
 
     run(scenario)
 

@@ -26,6 +26,7 @@ from ....session.explain import explain_version
 from ....session.groups import Appended, RequestGroup, ResolvePart
 from ....session.requests import LINEARIZABLE, Level, timeout_ns_of
 from ....types import (
+    FAR_NS,
     LogIndex,
     Membership,
     NodeId,
@@ -58,6 +59,9 @@ SMALL_QUERY_BYTES: Final = 512
 
 CONFIRM_S: Final = 1.0
 """Timeout for the leader to confirm that there is no more."""
+
+CONFIRM_EVERY_NS: Final = 1_000_000_000
+"""A node with a state machine confirms its state this often, unless its reads do."""
 
 
 class NodeLifecycle(Protocol):
@@ -197,6 +201,13 @@ class Requests:
                     self.await_more()
 
         self._confirm_read(deadline_ns, confirmed, level)
+
+    def keep_confirmed(self) -> None:
+        """Stay ready for stale queries in an outage. Clients that read at the leader do not confirm the state of this node."""
+        reads = self._engine.reads
+        if not reads.pending and reads.proven(self.clock.now_ns() - CONFIRM_EVERY_NS) is None:
+            # Without a deadline, because an outage would otherwise count as failed reads in the metrics.
+            self._confirm_read(FAR_NS, lambda _: None, LINEARIZABLE)
 
     @property
     def rules(self) -> int:
