@@ -7,7 +7,7 @@ import pytest
 
 from support.ports import free_addresses
 from tests.released.release import programs, python
-from tests.released.test_rules import Shelf, states
+from tests.released.shelves import Shelf, states
 
 pytestmark = pytest.mark.ci
 

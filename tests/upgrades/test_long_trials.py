@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.upgrades.test_hold import AFTER, CORRECTED, run
+from tests.upgrades.releases import AFTER, CORRECTED, run
 from totora.aio.server.replica.trial import Trial
 
 
