@@ -70,11 +70,12 @@ def test_same_plan_gives_the_same_history() -> None:
 
 def test_history_can_be_written_and_checked_elsewhere() -> None:
     """The history contains all operations of the clients, of every kind and with every kind of outcome."""
-    history = [operation for seed in SEEDS for operation in played(seed)[1]]
+    # Only about every second run has a mismatch, and each change of the node changes which.
+    with_mismatch = next(seed for seed in range(20) if any(each.mismatch for each in played(seed)[1]))
+    history = [operation for seed in {*SEEDS, with_mismatch} for operation in played(seed)[1]]
     assert list(load_history(dump_history(history))) == history
     assert {operation.op for operation in history} == {"get", "put", "append", "cas", "delete"}
     assert {operation.status for operation in history} == {"ok", "fail", "unknown"}
-    assert any(operation.mismatch for operation in history)
     _, one = played(3)
     assert check_history(load_history(dump_history(one))).ok
 
