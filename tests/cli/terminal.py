@@ -54,10 +54,22 @@ class Terminal:
         return False
 
 
+def open_terminal() -> tuple[int, int]:
+    """Return the master and the slave of a new terminal that loses no output.
+
+    By default, Ctrl-C, Ctrl-Z and Ctrl-Backslash discard the output that has not reached the master yet.
+    """
+    master, slave = pty.openpty()
+    input_modes, output_modes, control_modes, local_modes, *rest = termios.tcgetattr(slave)
+    modes = [input_modes, output_modes, control_modes, local_modes | termios.NOFLSH]
+    termios.tcsetattr(slave, termios.TCSANOW, [*modes, *rest])
+    return master, slave
+
+
 @contextmanager
 def terminal(*words: str | Path, width: int = 80, variables: Mapping[str, str] = {}) -> Generator[Terminal]:
     """Run a command in a separate session, with a terminal as its standard streams."""
-    master, slave = pty.openpty()
+    master, slave = open_terminal()
     try:
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 24, width, 0, 0))
         with Program(

@@ -50,7 +50,8 @@ def test_ctrl_c_ends_typing(cluster: Cluster) -> None:
         shell.wait_for(r"index [\d,]+\r\n")
         shell.keys("\x03")
         assert shell.end() == 130
-    assert shell.shown.endswith("^C\r\ntotora append: interrupted; 1 line appended\r\n")
+    # The terminal sends the signal first, so its echo may come after the answer.
+    assert shell.shown.replace("^C", "").endswith("\r\n\r\ntotora append: interrupted; 1 line appended\r\n")
 
 
 def test_typed_lines_show_wait_reason(tmp_path: Path) -> None:

@@ -4,7 +4,6 @@ Each row of the table starts one command from one state of its caller, and obser
 """
 
 import os
-import pty
 import re
 import shutil
 import signal
@@ -21,7 +20,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import running_cluster
-from tests.cli.terminal import Terminal
+from tests.cli.terminal import Terminal, open_terminal
 
 pytestmark = pytest.mark.ci
 
@@ -143,7 +142,7 @@ def terminal_session(wrapper):
         test -t 0 -a -t 1 -a -t 2 && echo "<has a terminal>" >/dev/tty
         while :; do read -r line && eval "$line"; done
     """
-    master, slave = pty.openpty()
+    master, slave = open_terminal()
     with (
         open(master),
         open(slave),
