@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from signal import SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2
@@ -261,6 +262,27 @@ def test_cleanup_after_a_hangup_outlasts_the_first_process():
 )
 def test_sigterm_reaches_every_process(text):
     with script("job", text) as (wrapper, _):
+        wrapper.terminate()
+        assert outcome(wrapper) == "interrupted 15"
+
+
+SLOW_FORKS = """
+import mmap, os, signal
+mappings = [mmap.mmap(-1, 1) for _ in range(20_000)]
+with open("ready", "w") as file:
+    print(os.getppid(), file=file)
+last = 0
+while child := os.fork():
+    if last:
+        os.kill(last, signal.SIGKILL)
+    last = child
+signal.pause()
+"""
+"""Is almost always inside of a fork, which has to copy many mappings."""
+
+
+def test_sigterm_reaches_a_process_whose_fork_had_begun():
+    with script("job", f"exec {sys.executable} -S -c '{SLOW_FORKS}'") as (wrapper, _):
         wrapper.terminate()
         assert outcome(wrapper) == "interrupted 15"
 

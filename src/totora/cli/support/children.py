@@ -130,7 +130,7 @@ class Child:
             return [] if self._first is None else supervisor.group_of(self._first)
 
         self.stop(self._grace_s)
-        supervisor.terminate(find)
+        supervisor.terminate(find, self._deadline)
         refused: set[int] = set()
         while left := find():
             if time.monotonic() >= self._deadline:

@@ -50,10 +50,15 @@ REPEAT_S = 0.2
 LISTINGS_MAX = 100
 """How often to look for new processes while suspending all of them."""
 
+SUSPEND_S = 1.0
+"""The longest wait until all processes are suspended. One may be waiting for a disk, or for its suspended child in vfork."""
+
+SUSPEND_POLL_S = 0.001
+
 COERCED_LOCALES = (b"C.UTF-8", b"C.utf8", b"UTF-8")
 
 # Positions in /proc/PID/stat, after the name.
-PARENT, GROUP, IGNORED, ARGUMENTS = 1, 2, 30, 45
+STATE, PARENT, GROUP, IGNORED, ARGUMENTS = 0, 1, 2, 30, 45
 
 
 def original_environment() -> dict[bytes, bytes]:
@@ -133,18 +138,36 @@ def send(pids: Iterable[int], number: int) -> list[int]:
     return refused
 
 
-def terminate(find: Callable[[], Iterable[int]]) -> None:
+def _may_run(pid: int) -> bool:
+    """Whether a thread of this process is neither suspended nor has ended. False: the system has no /proc."""
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
+    except OSError:
+        return False
+    return any((status := _status(f"{pid}/task/{id}")) and status[STATE] not in b"TtZX" for id in threads)
+
+
+def terminate(find: Callable[[], Iterable[int]], kill_deadline: float) -> None:
     """Send SIGTERM once to all processes that `find` returns.
 
     They are suspended first. So none can start a process that the signal misses, and what they start for their cleanup
     does not get it.
+
+    kill_deadline: the monotonic time of SIGKILL. Suspending uses at most half of the time until then.
     """
+    now = time.monotonic()
+    deadline = now + min(SUSPEND_S, (kill_deadline - now) / 2)
     found: dict[int, None] = {}
     for _ in range(LISTINGS_MAX):
         new = [pid for pid in find() if pid not in found]
         found.update(dict.fromkeys(new))
-        if send(new, signal.SIGSTOP) == new:
+        refused = send(new, signal.SIGSTOP)
+        if refused == new:
             break
+        # A process first completes a fork that it has begun, and only then can the next listing show the child.
+        for pid in set(new).difference(refused):
+            while time.monotonic() < deadline and _may_run(pid):
+                time.sleep(SUSPEND_POLL_S)
     for pid in reversed(found):  # A parent that continued first would notice its suspended children.
         send([pid], signal.SIGTERM)
         send([pid], signal.SIGCONT)
@@ -282,11 +305,13 @@ class Supervisor:
         if is_new:
             self._forward(signal.SIGTERM, to_group=False)
 
-    def _begin_stop(self, grace_s: float) -> None:
+    def _begin_stop(self, grace_s: float) -> float:
+        """Returns the time of SIGKILL."""
         deadline = time.monotonic() + grace_s
         if self._deadline is None and self._is_server and self._code is None:
             self._before_stop = set(self._processes())
         self._deadline = deadline if self._deadline is None else min(self._deadline, deadline)
+        return self._deadline
 
     def _terminate(self, grace_s: float, sent: int | None = None) -> None:
         """Send SIGTERM to the processes, unless that was done, and SIGKILL after this time at the latest.
@@ -294,7 +319,7 @@ class Supervisor:
         sent: a signal that went to the process group. Processes that have got it are already ending.
         """
         before = self._before_stop
-        self._begin_stop(grace_s)
+        deadline = self._begin_stop(grace_s)
         if self._is_terminated:
             return
         self._is_terminated = True
@@ -302,7 +327,7 @@ class Supervisor:
         def needs_signal(pid: int) -> bool:
             return (before is None or pid in before) and not (sent and self._has_got(pid, sent))
 
-        terminate(lambda: filter(needs_signal, self._processes()))
+        terminate(lambda: filter(needs_signal, self._processes()), deadline)
         if sent:
             send(self._processes(), signal.SIGCONT)  # A suspended process does not handle it.
 
