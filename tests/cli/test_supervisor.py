@@ -12,7 +12,7 @@ from signal import SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2
 import pytest
 
 from support.waiting import HANG_S, eventually_in_thread
-from tests.cli.shell import environment, running_cluster, started, totora
+from tests.cli.shell import environment, running_cluster, totora
 from tests.programs import Program
 from totora.cli.support import supervisor
 
@@ -317,16 +317,40 @@ def test_process_group_is_stopped_without_subreaper():
         assert (outcome(wrapper), running()) == ("interrupted 15", [])
 
 
+WITH_LONG_GRACE = f"""
+from support import long_timeouts
+from totora.cli.commands import lock
+assert lock.GRACE_S
+lock.GRACE_S = {LONG_S}
+long_timeouts.main()
+"""
+
+
 @pytest.mark.ci
 def test_lock_is_renewed_until_the_cleanup_has_ended(tmp_path):
-    text = f"trap 'echo TERM >>log; sleep 4; echo cleaned >>log; exit' TERM; {DAEMONS}; {READY}; wait"
+    """The cleanup takes longer than the lease, which outlasts a pause of a few seconds."""
+    text = f"trap 'echo TERM >>log; sleep 9; echo cleaned >>log; exit' TERM; {DAEMONS}; {READY}; wait"
     with running_cluster(tmp_path, 1, command="serve") as cluster:
-        nodes = "--nodes", cluster.node_list
-        text = f"cd {tmp_path}; {text}"
-        with started("lock", "x", *nodes, "--ttl", "3", "--", "sh", "-c", text) as first:
-            wait_for("ready")
-            first.terminate()
-            wait_for("log")
-            first.terminate()
-            second = totora("lock", "x", *nodes, "--", "cat", tmp_path / "log")
-            assert (first.wait(HANG_S), second.lines, running()) == (143, ["TERM", "cleaned"], [])
+        lock = "lock", "x", "--nodes", cluster.node_list
+        words = [
+            "-c",
+            WITH_LONG_GRACE,
+            "totora",
+            *lock,
+            "--ttl",
+            "8",
+            "--",
+            "sh",
+            "-c",
+            f"cd {tmp_path}; {text}",
+        ]
+        with Program(words, environment()) as first:
+            try:
+                wait_for("ready")
+                first.terminate()
+                wait_for("log")
+                first.terminate()
+                second = totora(*lock, "--", "cat", tmp_path / "log")
+                assert (first.wait(HANG_S), second.lines, running()) == (143, ["TERM", "cleaned"], [])
+            finally:
+                first.kill()
