@@ -1,5 +1,6 @@
 """`totora run`: its options, the command beside the node, and --dev."""
 
+import importlib
 import json
 import os
 import shlex
@@ -193,9 +194,6 @@ def test_discovered_members_are_passed_on():
 @pytest.mark.parametrize(
     ("words", "code", "message"),
     [
-        ("state", 2, "is not MODULE:NAME"),
-        ("state:total", 1, "is not a Service"),
-        ("broken:service", 1, "division by zero (broken.py, line 1)"),
         ("state:service --id 1", 2, "give --data"),
         ("state:service --id 1 --data data --etcd 127.0.0.1:{port}", 2, "among the objects"),
         ("state:service --dev --join", 2, "omit --join"),
@@ -205,11 +203,81 @@ def test_discovered_members_are_passed_on():
 def test_errors(words, code, message, monkeypatch):
     monkeypatch.setattr(os, "environ", environment())
     monkeypatch.setattr(sys, "path", [*sys.path])
-    Path("broken.py").write_text("1 / 0")
     words = words.format(port=free_addresses(1)[1][1]).split()
     result = invoke("run", *words, TOTORA_NODES=f"1={free_address()}")
     sys.modules.pop("state", None)
     assert (result.exit_code, message in result.output) == (code, True), result.output
+
+
+@pytest.fixture
+def refusal(monkeypatch):
+    """Runs `totora run` with a wrong argument in this process. Returns the exit code and the last line."""
+    monkeypatch.setattr(os, "environ", environment())
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    files = {
+        "webshop/state": STATE,
+        "broken": "1 / 0",
+        "unfinished": "(",
+        "needy": "import not_installed",
+        "bare": "service = None",
+        "json": STATE,
+    }
+    Path("webshop").mkdir()
+    for name, text in files.items():
+        Path(f"{name}.py").write_text(text)
+
+    def forget():
+        for name in "state", "webshop", "webshop.state", "bare":
+            sys.modules.pop(name, None)
+        importlib.invalidate_caches()
+
+    def run(argument):
+        result = invoke("run", argument)
+        return result.exit_code, result.output.splitlines()[-1]
+
+    forget()
+    yield run
+    forget()
+
+
+@pytest.mark.parametrize(
+    ("argument", "code", "ending"),
+    [
+        ("python", 2, "'python' is not MODULE:NAME, as in shop.state:service"),
+        ("state", 2, "is not MODULE:NAME, as in state:service"),
+        ("state.py", 2, "is not MODULE:NAME, as in state:service"),
+        ("webshop.state.mine", 2, "is not MODULE:NAME, as in webshop.state:mine"),
+        ("state.py:service", 1, "name the module as in an import: state:service"),
+        (".state:service", 1, "name the module as in an import: state:service"),
+        ("./webshop/state.py:service", 1, "name the module as in an import: webshop.state:service"),
+        ("webshop/state:service", 1, "name the module as in an import: webshop.state:service"),
+        ("../state.py:service", 1, "as in shop.state:service for shop/state.py"),
+        ("missing:service", 1, "as in shop.state:service for shop/state.py"),
+        ("webshop.missing:service", 1, "as in shop.state:service for shop/state.py"),
+        ("state:servic", 1, "state.py has no 'servic': did you mean state:service?"),
+        ("state:service()", 1, "did you mean state:service?"),
+        ("state:total", 1, "is not a Service: did you mean state:service?"),
+        ("state:Total", 1, "is not a Service: did you mean state:service?"),
+        ("state:Service", 1, "did you mean state:service?"),
+        ("bare:service", 1, "is not a Service: declare service = totora.Service(...) with your objects"),
+        ("webshop:service", 1, "webshop is a package: name a module in it, as in webshop.state:service"),
+        ("json:service", 1, "another module hides json.py: rename your file"),
+        ("broken:service", 1, "division by zero (broken.py, line 1)"),
+        ("unfinished:service", 1, "was never closed (unfinished.py, line 1)"),
+        ("needy:service", 1, "No module named 'not_installed' (needy.py, line 1)"),
+    ],
+)
+def test_wrong_argument_is_explained(refusal, argument, code, ending):
+    found, line = refusal(argument)
+    assert (found, line.endswith(ending)) == (code, True), line
+
+
+def test_error_names_no_line_of_totora_or_python(refusal):
+    """Both are within the current directory here, as totora is in its own clone."""
+    sys.path.insert(0, os.getcwd())
+    os.chdir("/")
+    for argument in "missing:service", "state:Service", "json:loads":
+        assert ", line " not in refusal(argument)[1]
 
 
 def test_options_override_arguments_in_the_command(node):
@@ -248,7 +316,8 @@ def test_dev_prints_variables_for_services_and_the_command_line():
 def test_dev_ends_if_the_node_cannot_start():
     ended = totora("run", "missing:service", "--dev", "--", "echo", "started")
     assert (ended.code, ended.out) == (1, "")
-    assert "No module named 'missing'" in ended.err
+    assert "there is no module 'missing'" in ended.err
+    assert "TOTORA_NODES" not in ended.err
 
 
 def test_readme_ignores_the_configured_cluster_and_keeps_its_data():

@@ -20,7 +20,6 @@ from ...environment import DEV_NODES, REPLACED_ARGUMENTS, ClusterConfig, variabl
 from ...types import Address, NodeId, format_address
 from ..support import running
 from ..support.children import run_server
-from ..support.exits import Failed
 from ..support.inherited import inherited
 from ..support.node_options import NodeOptions, etcd_options, node_options
 from ..support.node_running import exiting_on_signal
@@ -28,7 +27,7 @@ from ..support.option_groups import GroupedCommand
 from ..support.options import Seconds
 from ..support.reloader import DevDirectory, run_with_reloads
 from ..support.server_start import addresses_for_clients, until_ready
-from ..support.user_code import import_named
+from ..support.user_code import import_service
 from .node import DISCOVERY_AND_JSON_HELP, run_node
 
 _HELP: Final = """Run a node for the Service MODULE:NAME, and after -- a command such as your web server.
@@ -52,24 +51,17 @@ def _load(context: click.Context, parameter: click.Parameter, name: str) -> Serv
     inherited()  # Before the module can change anything.
     if not context.params["dev"]:
         os.environ.pop(DEV_NODES, None)
-        service = _import_service(name)
+        service = import_service(name)
         os.environ.update(_variables(service.config))
         return service
     imported = None
     if (directory := DevDirectory.inherited()) is not None:
         with directory.reporting_imports():
-            imported = _import_service(name)
+            imported = import_service(name)
     # After the import, because the module may load a .env file.
     for field in ClusterConfig.__struct_fields__:
         os.environ.pop(variable_of(field), None)
     return imported
-
-
-def _import_service(name: str) -> Service:
-    found = import_named(name)
-    if not isinstance(found, Service):
-        raise Failed(f"{name} is not a Service: declare service = totora.Service(...) with your objects")
-    return found
 
 
 @click.command(cls=GroupedCommand, help=_HELP + DISCOVERY_AND_JSON_HELP)
@@ -146,9 +138,9 @@ def _run_reloader(options: NodeOptions, command: Sequence[str], grace_s: float) 
     variables = dict.fromkeys((DEV_NODES, variable_of("nodes")), _format_nodes({1: address}))
     os.environ.update(variables)
     assignments = " ".join(f"{name}={value}" for name, value in variables.items())
-    click.echo(f"totora run: to use this node in another terminal: export {assignments}", err=True)
+    advice = f"to use this node in another terminal: export {assignments}"
     with exiting_on_signal():
-        raise SystemExit(running.run(partial(run_with_reloads, command, grace_s), "in order"))
+        raise SystemExit(running.run(partial(run_with_reloads, command, grace_s, advice), "in order"))
 
 
 def _free_address() -> Address:

@@ -87,11 +87,18 @@ class DevDirectory:
         return (self.path / name).read_text() if (self.path / name).exists() else ""
 
 
-async def run_with_reloads(command: Sequence[str], grace_s: float) -> int:
-    """Run the node, and the command if there is one. Returns the exit code. Raises Failed."""
+async def run_with_reloads(command: Sequence[str], grace_s: float, advice: str) -> int:
+    """Run the node, and the command if there is one. Returns the exit code.
+
+    advice: printed once, when the node has started.
+
+    Raises Failed.
+    """
     with TemporaryDirectory(prefix="totora-dev-") as path:
         async with aclosing(_Reloader(DevDirectory(Path(path)))) as reloader:
             code = await reloader.restart()
+            if code is None:
+                _print(advice)
             while code is None:
                 # Clients refuse another cluster than their first one, so a reset also restarts the command.
                 server = [run_server(command, {}, grace_s)] if command else []

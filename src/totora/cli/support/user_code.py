@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import traceback
 from collections.abc import Iterable
 from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 
 from ...aio.service import Service
 from .exits import Failed
+
+_EXAMPLE: Final = "shop.state:service"
+_MISSING: Final = object()
 
 objects_option = click.option(
     "--objects",
@@ -25,15 +29,32 @@ objects_option = click.option(
 
 def import_named(name: str) -> Any:
     """Import a value, also from the current directory. A function is called. Raises UsageError, Failed."""
-    module, _, attribute = name.partition(":")
-    if not module or not attribute:
-        raise click.UsageError(f"{name!r} is not MODULE:NAME, as in shop.state:service")
+    module_name, _, attribute = name.partition(":")
+    if not module_name or not attribute:
+        raise click.UsageError(f"{name!r} is not MODULE:NAME, as in {_example_for(module_name)}")
     sys.path.insert(0, "")
     try:
-        found = getattr(import_module(module), attribute)
+        module = import_module(module_name)
+        found: Any = getattr(module, attribute, _MISSING)
+    except Exception as error:  # The module is that of the user.
+        why = _why_no_module(module_name, attribute) if _is_missing(module_name, error) else _describe(error)
+        raise Failed(f"{name}: {why}") from error
+    if found is _MISSING:
+        raise Failed(f"{name}: {_why_no_attribute(module_name, attribute)}")
+    is_class = isinstance(found, type)
+    try:
         return found() if callable(found) else found
-    except Exception as error:  # The module and the function are those of the user.
-        raise Failed(f"{name}: {type(error).__name__}: {error}{_location(error)}") from error
+    except Exception as error:  # So is the function.
+        advice = f"; {_advice(module_name)}" if is_class and not _location(error) else ""
+        raise Failed(f"{name}: {_describe(error)}{advice}") from error
+
+
+def import_service(name: str) -> Service:
+    """Import a `Service`. Raises UsageError, Failed."""
+    found = import_named(name)
+    if not isinstance(found, Service):
+        raise Failed(f"{name} is not a Service: {_advice(name.partition(':')[0])}")
+    return found
 
 
 def import_objects(name: str) -> list[Any]:
@@ -48,10 +69,74 @@ def objects_in(found: Any) -> list[Any]:
     return list(found) if isinstance(found, Iterable) else [found]
 
 
+def _local_module(text: str) -> str | None:
+    """The module below the current directory that this file name or dotted name means."""
+    module = text.removeprefix("./").removesuffix(".py").replace("/", ".").removeprefix(".")
+    parts = module.split(".")
+    return module if all(parts) and os.path.isfile(os.path.join(*parts) + ".py") else None
+
+
+def _example_for(text: str) -> str:
+    """What an argument without a colon may have meant."""
+    before, _, last = text.rpartition(".")
+    if module := _local_module(text):
+        return f"{module}:service"
+    return f"{module}:{last}" if (module := _local_module(before)) else _EXAMPLE
+
+
+def _is_missing(module: str, error: Exception) -> bool:
+    """Whether this module was not found, as opposed to one that it imports."""
+    if isinstance(error, ModuleNotFoundError):
+        return f"{module}.".startswith(f"{error.name}.")
+    return module.startswith(".")
+
+
+def _why_no_module(text: str, attribute: str) -> str:
+    module = _local_module(text)
+    if module is not None and module != text:
+        return f"name the module as in an import: {module}:{attribute}"
+    return (
+        f"there is no module {text!r}: name one below the current directory, "
+        f"as in {_EXAMPLE} for shop/state.py"
+    )
+
+
+def _why_no_attribute(name: str, attribute: str) -> str:
+    module = sys.modules[name]
+    file: str | None = getattr(module, "__file__", None)
+    own = name.replace(".", "/") + ".py"
+    if os.path.isfile(own) and (file is None or os.path.realpath(file) != os.path.realpath(own)):
+        return f"another module hides {own}: rename your file"
+    if hasattr(module, "__path__") and not _services_in(name):
+        return f"{name} is a package: name a module in it, as in {name}.state:{attribute}"
+    return f"{os.path.basename(file or name)} has no {attribute!r}: {_advice(name)}"
+
+
+def _services_in(module: str) -> list[str]:
+    # isinstance would evaluate lazy objects, such as the settings of Django.
+    values = vars(sys.modules[module])
+    return [f"{module}:{name}" for name, value in values.items() if issubclass(type(value), Service)]
+
+
+def _advice(module: str) -> str:
+    if services := _services_in(module):
+        return f"did you mean {' or '.join(services)}?"
+    return "declare service = totora.Service(...) with your objects"
+
+
+def _describe(error: Exception) -> str:
+    return f"{type(error).__name__}: {error}{_location(error)}"
+
+
 def _location(error: Exception) -> str:
-    """The last line of the traceback that is in the user's project; empty: there is none."""
+    """The last line of the traceback that is in the user's project; empty: there is none.
+
+    totora and Python may be below the current directory too, as in a clone or a home directory.
+    """
+    libraries = Path(__file__).parents[2], Path(traceback.__file__).parent
     for frame in reversed(traceback.extract_tb(error.__traceback__)):
         file = Path(frame.filename)
-        if file.is_relative_to(Path.cwd()) and "site-packages" not in file.parts:
+        is_library = "site-packages" in file.parts or any(map(file.is_relative_to, libraries))
+        if file.is_relative_to(Path.cwd()) and not is_library:
             return f" ({file.relative_to(Path.cwd())}, line {frame.lineno})"
     return ""
