@@ -52,6 +52,8 @@ class Host:
 
     def start(self) -> None:
         """What systemd does with the unit."""
+        if self._service is not None:
+            return
         (command,) = re.findall(r"ExecStart=((?:.*\\\n)*.*)", block(DEPLOYMENT, "ini", "ExecStart"))
         command = command.replace("-w 4", f"--bind unix:{self._id}.http")
         with (self._folder / "journal").open("ab") as journal:
@@ -84,7 +86,7 @@ class Host:
                     self.start()
             elif not line.startswith("chown "):
                 ended = self.attempt(line)
-                assert ended.returncode == 0, ended.stderr + (self._folder / "journal").read_text()
+                assert ended.returncode == 0, ended.stderr + self.journal()
                 out += ended.stdout
         return out
 
@@ -101,6 +103,9 @@ class Host:
 
     def visit(self) -> int:
         return int(self.run("totora call --timeout 45 --objects shop.state:service Visits.add"))
+
+    def journal(self) -> str:
+        return (self._folder / "journal").read_text(errors="replace")
 
     def voters(self) -> list[int]:
         rows = map(str.split, self.run("totora members list --timeout 45").splitlines())
@@ -151,6 +156,7 @@ def test_documented_three_host_deployment(hosts: dict[int, Host], network: Netwo
     if network.has_namespaces:
         hosts[3].configure(3, block(guide("monitoring"), "sh", "EXTRA_OPTIONS"))
     for host in hosts.values():
+        host.run(block(DEPLOYMENT, "sh", "--join"))
         host.run(block(DEPLOYMENT, "sh", "systemctl restart"))
     if network.has_namespaces:
         fetch = "import http.client as h; c = h.HTTPConnection('10.0.0.3:8080'); c.request('GET', '/metrics')"
@@ -182,15 +188,23 @@ def test_documented_restore_and_recovery(hosts: dict[int, Host]) -> None:
     def add_others(first: int) -> None:
         hosts[first].run(READY)
         for id in set(IDS) - {first}:
-            hosts[id].configure(id, JOIN)
-            hosts[id].start()
-            hosts[first].run(f"totora members add {id} 10.0.0.{id}:7000")
+            start, add = block(BACKUP, "sh", "members add").splitlines()
+            hosts[id].run(start)
+            hosts[first].run(add.replace("2", str(id)))
         assert hosts[first].voters() == list(IDS)
 
     hosts[1].run(block(BACKUP, "sh", "totora backup"))
     assert hosts[1].visit() == 2
     for host in hosts.values():
         host.run(block(BACKUP, "sh", "before-restore"))
+    for id in 2, 3:
+        hosts[id].start()  # Both hosts reboot in the middle of the procedure.
+    eventually_in_thread(
+        "the empty nodes wait instead of forming a cluster",
+        lambda: all("it is no member yet" in hosts[id].journal() for id in (2, 3)),
+    )
+    for id in 2, 3:
+        hosts[id].stop()
     hosts[1].run(block(BACKUP, "sh", "totora restore"))
     add_others(1)
     assert hosts[3].visit() == 2, "the visit after the backup is lost"
