@@ -1,17 +1,20 @@
 """Snapshots keep the integers and texts that MessagePack lacks, in every place of a plain class."""
 
+from bisect import bisect_left
 from dataclasses import dataclass, field
-from functools import reduce
+from decimal import Decimal
+from enum import IntEnum
+from functools import partial, reduce
 from typing import Any, Literal, NamedTuple, TypedDict
 
 import msgspec
 import pydantic
 import pytest
 
-from tests.machines.holders import holder, restart
-from totora import ConfigurationError, SnapshotFailed, Table, Transactional, command, evolved
+from tests.machines.holders import RECORDS, holder, restart
+from totora import ConfigurationError, Replicated, SnapshotFailed, Table, Transactional, command, evolved
 from totora.machines import Buckets, Objects
-from totora.machines.encoding.state import PART
+from totora.machines.encoding.state import PART, state_of
 
 VALUES = {
     "large": 2**64,
@@ -105,6 +108,90 @@ def test_value_is_restored_and_compared(place, value):
     assert Objects([holding(place, VALUES[value] * 2)]).checksums() != capture.checksums
 
 
+class Level(IntEnum):
+    LOW = 1
+
+
+NEIGHBOURS = {
+    "enum or float": (float | Level, Level.LOW),
+    "enum or decimal": (Decimal | Level, Level.LOW),
+    "integer in place of a float": (Decimal | float, 1),
+    "wide integer in place of a decimal": (Decimal, 2**64 + 1),
+    "URL": (pydantic.HttpUrl | None, pydantic.HttpUrl("https://example.org/a")),
+    "URL in a tuple": (tuple[pydantic.HttpUrl, int], (pydantic.HttpUrl("https://example.org/a"), 2**64)),
+    "secret": (pydantic.SecretStr, pydantic.SecretStr("a")),
+    "wide secret": (pydantic.SecretStr, pydantic.SecretStr("\ud83d")),
+}
+
+
+@pytest.mark.parametrize("name", NEIGHBOURS)
+def test_other_field_of_its_record_is_restored(name):
+    hint, value = NEIGHBOURS[name]
+    for kind in ["model"] if "pydantic" in repr(hint) else RECORDS:
+        row = RECORDS[kind]([("id", int), ("it", hint)])
+        rows = [getattr(row, "model_construct", row)(id=2**64, it=value)]
+        restored, losses = restart(holder(value=(list[row], rows)))
+        assert (restored.value, repr(restored.value), losses) == (rows, repr(rows), [])
+
+
+@pytest.mark.parametrize("kind", RECORDS)
+def test_large_field_with_it_is_encoded_in_steps(kind):
+    row = RECORDS[kind]([("items", list[int])])
+
+    def steps(count):
+        value = getattr(row, "model_construct", row)(items=[2**64] * count)
+        (attribute,) = state_of(type(holder(value=(row | None, None)))).attributes.values()
+        return len(list(attribute.part("Shop", value, lambda _: None, sort_sets=False)))
+
+    assert steps(8_000) >= steps(1) + 4
+
+
+def nested(depth, inner):
+    return reduce(lambda value, _: [value], range(depth), inner)
+
+
+def below(frames, function):
+    return below(frames - 1, function) if frames else function()
+
+
+@pytest.mark.parametrize(
+    "make",
+    [lambda depth: nested(depth, 2**64), lambda depth: nested(100, [2**64, nested(depth, 1)])],
+    ids=["inside", "beside"],
+)
+def test_deepest_value_that_is_verified_is_restored_with_less_stack(make):
+    """A node restores its state below more calls than it has verified it."""
+    replica = holder(value=(list[Any], []))
+    machine = Objects([replica])
+
+    def saved(depth):
+        replica.value = make(depth)
+        try:
+            capture = machine.capture()
+            parts = list(capture.parts())
+            capture.verify_all(parts)
+        except SnapshotFailed:
+            return None
+        return parts
+
+    depth = bisect_left(range(700), True, lo=200, key=lambda depth: saved(depth) is None) - 1
+    restored = type(replica)()
+    below(30, partial(Objects([restored]).restore, saved(depth)))
+    assert restored.value == make(depth)
+
+
+@pytest.mark.parametrize("value", ["large", "surrogate"])
+def test_initial_value_is_refused(value):
+    class Supply(Replicated):
+        total: int | str = VALUES[value]
+
+        @command
+        def nothing(self) -> None: ...
+
+    with pytest.raises(ConfigurationError, match=r"Supply\.total cannot be kept in a snapshot"):
+        Objects([Supply()])
+
+
 def test_loss_beside_it_is_found():
     record = Checked("\ud83d")
     object.__setattr__(record, "is_int", True)
@@ -164,7 +251,7 @@ def test_row_with_bytes_that_look_like_it_is_restored_without_a_check(monkeypatc
 @pytest.mark.parametrize("padding", [0, 16_000], ids=["same piece", "other piece"])
 def test_deep_value_beside_it_is_restored(padding):
     """A large list is verified in pieces, but restored at once."""
-    items = [reduce(lambda inner, _: [inner], range(400), []), *[2**60] * padding, 2**64]
+    items = [nested(400, []), *[2**60] * padding, 2**64]
     restored, _ = restart(holder(value=(list[Any], items)))
     assert restored.value == items
 

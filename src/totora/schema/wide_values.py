@@ -9,14 +9,15 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from itertools import chain
 from typing import Any, Final
 
 import msgspec
 
 from .copies import with_fields
-from .models import encode
+from .field_types import as_text
+from .models import encode, is_model, model_data
+from .type_info import fields_of
 
 WIDE_ERRORS: Final = (OverflowError, UnicodeEncodeError)
 """What an encoder of msgspec raises for a wide value."""
@@ -30,7 +31,10 @@ _HEAD_BYTES: Final = {0xC7: 3, 0xC8: 4, 0xC9: 6}
 
 
 def wide_pieces(value: Any, usual: Callable[[Any], bytes] = encode) -> Iterator[bytes]:
-    """The encoding of a value in pieces. Those without a wide value are what the usual encoder gives."""
+    """The encoding of a value in pieces. Those without a wide value are what the usual encoder gives.
+
+    Each piece takes little work in Python. Empty ones stand for the work on the fields of a record.
+    """
     if (data := _usual_or_none(usual, value)) is not None:
         yield data
     elif isinstance(value, int):
@@ -42,8 +46,25 @@ def wide_pieces(value: Any, usual: Callable[[Any], bytes] = encode) -> Iterator[
         yield (b"\xdf" if is_mapping else b"\xdd") + len(value).to_bytes(4)
         for item in chain.from_iterable(value.items()) if isinstance(value, dict) else value:
             yield from wide_pieces(item, usual)
+    elif is_model(type(value)):
+        yield from wide_pieces(model_data(value), usual)
+    elif (text := as_text(value)) is not value:
+        yield from wide_pieces(text, usual)
     else:
-        yield usual(with_fields(value, partial(_field, usual)))
+        yield from _record_pieces(value, usual)
+
+
+def _record_pieces(record: Any, usual: Callable[[Any], bytes]) -> Iterator[bytes]:
+    """Fields without a wide value stay as they are, because their record may leave them out."""
+    encoded: dict[int, msgspec.Raw] = {}
+    for field in (getattr(record, name, None) for name in fields_of(type(record))):
+        if _is_wide(field, usual):
+            data = bytearray()
+            for piece in wide_pieces(field, usual):
+                data += piece
+                yield b""
+            encoded[id(field)] = msgspec.Raw(data)
+    yield usual(with_fields(record, lambda field: encoded.get(id(field), field)))
 
 
 def _usual_or_none(usual: Callable[[Any], bytes], value: Any) -> bytes | None:
@@ -53,15 +74,11 @@ def _usual_or_none(usual: Callable[[Any], bytes], value: Any) -> bytes | None:
         return None
 
 
-def _field(usual: Callable[[Any], bytes], value: Any) -> Any:
-    """Other fields stay as they are, because their record may leave them out or convert them."""
+def _is_wide(field: Any, usual: Callable[[Any], bytes]) -> bool:
     try:
-        usual(value)
-    except WIDE_ERRORS:
-        return msgspec.Raw(encode_wide(value, usual))
-    except TypeError:
-        pass
-    return value
+        return _usual_or_none(usual, field) is None
+    except TypeError:  # Such as UNSET, which has no encoding outside its record.
+        return False
 
 
 def _extension(data: bytes) -> bytes:

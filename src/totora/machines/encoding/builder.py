@@ -7,8 +7,9 @@ decodes `wide_values`, which msgspec does not know.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final, cast
 
@@ -16,6 +17,7 @@ import msgspec
 from msgspec import inspect as mi
 
 from ...schema.decoding import decoder_of, model_with
+from ...schema.field_types import Scalar, field_type, union_of
 from ...schema.models import UNSET_KEY, is_model
 from ...schema.wide_values import decode_wide, exceeds_floats, may_be_wide
 from .layout import Layout, Variant
@@ -46,8 +48,9 @@ class Builder:
         """Decode one of the variants of a layout."""
         if (found := items_of(data)) is None:
             return _scalar(data, layout)
-        if layout.is_untyped and dict in layout and not has_wide(data):
-            return _DECODE(data)  # Python would reach its recursion limit earlier than msgspec.
+        if layout.is_untyped and dict in layout:
+            with suppress(msgspec.DecodeError):
+                return _DECODE(data)  # Python would reach its recursion limit earlier than msgspec.
         is_mapping, items = found
         for variant in layout.values():
             if variant.is_collection and is_mapping == (variant.kind is dict):
@@ -123,12 +126,20 @@ def _scalar(data: Any, layout: Layout) -> Any:
     kinds = [each.kind for each in layout.values() if not each.branches and each.record is None]
     if type(value) in kinds or layout.is_untyped:
         return value
-    if isinstance(wide, int) and float in kinds:
-        return wide if exceeds_floats(wide) else float(wide)
-    for kind in () if wide else kinds:
-        with suppress(msgspec.ValidationError):
-            return _decoder_of(kind)(data)
+    if kinds and wide is None:
+        return _scalar_decoder(*kinds)(data)
+    if isinstance(wide, int) and (float in kinds or Decimal in kinds):
+        return wide if exceeds_floats(wide) else (float if float in kinds else Decimal)(wide)
+    for kind in kinds if isinstance(wide, str) else ():
+        if isinstance(text_type := field_type(kind, use_enum_values=False), Scalar):
+            return text_type.parse(wide)
     raise ValueError(f"Unexpected `{type(value).__name__}`")
+
+
+@lru_cache(maxsize=1_024)
+def _scalar_decoder(*kinds: type) -> Callable[[Any], Any]:
+    """One decoder for all these classes, because several may accept a value, and msgspec has its own order."""
+    return decoder_of(field_type(union_of(*kinds), use_enum_values=False))
 
 
 def _fields(is_mapping: bool, items: list[msgspec.Raw], variant: Variant) -> dict[str, msgspec.Raw] | None:

@@ -17,15 +17,16 @@ PIECE_ITEMS: Final = 8
 """So many items are encoded at once. Each can have 1 MiB. The header of so few is one byte."""
 
 STEP_BYTES: Final = 8 << 10
+STEP_PIECES: Final = 1_024
 
 
 def large_part(owner: str, name: str, pieces: Iterable[bytes | memoryview]) -> Generator[None, None, bytes]:
     """The part of a snapshot with this attribute. Its value must not change between the steps."""
     out, size_bytes = BytesIO(), 0
     out.write(_header(3, is_list=True) + encode(owner) + encode(name))
-    for piece in pieces:
+    for count, piece in enumerate(pieces, 1):
         size_bytes += out.write(piece)
-        if size_bytes >= STEP_BYTES:
+        if size_bytes >= STEP_BYTES or count % STEP_PIECES == 0:
             size_bytes = 0
             yield
     return out.getvalue()

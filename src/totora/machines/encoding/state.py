@@ -8,6 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
+from functools import partial
 from typing import Any, ClassVar, Final, get_args, get_origin
 
 import msgspec
@@ -43,6 +44,9 @@ _NOTHING: Final = object()
 _NOT_SAVED: Final = "which a snapshot cannot contain"
 PART: Final = msgspec.msgpack.Decoder(tuple[str, str, msgspec.Raw])
 """Decodes a part of a snapshot: the name of the object, the name of the attribute, and the encoded value."""
+
+RESERVED_FRAMES: Final = 50
+"""Verification leaves this much of the stack unused. A restore runs below more calls, and must not fail at a deep value."""
 
 
 class Attribute:
@@ -105,7 +109,7 @@ class Attribute:
                 restored = decode((encode if self.has_models else msgspec.msgpack.encode)(restored))
         except NameError as error:
             raise unresolved(self.label, error) from error
-        except (TypeError, ValueError, NotImplementedError) as error:
+        except (TypeError, ValueError, OverflowError, NotImplementedError) as error:
             raise ConfigurationError(
                 self._reason(hint, error, has_default=default is not _NOTHING)
             ) from error
@@ -257,10 +261,14 @@ class Attribute:
 
         Raises SnapshotFailed if that is not possible.
         """
+        frames = RESERVED_FRAMES if self.layout.is_recursive else 0
         try:
             for start, piece in self._split(value):
-                yield start, self._decode(piece, Builder(is_tree=True) if is_tree else None)
-        except (ValueError, RecursionError) as error:
+                tree = Builder(is_tree=True) if is_tree else None
+                yield start, _with_less_stack(frames, partial(self._decode, piece, tree))
+        except RecursionError as error:
+            raise SnapshotFailed(too_deep(self.label, None)) from error
+        except ValueError as error:
             raise self.failed(owner, error) from error
 
     def _decode_whole(self, value: msgspec.Raw, tree: Builder | None) -> Any:
@@ -297,6 +305,10 @@ class Attribute:
         else:
             raise ConfigurationError(f"{self.label} is stored as Buckets: annotate it as Buckets or dict")
         return decoded
+
+
+def _with_less_stack(frames: int, function: Callable[[], Any]) -> Any:
+    return _with_less_stack(frames - 1, function) if frames else function()
 
 
 class AttributeChanges(msgspec.Struct, frozen=True):
