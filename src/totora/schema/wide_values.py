@@ -6,7 +6,6 @@ So each usual decoder fails at one, also where any type is allowed, and none can
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
@@ -24,7 +23,8 @@ WIDE_ERRORS: Final = (OverflowError, UnicodeEncodeError)
 
 _TIMESTAMP: Final = -1
 _PREFIX: Final = b"totora wide value "
-_SEARCH: Final = re.compile(b"\xff" + _PREFIX).search
+_MARK: Final = b"\xff" + _PREFIX
+"""The bytes from the type of the extension on."""
 _INTEGER, _TEXT = b"i", b"s"
 _HEAD_BYTES: Final = {0xC7: 3, 0xC8: 4, 0xC9: 6}
 """The size of the header of an extension, by its first byte."""
@@ -105,14 +105,14 @@ def exceeds_floats(number: int) -> bool:
 
 def may_be_wide(data: Any) -> bool:
     """False: these bytes contain no wide value."""
-    return _SEARCH(data) is not None
+    return _MARK in bytes(data)  # Even with the copy, this is several times faster than a regular expression.
 
 
 def decode_wide(data: Any) -> int | str | None:
     """The wide value that these bytes are. None: they are something else."""
     view = memoryview(data)
     start = _HEAD_BYTES.get(view[0])
-    if start is None or not (found := _SEARCH(view, start - 1, start + len(_PREFIX))):
+    if start is None or view[start - 1 : (end := start + len(_PREFIX))] != _MARK:
         return None
-    kind, rest = view[found.end() : found.end() + 1], bytes(view[found.end() + 1 :])
+    kind, rest = view[end : end + 1], bytes(view[end + 1 :])
     return int.from_bytes(rest, signed=True) if kind == _INTEGER else rest.decode(errors="surrogatepass")

@@ -49,6 +49,26 @@ RESERVED_FRAMES: Final = 50
 """Verification leaves this much of the stack unused. A restore runs below more calls, and must not fail at a deep value."""
 
 
+def read_part(part: bytes) -> tuple[str, str, msgspec.Raw]:
+    """Like `PART.decode`, which reads the whole value to find its end. This leaves errors in the value to its decoder."""
+    start = _after_name(part, _after_name(part, 1))
+    if start >= len(part):
+        return PART.decode(part)
+    name, stored, _ = PART.decode(part[:start] + encode(None))
+    return name, stored, msgspec.Raw(memoryview(part)[start:])
+
+
+def _after_name(part: bytes, at: int) -> int:
+    """The end of the text of up to 255 bytes that begins here. If there is none, the end of the part."""
+    match list(part[at : at + 2]):
+        case [first, _] if 0xA0 <= first < 0xC0:
+            return at + 1 + first - 0xA0
+        case [0xD9, size_bytes]:
+            return at + 2 + size_bytes
+        case _:
+            return len(part)
+
+
 class Attribute:
     """An attribute of the state of a class. Raises ConfigurationError if a snapshot cannot contain its initial value.
 

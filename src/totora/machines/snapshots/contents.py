@@ -16,7 +16,7 @@ import msgspec
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
 from ..encoding.builder import Builder
-from ..encoding.state import PART, state_of
+from ..encoding.state import read_part, state_of
 from ..encoding.unset_fields import set_added_fields
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
@@ -126,7 +126,7 @@ def restore(
     for previous, part in pairwise(chain([b""], parts)):
         if part == MARKER:
             continue
-        name, stored, value = PART.decode(part)
+        name, stored, value = read_part(part)
         if name not in objects:
             raise ConfigurationError(f"the snapshot holds an object {name!r}: add it to objects=")
         kind = type(objects[name])

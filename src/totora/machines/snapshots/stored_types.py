@@ -18,7 +18,7 @@ from ...schema.schema import Compound, Record, Schema
 from ...schema.translation import Rewriter, ToStored, is_default
 from ...schema.upgrade import Upgrade
 from ...schema.wide_values import exceeds_floats
-from ..encoding.state import PART, Attribute, state_of
+from ..encoding.state import PART, Attribute, read_part, state_of
 from ..encoding.unset_fields import has_added_fields
 from ..migrations import migrations_of
 from ..own import is_ready_made
@@ -82,7 +82,7 @@ def checked(
     former, version = assumed, own.version
     adapters = dict(_adapters(former, objects, version, version + 1))
     for part in parts:
-        name, stored, value = PART.decode(part)
+        name, stored, value = read_part(part)
         if stored.startswith(_PREFIX):
             former, version = _compatible_catalog(stored, own)
             edits.version, next_version = version, max(version + 1, own.version)
