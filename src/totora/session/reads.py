@@ -39,6 +39,8 @@ class _Read(msgspec.Struct, order=True):
     leased: bool = False
     proof: tuple[int, LogIndex] | None = None
     """When its request was sent, and the read index. Reads with a maximum age may use it, once it is committed here."""
+    proves: bool = True
+    """False: see `submit_spare`."""
 
 
 _index_of: Final = attrgetter("read_index")
@@ -88,6 +90,11 @@ class ReadIndexes:
         """The number of reads without an outcome."""
         return self._pending
 
+    @property
+    def has_room(self) -> bool:
+        """Whether another read would be accepted."""
+        return self._pending < PENDING_READS_MAX
+
     def submit(self, deadline_ns: int, resolve: Resolve, *, leased: bool = False) -> None:
         """`resolve` is called once, later, with a read index that is committed here. Raises Overloaded.
 
@@ -102,6 +109,19 @@ class ReadIndexes:
         if deadline_ns < self._earliest_ns:
             self._earliest_ns = deadline_ns
             self.due_ns = min(self.due_ns, deadline_ns)
+
+    def submit_spare(self, resolve: Resolve) -> None:
+        """Like `submit`, for an index that reads with a maximum age use only after `prove`.
+
+        It has no deadline, because an outage would otherwise count as failed reads.
+        """
+        self.submit(FAR_NS, resolve)
+        self.waiting[-1].proves = False
+
+    def prove(self, asked_ns: int, index: LogIndex) -> None:
+        """Let reads with a maximum age use the outcome of a `submit_spare` that was called at this time."""
+        if self._proven is None or (asked_ns, index) > self._proven:
+            self._proven = asked_ns, index
 
     def outgoing(self, now: int) -> list[RequestRead]:
         """The messages to send to the leader now: one for all waiting reads, one for those that allow a lease, and those to
@@ -154,8 +174,9 @@ class ReadIndexes:
         count = bisect_right(confirmed, commit_index, key=_index_of)
         self.confirmed = confirmed[count:]
         for read in confirmed[:count]:
-            if read.proof is not None and (self._proven is None or read.proof > self._proven):
-                self._proven = read.proof
+            proof = read.proof
+            if proof is not None and (self._proven is None or proof > self._proven) and read.proves:
+                self._proven = proof
             self._finish(read, read.read_index)
 
     def rejected(self, request_id: int, now: int) -> None:
