@@ -24,8 +24,17 @@ from totora.aio.remote import client_link, own_io
 from totora.aio.remote.loan import OwnRequest
 from totora.aio.system.loops import new_event_loop
 from totora.aio.system.shared_socket import SharedSocket
-from totora.errors import ConfigurationError, InvalidRequest, NodeStopped, NotYet, RaftError, Unavailable
+from totora.errors import (
+    ConfigurationError,
+    EntryTooLarge,
+    InvalidRequest,
+    NodeStopped,
+    NotYet,
+    RaftError,
+    Unavailable,
+)
 from totora.objects import Dict, Locks, Queue
+from totora.wire.frames import FRAME_BYTES_MAX
 
 TRACED = (str(SOURCE),)
 
@@ -197,6 +206,13 @@ def test_unusual_calls_have_their_usual_outcome(app, style):
     app.lend()
     with pytest.raises((NotYet, Unavailable)):
         call(style, app.journal.line.using(timeout_s=0.05), 2)
+
+
+@pytest.mark.parametrize("style", ["blocking", "asyncio"])
+def test_query_that_fits_no_frame_is_refused(app, style):
+    """A node would close the connection at each attempt, which the other calls of the process share."""
+    with pytest.raises(EntryTooLarge, match="a query"):
+        call(style, app.prices.get, "x" * FRAME_BYTES_MAX)
 
 
 def test_calls_of_one_task_keep_their_order(app):

@@ -32,8 +32,9 @@ from totora.errors import (
     SessionExpired,
     Unavailable,
 )
+from totora.types import NUMBER_MAX
 from totora.wire import codec
-from totora.wire.client import RangesRead, RequestFailed, error_of, failure
+from totora.wire.client import QUERY_BYTES_MAX, AskMachine, RangesRead, RequestFailed, error_of, failure
 from totora.wire.frames import frame
 from totora.wire.handshake import encode_handshake
 
@@ -367,3 +368,8 @@ def test_error_round_trip(error: RaftError, member: Callable[[Any], object]) -> 
 )
 def test_server_only_error_maps_to_client_error(error: RaftError, becomes: type[RaftError]) -> None:
     assert type(error_of(failure(1, error))) is becomes
+
+
+def test_largest_query_fits_into_a_frame() -> None:
+    message = AskMachine(NUMBER_MAX, NUMBER_MAX, bytes(QUERY_BYTES_MAX), NUMBER_MAX, leased=True)
+    assert list(receive(framed(message))) == [message]

@@ -37,10 +37,14 @@ from ..types import (
     Term,
     UpgradeStatus,
 )
+from .frames import FRAME_BYTES_MAX
 from .results import Results
 
 PIECE_BYTES_MAX: Final = 1 << 20
 """The maximum size of a part of a snapshot file in one answer."""
+
+QUERY_BYTES_MAX: Final = FRAME_BYTES_MAX - 64
+"""The maximum size of an encoded query. The other fields of `AskMachine` fit into the rest of its frame."""
 
 FailureKind: TypeAlias = Literal[
     "invalid",
