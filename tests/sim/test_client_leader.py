@@ -75,7 +75,7 @@ def test_move_under_load_keeps_order_and_results(seed):
 
 def test_unreachable_leader_delays_no_call_and_is_seldom_dialled(monkeypatch):
     async def scenario(world, client, counter):
-        leader, network, dialled = world.leader(), link(client)._ports.network, []
+        leader, network, dialled = world.leader(), client._open_ports.network, []
         world.network.partition(["client"], [leader.name])
         connect = network.connect
         monkeypatch.setattr(network, "connect", lambda to, end: (dialled.append(to), connect(to, end)))
