@@ -112,7 +112,7 @@ class Level(IntEnum):
     LOW = 1
 
 
-NEIGHBOURS = {
+OTHER_FIELDS = {
     "enum or float": (float | Level, Level.LOW),
     "enum or decimal": (Decimal | Level, Level.LOW),
     "integer in place of a float": (Decimal | float, 1),
@@ -124,9 +124,9 @@ NEIGHBOURS = {
 }
 
 
-@pytest.mark.parametrize("name", NEIGHBOURS)
+@pytest.mark.parametrize("name", OTHER_FIELDS)
 def test_other_field_of_its_record_is_restored(name):
-    hint, value = NEIGHBOURS[name]
+    hint, value = OTHER_FIELDS[name]
     for kind in ["model"] if "pydantic" in repr(hint) else RECORDS:
         row = RECORDS[kind]([("id", int), ("it", hint)])
         rows = [getattr(row, "model_construct", row)(id=2**64, it=value)]
