@@ -14,6 +14,7 @@ from itertools import count
 
 import pytest
 import trustme
+from msgspec.structs import replace
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
@@ -85,7 +86,8 @@ class App:
             authority.issue_cert("node-1").private_key_and_cert_chain_pem.write_to_path(own)
             files, tls = {"tls_cert": own, "tls_key": own, "tls_ca": ca}, tls_contexts(own, own, ca)
         self.locks, self.jobs = Locks(), Queue(str)
-        objects = [Journal(), Dict(int), Dict(Mark, "marks"), Locks(), Queue(str)]
+        self.at_node = Journal()
+        objects = [self.at_node, Dict(int), Dict(Mark, "marks"), Locks(), Queue(str)]
         self.node = Node(1, nodes, objects=objects, tls=tls)
         own = self.journal, self.prices, self.marks, self.locks, self.jobs
         self.service = Service(*own, nodes=nodes, settings=Settings(request_timeout_s=HANG_S), **files)
@@ -332,9 +334,15 @@ def test_result_that_cannot_be_created_is_an_error(app, style, together):
 
 
 def test_blocked_event_loop_leaves_time_to_read_a_large_answer(tmp_path, monkeypatch):
+    def older_request(*fields):
+        """Almost half of its timeout has passed. So the test waits only briefly, and the other half outlasts a pause."""
+        request = OwnRequest(*fields)
+        return replace(request, sent_ns=request.sent_ns - request.timeout_ns // 2 + 200_000_000)
+
     async def main():
         loan = app.lend()
-        future = app.journal.line.using(timeout_s=4)(1)
+        monkeypatch.setattr(own_io, "OwnRequest", older_request)
+        future = app.journal.line.using(timeout_s=HANG_S)(1)
         link = app.journal.caller._link
         eventually_in_thread("the client takes the call over", lambda: link.loan is not loan)
         return await future
@@ -415,9 +423,8 @@ def test_call_continues_without_its_event_loop(app, is_closed, monkeypatch):
         else:
             eventually_in_thread("the client takes the call over", lambda: link._proposals.in_flight)
             app.journal.caller.wait(lambda: link._connection.give_up("a test"))
-        eventually_in_thread(
-            "it is sent again", lambda: link._commit_index and not link._proposals.pending and not link.loan
-        )
+        eventually_in_thread("it is sent again", lambda: app.at_node.lines)
+        eventually_in_thread("it has its outcome", lambda: not link._proposals.pending and not link.loan)
     assert app.journal.all.wait() == ["a"]
 
 
