@@ -44,6 +44,7 @@ OF_TOOLS = (
 def empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("totora.cli.etcd.configuration.Settings", lambda: SETTINGS)
+    monkeypatch.setattr(members, "LOOK_S", HANG_S)  # A member that answers late would count as not running.
     # The members are asked from a thread, which cannot handle signals.
     monkeypatch.setattr("totora.cli.etcd.members.run", lambda ask, *_, **__: asyncio.run(ask()))
 

@@ -64,6 +64,12 @@ def shorter_values():
     return [Dict(Shorter, "values")]
 
 
+@pytest.fixture(autouse=True)
+def long_status_timeout(monkeypatch):
+    """An import would take a member that answers late for one that does not run."""
+    monkeypatch.setitem(Client.statuses.__kwdefaults__, "timeout_s", HANG_S)
+
+
 def started(stack, nodes, folder, *programs):
     """Nodes with these programs, under a hold. The commands use the first one."""
     settings, made = Settings(request_timeout_s=HANG_S, hold=True), [make() for make in programs]
@@ -138,11 +144,8 @@ RATE = {"object": "Ledger", "attribute": "rates", "key": "euro", "value": 2}
     ("third", "refusal"),
     [(first, "the members have different attributes"), (None, "node 3 does not answer"), (with_rates, None)],
 )
-def test_an_import_into_an_unused_attribute_needs_it_on_all_members(tmp_path, monkeypatch, third, refusal):
+def test_an_import_into_an_unused_attribute_needs_it_on_all_members(tmp_path, third, refusal):
     nodes, settings = free_addresses(3), Settings(request_timeout_s=HANG_S)
-    statuses = Client.statuses
-    if third is None:
-        monkeypatch.setattr(Client, "statuses", lambda self, **_: statuses(self))  # With the short timeout.
     with ExitStack() as stack:
         for id in 1, 2:
             stack.enter_context(Node(id, nodes, objects=(objects := with_rates()), settings=settings))
