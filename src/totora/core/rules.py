@@ -83,6 +83,8 @@ class Rule(IntEnum):
     """StopIteration of a command with an idempotency key is its outcome, and does not become RuntimeError."""
     WIDE_VALUES = 6
     """Snapshots and checkpoints can contain integers of more than 64 bits, and texts with lone surrogates."""
+    UNSENT_RESULTS = 6
+    """If the result of a plain command cannot be copied or translated, the error says that the command took effect."""
 
 
 RULES: Final[int] = max(Rule).value

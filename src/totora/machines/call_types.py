@@ -110,7 +110,7 @@ class CallType:
         if replica.__totora_transactional__ and method.changes:
             function = _checking_result(unchecked, function, self.returns, tag)
         if not is_ready_made(owner):
-            function = _with_stored_result(function, self.returns)
+            function = _with_stored_result(function, self.returns, tag, changes=method.changes)
         if replica.__totora_transactional__:
             function = _in_transaction(function, writes=method.changes)
         self.run: Callable[..., Any] = MethodType(function, replica)
@@ -198,7 +198,9 @@ def _with_complete_result(function: Callable[..., Any]) -> Callable[..., Any]:
     return run
 
 
-def _with_stored_result(function: Callable[..., Any], returns: Any) -> Callable[..., Any]:
+def _with_stored_result(
+    function: Callable[..., Any], returns: Any, name: str, *, changes: bool
+) -> Callable[..., Any]:
     """Wrap a function so that it returns its result encoded, if clients of earlier versions need it translated."""
     schema = result_schema(returns)
     # Clients ignore added fields, except in closed records.
@@ -208,11 +210,29 @@ def _with_stored_result(function: Callable[..., Any], returns: Any) -> Callable[
     if not translate.is_needed:
         return function
 
-    def run(*values: Any) -> Any:
-        result = function(*values)
+    def stored_form(result: Any) -> Any:
         encoded = encode(result)
         stored = translate(encoded)
         return result if stored == encoded else msgspec.Raw(stored)
+
+    return _converting_result(function, stored_form, name, changes=changes)
+
+
+def _converting_result(
+    function: Callable[..., Any], convert: Callable[[Any], Any], name: str, *, changes: bool
+) -> Callable[..., Any]:
+    """Wrap a function so that it converts its result. An error of that step must not look like one of the command."""
+
+    def run(*values: Any) -> Any:
+        result = function(*values)
+        try:
+            return convert(result)
+        except Exception as error:
+            running, transaction = running_here(), CURRENT.get()
+            has_effect = changes and (transaction is None or not transaction.is_atomic)
+            if not has_effect or (running is not None and running.rules < Rule.UNSENT_RESULTS):
+                raise
+            raise ConfigurationError(f"{name} took effect, but its result cannot be sent: {error}") from error
 
     return run
 
@@ -301,7 +321,7 @@ def _copying_result(
     changes: whether the method is a command.
     """
     if returns is Any:
-        return lambda *values: deepcopy(function(*values))
+        return _converting_result(function, deepcopy, name, changes=changes)
     decode = _result_decoder(returns, name)
     if changes and has_models(returns):
         function = _returning_models(function)
