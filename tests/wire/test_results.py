@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from totora.errors import CommandFailed, RemoteError, ResultTooLarge
-from totora.wire.results import decode_results, encode_for_client, encode_results
+from totora.errors import CommandFailed, QueryFailed, RemoteError, ResultTooLarge
+from totora.wire.results import KeptOutcome, decode_results, encode_for_client, encode_results
 
 
 class SoldOut(Exception):
@@ -90,13 +90,37 @@ def test_only_results_that_do_not_fit_are_replaced_by_an_error() -> None:
     assert len(results.values) <= 400
 
 
+LARGE_ERROR = SoldOut("x" * 2_000)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "kind"),
+    [
+        (bytes(2_000), ResultTooLarge),
+        (KeptOutcome(encode_results([bytes(2_000)])), ResultTooLarge),
+        (CommandFailed(0, LARGE_ERROR), RemoteError),
+        (QueryFailed(LARGE_ERROR), RemoteError),
+        (KeptOutcome(encode_results([CommandFailed(0, LARGE_ERROR)])), RemoteError),
+    ],
+    ids=["result", "result with a key", "error", "error of a query", "error with a key"],
+)
+def test_only_a_command_that_succeeded_is_said_to_have_taken_effect(outcome, kind) -> None:
+    """A transactional command that raises is undone."""
+    results = encode_for_client([outcome], limit_bytes=900)
+    (failed,) = decode_results(results, 1, frozenset())
+    assert results.size_bytes <= 900
+    assert type(failed.error) is kind
+    assert ("took effect" in str(failed.error)) == (kind is ResultTooLarge)
+    assert ("raised SoldOut" in str(failed.error)) == (kind is RemoteError)
+
+
 def test_errors_count_towards_the_size_of_a_message() -> None:
     """An error carries its text and its arguments."""
     small = CommandFailed(0, ValueError("small"))
     results = encode_for_client([CommandFailed(0, ValueError("x" * 2_000)), small, 7], limit_bytes=900)
     large, other, number = decode_results(results, 1, frozenset())
     assert isinstance(large, CommandFailed)
-    assert isinstance(large.error, ResultTooLarge)
+    assert isinstance(large.error, RemoteError)
     assert isinstance(other, CommandFailed)
     assert other.error.args == ("small",)
     assert isinstance(number, msgspec.Raw)
