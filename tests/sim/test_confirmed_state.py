@@ -8,7 +8,8 @@ from contextlib import suppress
 import pytest
 
 from tests import probe
-from totora import Leased, Replicated, Stale, Unavailable, command, query
+from totora import Leased, Replicated, Settings, Stale, Unavailable, command, query
+from totora.core.messages import ReadAccepted
 from totora.machines.objects import Objects
 from totora.sim.env.gate import spend_command_time
 from totora.sim.world import World
@@ -27,7 +28,7 @@ class Visits(Replicated):
         return self.count
 
 
-def run(scenario):
+def run(scenario, **settings):
     """The scenario gets a follower, and an object that sends its calls there."""
 
     async def main(world):
@@ -39,7 +40,107 @@ def run(scenario):
         await scenario(world, follower, visits)
         world.heal()
 
-    World(1, size=3, machine=lambda: Objects([Visits()])).run(main)
+    World(1, size=3, machine=lambda: Objects([Visits()]), settings=Settings(**settings)).run(main)
+
+
+async def restart(world, host):
+    host.kill()
+    await host.start()
+
+
+async def install_snapshot(world, host):
+    host.kill()
+    leader, visits = await world.elected(), Visits()
+    Objects([visits]).bind(leader.running)
+    for _ in range(2):
+        for _ in range(2):
+            await asyncio.gather(*(visits.add() for _ in range(300)))
+        await leader.running.snapshot()
+    await host.start()
+    assert await host.logs("snapshot_installed", 5)
+
+
+async def isolate(world, host):
+    world.isolate(host.id)
+    await world.sleep(4)
+    world.heal()
+
+
+async def pause(world, host):
+    host.pause()
+    await world.sleep(4)
+    host.resume()
+
+
+async def change_leader(world, host):
+    await restart(world, world.leader())
+
+
+async def lead(world, host):
+    await host.running.transfer(host.id)
+
+
+async def become_learner(world, host):
+    await world.leader().running.members.remove(host.id)
+    await world.sleep(2)
+    await world.leader().running.members.add(host.id, host.address, voter=False)
+
+
+async def lose_responses(world, host):
+    """Also over TCP: after a reset, a request can reach the leader before its own connection is ready for the response."""
+    runtime = probe.runtime(world.leader().running)
+    send = runtime.send
+    runtime.send = lambda to, message: isinstance(message, ReadAccepted) or send(to, message)
+    await world.sleep(2)
+    runtime.send = send
+
+
+HISTORIES = [restart, install_snapshot, isolate, pause, change_leader, lead, become_learner, lose_responses]
+
+
+@pytest.mark.parametrize("backlog_s", [0, 4])
+@pytest.mark.parametrize("transport", ["tcp", pytest.param("udp", marks=pytest.mark.ci)])
+@pytest.mark.parametrize("history", HISTORIES)
+def test_node_that_had_contact_answers_for_the_maximum_age(history, transport, backlog_s):
+    """Whatever happened before, it waits for nothing but its own backlog, and never answers with an older state."""
+
+    async def scenario(world, host, _):
+        await history(world, host)
+        await world.sleep(3)
+        visits, elsewhere = Visits(), Visits()
+        Objects([visits]).bind(host.running)
+        Objects([elsewhere]).bind(world.hosts[host.id % 3 + 1].running)
+        await elsewhere.add()
+        await world.sleep(0.5)
+        host.command_ns = 20_000_000
+        await asyncio.gather(*(elsewhere.add() for _ in range(50 * backlog_s)))
+        total = await elsewhere.total()
+        await world.sleep(2.1)
+        world.isolate(host.id)
+        timeout_s = 10 if backlog_s else 0.001
+        assert await visits.total.using(read=Stale(2), timeout_s=timeout_s)() == total
+        await world.sleep(2)
+        with pytest.raises(Unavailable):
+            await visits.total.using(read=Stale(2), timeout_s=0.1)()
+        assert await visits.total.using(read=Stale(60), timeout_s=0.001)() == total
+
+    run(scenario, transport=transport, segment_bytes=4096)
+
+
+def test_learner_asks_a_former_leader_once_a_second():
+    """A learner has no election timeout, so it takes that node for the leader until there is another one."""
+
+    async def scenario(world, follower, visits):
+        await become_learner(world, follower)
+        leader = world.leader()
+        world.hosts[6 - leader.id - follower.id].kill()
+        await world.until(lambda: leader.role != "leader")
+        counters = probe.links(follower.running).counters
+        before = counters.sent
+        await world.sleep(5)
+        assert counters.sent - before < 50
+
+    run(scenario)
 
 
 def test_stale_query_does_not_wait_for_a_backlog():

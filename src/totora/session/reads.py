@@ -19,6 +19,7 @@ import msgspec
 from ..core.messages import RequestRead
 from ..errors import NodeStopped, Overloaded, RaftError, Unavailable
 from ..types import FAR_NS, LogIndex
+from .confirmations import Confirmations
 from .expiry import next_scan_ns
 
 PENDING_READS_MAX: Final = 65_536
@@ -39,8 +40,6 @@ class _Read(msgspec.Struct, order=True):
     leased: bool = False
     proof: tuple[int, LogIndex] | None = None
     """When its request was sent, and the read index. Reads with a maximum age may use it, once it is committed here."""
-    proves: bool = True
-    """False: see `submit_spare`."""
 
 
 _index_of: Final = attrgetter("read_index")
@@ -65,13 +64,14 @@ class ReadIndexes:
     retransmit_ns: an unanswered request is sent again after this time, on networks that lose messages; 0: the network loses none.
 
     waiting: reads that are in no request yet. again: IDs of requests to repeat.
-    confirmed: reads whose index is not committed here yet.
+    confirmed: reads whose index is not committed here yet. background: the requests that belong to no read.
     """
 
     def __init__(self, next_request_id: Callable[[], int], *, retransmit_ns: int = 0) -> None:
         self._next_request_id = next_request_id
         self._retransmit_ns = retransmit_ns
         self._proven: tuple[int, LogIndex] | None = None
+        self.background: Final = Confirmations()
         self.again: list[int] = []
         self.waiting: list[_Read] = []
         self._asked: dict[int, _Request] = {}
@@ -90,11 +90,6 @@ class ReadIndexes:
         """The number of reads without an outcome."""
         return self._pending
 
-    @property
-    def has_room(self) -> bool:
-        """Whether another read would be accepted."""
-        return self._pending < PENDING_READS_MAX
-
     def submit(self, deadline_ns: int, resolve: Resolve, *, leased: bool = False) -> None:
         """`resolve` is called once, later, with a read index that is committed here. Raises Overloaded.
 
@@ -109,19 +104,6 @@ class ReadIndexes:
         if deadline_ns < self._earliest_ns:
             self._earliest_ns = deadline_ns
             self.due_ns = min(self.due_ns, deadline_ns)
-
-    def submit_spare(self, resolve: Resolve) -> None:
-        """Like `submit`, for an index that reads with a maximum age use only after `prove`.
-
-        It has no deadline, because an outage would otherwise count as failed reads.
-        """
-        self.submit(FAR_NS, resolve)
-        self.waiting[-1].proves = False
-
-    def prove(self, asked_ns: int, index: LogIndex) -> None:
-        """Let reads with a maximum age use the outcome of a `submit_spare` that was called at this time."""
-        if self._proven is None or (asked_ns, index) > self._proven:
-            self._proven = asked_ns, index
 
     def outgoing(self, now: int) -> list[RequestRead]:
         """The messages to send to the leader now: one for all waiting reads, one for those that allow a lease, and those to
@@ -155,6 +137,7 @@ class ReadIndexes:
         """The leader has answered. The reads resolve once this node has committed that index."""
         request = self._asked.pop(request_id, None)
         if request is None:
+            self.background.accepted(request_id, read_index)
             return
         reads = request.reads
         # An index by lease depends on the clocks of other nodes too, so it is no proof for other reads.
@@ -174,9 +157,8 @@ class ReadIndexes:
         count = bisect_right(confirmed, commit_index, key=_index_of)
         self.confirmed = confirmed[count:]
         for read in confirmed[:count]:
-            proof = read.proof
-            if proof is not None and (self._proven is None or proof > self._proven) and read.proves:
-                self._proven = proof
+            if read.proof is not None and (self._proven is None or read.proof > self._proven):
+                self._proven = read.proof
             self._finish(read, read.read_index)
 
     def rejected(self, request_id: int, now: int) -> None:

@@ -8,7 +8,6 @@ Requests of one iteration of the event loop are sent together. Effects are carri
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
@@ -27,7 +26,6 @@ from ....session.explain import explain_version
 from ....session.groups import Appended, RequestGroup, ResolvePart
 from ....session.requests import LINEARIZABLE, Level, timeout_ns_of
 from ....types import (
-    FAR_NS,
     LogIndex,
     Membership,
     NodeId,
@@ -60,12 +58,6 @@ SMALL_QUERY_BYTES: Final = 512
 
 CONFIRM_S: Final = 1.0
 """Timeout for the leader to confirm that there is no more."""
-
-CONFIRM_EVERY_NS: Final = 1_000_000_000
-"""A node with a state machine confirms its state this often, unless its reads do."""
-
-CONFIRMATIONS_MAX: Final = 64
-"""It pauses that while this many of those confirmations are ahead of the state machine."""
 
 
 class NodeLifecycle(Protocol):
@@ -128,9 +120,6 @@ class Requests:
         self._watchers = watchers
         self._flush_scheduled = False
         self._queries_bytes = 0
-        self._confirm_at_ns = -FAR_NS
-        self._confirmations: Final[deque[tuple[int, LogIndex]]] = deque()
-        """Those of `keep_confirmed` whose index is not applied yet: when each was requested, and that index."""
 
     # -- of this process
 
@@ -208,25 +197,6 @@ class Requests:
                     self.await_more()
 
         self._confirm_read(deadline_ns, confirmed, level)
-
-    def keep_confirmed(self) -> None:
-        """Stay ready for stale queries in an outage. Clients that read at the leader do not confirm the state of this node.
-
-        A query waits until the index that it gets is applied. So until then, the previous confirmation stays in use.
-        """
-        reads, now, confirmations = self._engine.reads, self.clock.now_ns(), self._confirmations
-        while confirmations and confirmations[0][1] <= self._machine().applied_index:
-            reads.prove(*confirmations.popleft())
-        is_due = now >= self._confirm_at_ns and reads.proven(now - CONFIRM_EVERY_NS) is None
-        if is_due and len(confirmations) < CONFIRMATIONS_MAX and reads.has_room:
-            self._confirm_at_ns = FAR_NS
-            reads.submit_spare(partial(self._keep_confirmation, now))
-            self._flush_soon()
-
-    def _keep_confirmation(self, asked_ns: int, outcome: LogIndex | RaftError) -> None:
-        if not isinstance(outcome, RaftError):  # Otherwise the node has stopped.
-            self._confirm_at_ns = asked_ns + CONFIRM_EVERY_NS
-            self._confirmations.append((asked_ns, outcome))
 
     @property
     def rules(self) -> int:
