@@ -186,6 +186,32 @@ def test_stale_read_is_a_fallback_for_reads_at_the_leader(outage, own_node_resta
     run(scenario)
 
 
+@pytest.mark.parametrize("timeout_s", [0.05, 0.9])
+@pytest.mark.parametrize("before", ["nothing", "command", "patient read"])
+@pytest.mark.parametrize("kind", ["query", "range"])
+def test_return_in_an_outage_leaves_time_for_a_stale_read(kind, before, timeout_s):
+    async def scenario(site):
+        def read(timeout_s):
+            if kind == "query":
+                return site.counter.get.using(read=Stale(60), timeout_s=timeout_s)()
+            return site.client.index_range(1, 2, read=Stale(60), timeout_s=timeout_s)
+
+        await site.add(10)
+        await site.world.sleep(1.2)
+        assert site.node == site.leader.id
+        site.cut_off()
+        earlier = [] if before == "nothing" else [site.counter.add() if before == "command" else read(10)]
+        await site.world.sleep(0.01)
+        assert await read(timeout_s)
+        stream = link(site.client)._connection.end
+        await site.world.sleep(1.2)
+        assert before == "command" or link(site.client)._connection.end is stream
+        site.world.heal()
+        await asyncio.gather(*earlier)
+
+    run(scenario)
+
+
 def test_first_stale_read_sees_the_writes_at_the_leader():
     async def scenario(site):
         await site.own.running.read_index()
