@@ -193,7 +193,7 @@ def test_invalid_transfer_is_refused() -> None:
     assert refusals(c) == ["node 1 leads already", "node 9 is no voter"]
     assert refusals(c, 2) == ["node 2 does not lead"]
     ask(c, 2)
-    ask(c, 3)
+    ask(c, 3, number=2)
     assert refusals(c)[2:] == ["node 2 is taking over"]
     c = elected_cluster()
     c.step(1, ev.LinkLost(2))
@@ -205,6 +205,19 @@ def test_invalid_transfer_is_refused() -> None:
     alone.elect(1)
     ask(alone, None)
     assert refusals(alone) == ["no other voter can be reached"]
+
+
+def test_repeated_request_keeps_its_default_target() -> None:
+    """Node 3 gets ahead of node 2, which was chosen. Another request is refused for that reason."""
+    c = elected_cluster()
+    c.cut = {(1, 2)}
+    propose(c, 1)
+    ask(c, None)
+    c.deliver()
+    ask(c, None)
+    assert refusals(c) == []
+    ask(c, None, number=2)
+    assert refusals(c) == ["node 2 is taking over"]
 
 
 def test_default_target_has_longest_log() -> None:

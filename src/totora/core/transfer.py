@@ -33,8 +33,10 @@ def transfer_requested(state: State, event: TransferRequested) -> None:
     if not isinstance(leader, Leader):
         state.emit(TransferRefused(event.key, f"node {state.id} does not lead"))
         return
-    target = _best(state, leader) if event.target is None else event.target
     has_in_flight = leader.transfer
+    if has_in_flight is not None and event.key in has_in_flight.keys:
+        return  # The request was repeated, and the best target may be another one by now.
+    target = _best(state, leader) if event.target is None else event.target
     if target is None:
         state.emit(TransferRefused(event.key, "no other voter can be reached"))
     elif target == state.id:

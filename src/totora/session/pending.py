@@ -2,7 +2,7 @@
 
 Each has an ID, a deadline and exactly one outcome, which `resolve` gets.
 
-Transfers         sent to the leader -> another node leads, or the leader refuses
+Transfers         sent to the leader, and again over a new link -> another node leads, or the leader refuses
 Changes           sent to the leader, and again to each new one -> done at an index -> committed on this node
 SnapshotRequests  sent to the core of this node -> a snapshot that contains the index, or the reason why there is none
 """
@@ -89,12 +89,28 @@ class TransferRequest(_Pending):
     target: NodeId | None
     leader_id: NodeId
     term: Term
+    is_repeated: bool = False
 
 
 class TransferRequests(PendingRequests[TransferRequest]):
     """Leadership transfers that were requested on this node."""
 
     what = "transfers"
+
+    def repeat(self, leader_id: NodeId, term: Term) -> list[tuple[int, NodeId | None]]:
+        """The IDs and targets of the requests to send again. They concern only the leadership that they were made for."""
+        again = []
+        for request_id, request in self.in_flight.items():
+            if (request.leader_id, request.term) == (leader_id, term):
+                request.is_repeated = True
+                again.append((request_id, request.target))
+        return again
+
+    def refused(self, request_id: int, term: Term, why: str) -> None:
+        """In a later term, the first copy of a repeated request may have succeeded. Then `led` decides."""
+        request = self.in_flight.get(request_id)
+        if request is not None and not (request.is_repeated and term > request.term):
+            self.end(request_id, TransferFailed(why))
 
     def led(self, leader_id: NodeId, term: Term) -> None:
         """This node has learned that `leader_id` leads in `term`."""
