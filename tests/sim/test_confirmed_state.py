@@ -87,7 +87,7 @@ async def become_learner(world, host):
 
 
 async def lose_responses(world, host):
-    """Also over TCP: after a reset, a request can reach the leader before its own connection is ready for the response."""
+    """Also over TCP, a response is lost together with its connection."""
     runtime = probe.runtime(world.leader().running)
     send = runtime.send
     runtime.send = lambda to, message: isinstance(message, ReadAccepted) or send(to, message)

@@ -177,6 +177,14 @@ class Dialled(StreamEnd):
         self.opened = self.answered = self.welcomed = False
         self._hello = hello
         self._answered = answered
+        self._held_bytes = 0
+
+    def hold(self, parts: list[bytes]) -> None:
+        """Keep a frame until the owner has checked the answer to the handshake, and calls `flush`."""
+        self._out += parts
+        self._held_bytes += sum(map(len, parts))
+        if self._held_bytes > BUFFERED_BYTES_MAX:
+            self.abort()
 
     def connected(self, stream: Stream) -> None:
         super().connected(stream)

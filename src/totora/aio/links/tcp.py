@@ -102,7 +102,9 @@ class Links:
 
     The node is told `link_up` and `link_lost` for a peer in turns. Messages may be lost only together with a stream,
     and nothing is queued for a peer that is not connected. The engine relies on that: it sends pending requests again
-    at `link_up`, so a stream that was replaced silently would leave them waiting until their deadlines.
+    at `link_up`, so a stream that was replaced silently would leave them waiting until their deadlines. Responses use
+    the control stream of the peer. So each new one is reported as a new link, and carries everything that the peer
+    sends after its introduction.
 
     No message is passed on before the handshake has checked the cluster, the member and its data directory, and a
     second process under the same ID is refused while the first one runs. Raft counts votes and acknowledgements by ID,
@@ -169,10 +171,13 @@ class Links:
                 end = link.bulk if message.batches else link.control
             else:
                 end = link.bulk if isinstance(message, ChunkAccepted) else link.control
-            if end is not None and end.welcomed and not end.closed:
+            if end is not None and end.opened and not end.closed:
                 if message is not self._encoded[0]:
                     self._encoded = message, codec.encode(message)
-                end.write(self._encoded[1])
+                if end.welcomed:
+                    end.write(self._encoded[1])
+                else:  # The peer may have accepted the stream already, and repeated its requests for the last time.
+                    end.hold(self._encoded[1])
                 self.counters.sent += 1
                 self.counters.sent_bytes[peer] += sum(map(len, self._encoded[1]))
                 return True
@@ -261,6 +266,7 @@ class Links:
             self._report_refusal(peer, refusal)
             end.abort()
             return
+        end.flush()
         peer.welcome = answer
         self._update(peer)
 
@@ -383,6 +389,9 @@ class Links:
         if peer.hello is not None and _repeats_start(peer.hello, hello):
             why = f"start {hello.incarnation} of the directory follows start {peer.hello.incarnation}"
             self._observer.rolled_back(peer.id, why)
+        if peer.hello is not None:  # Its former stream has ended, even if this node has not noticed that.
+            peer.inbound_lost = True
+            self._update(peer)
         peer.hello, peer.inbound_lost = hello, False
         if peer.reachable:
             self._update(peer)
