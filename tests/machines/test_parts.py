@@ -3,6 +3,10 @@
 import msgspec
 import pytest
 
+from tests.machines.holders import holder
+from totora import ConfigurationError, Table, Transactional, command
+from totora.machines import Objects
+from totora.machines.encoding import pieces, state
 from totora.machines.encoding.state import PART, read_part
 
 NAMES = ["", "a", "é" * 15, "a" * 31, "a" * 32, "a" * 255, "a" * 256, "a" * 65_536]
@@ -25,3 +29,30 @@ def test_other_data_is_refused(part):
 def test_value_is_not_read():
     """Each pass over a large table costs a tenth of its restore."""
     assert bytes(read_part(b"\x93\xa1a\xa1b\xc1")[2]) == b"\xc1"
+
+
+class Ledger(Transactional):
+    rows: Table[int, str]
+    note: list[str]
+
+    @command
+    def fill(self) -> None:
+        self.note = ["a", "b"]
+        for number in range(10):
+            self.rows[number] = "abc"
+
+
+@pytest.mark.parametrize("large_bytes", [pieces.LARGE_BYTES, 0], ids=["at once", "in pieces"])
+def test_restore_refuses_a_part_with_missing_or_extra_bytes(large_bytes, monkeypatch):
+    monkeypatch.setattr(state, "LARGE_BYTES", large_bytes)
+    ledger = Ledger()
+    shop = holder(prices=(dict[str, float], {"a": 1, "b": 0.5}), sums=(list[int], [1, 2**64, 3]))
+    machine = Objects([ledger, shop])
+    ledger.fill.direct()
+    schemas, *parts = machine.snapshot()
+    for at, part in enumerate(parts):
+        for damaged in (part + b"\0", *(part[:size] for size in range(len(part)))):
+            with pytest.raises((ConfigurationError, msgspec.DecodeError)):
+                machine.restore(iter([schemas, *parts[:at], damaged, *parts[at + 1 :]]))
+    machine.restore(iter([schemas, *parts]))
+    assert (len(ledger.rows), shop.sums) == (10, [1, 2**64, 3])

@@ -28,7 +28,7 @@ _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
     """Encoded collections with the items of a list or mapping, each with the number of items before it.
 
-    Any other value is one piece.
+    Any other value is one piece. Raises ValueError if the items end before or after the bytes.
     """
     if (head := _read_head(value)) is None:
         yield 0, value
@@ -36,7 +36,7 @@ def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
     is_mapping, total, at = head
     left = total
     window_bytes, count = WINDOW_BYTES, left
-    while left:
+    while left and at < len(value):
         mean_bytes = (len(value) - at) / left
         count = max(1, min(left, 2 * count, int(0.8 * window_bytes / mean_bytes)))
         window = value[at : at + window_bytes]
@@ -49,6 +49,8 @@ def split(value: memoryview) -> Iterator[tuple[int, bytes | memoryview]]:
             count, size_bytes = left, len(window)
         yield total - left, collection_head(is_mapping, count) + window[:size_bytes]
         at, left, window_bytes = at + size_bytes, left - count, WINDOW_BYTES
+    if left or at != len(value):
+        raise msgspec.DecodeError("the size of a collection does not match its items")
 
 
 def join(pieces: Sequence[bytes]) -> bytes:

@@ -16,7 +16,7 @@ import msgspec
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
 from ..encoding.builder import Builder
-from ..encoding.state import read_part, state_of
+from ..encoding.state import PART, read_part, state_of
 from ..encoding.unset_fields import set_added_fields
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
@@ -131,6 +131,8 @@ def restore(
             raise ConfigurationError(f"the snapshot holds an object {name!r}: add it to objects=")
         kind = type(objects[name])
         state = state_of(kind)
+        if stored not in state.stored:
+            PART.decode(part)  # No decoder of an attribute would notice that this part is damaged.
         if stored == _WRITER:
             writer = msgspec.msgpack.decode(value, type=int)
         elif stored in state.stored:

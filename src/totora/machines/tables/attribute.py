@@ -24,6 +24,9 @@ from .keys import KeyType
 from .store import ONLY_KEY, Store, stores_of
 from .table import Table
 
+_ONE_VALUE: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
+"""Raises ValueError if bytes are missing or left over."""
+
 
 class RowAttribute(Attribute):
     """A table, or another attribute, which is one row. Raises ConfigurationError if it cannot be stored.
@@ -89,16 +92,16 @@ class RowAttribute(Attribute):
                 self._decode(value, None)
             except ValueError as error:
                 raise self.not_convertible("an integer of more than 64 bits, or a lone surrogate") from error
-        if self.keys is None:
-            if not is_first:
-                raise ConfigurationError(f"{self.label} is stored in several parts: annotate it as Table")
-            self._add(store, {ONLY_KEY: value})
-            return
-        for _, piece in self._split(value):
-            try:
-                self._add(store, self._split_rows(piece))
-            except ValueError as error:
-                raise self._unreadable(self.label, error) from error
+        if self.keys is None and not is_first:
+            raise ConfigurationError(f"{self.label} is stored in several parts: annotate it as Table")
+        try:
+            if self.keys is None:
+                self._add(store, {ONLY_KEY: _ONE_VALUE(value)})
+            else:
+                for _, piece in self._split(value):
+                    self._add(store, self._split_rows(piece))
+        except ValueError as error:
+            raise self._unreadable(self.label, error) from error
 
     def _add(self, store: Store, found: dict[Any, msgspec.Raw]) -> None:
         rows = list(map(bytes, found.values()))
