@@ -2,6 +2,7 @@
 
 from bisect import bisect_left
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from decimal import Decimal
 from enum import IntEnum
 from functools import partial, reduce
@@ -116,7 +117,6 @@ OTHER_FIELDS = {
     "enum or float": (float | Level, Level.LOW),
     "enum or decimal": (Decimal | Level, Level.LOW),
     "integer in place of a float": (Decimal | float, 1),
-    "wide integer in place of a decimal": (Decimal, 2**64 + 1),
     "URL": (pydantic.HttpUrl | None, pydantic.HttpUrl("https://example.org/a")),
     "URL in a tuple": (tuple[pydantic.HttpUrl, int], (pydantic.HttpUrl("https://example.org/a"), 2**64)),
     "secret": (pydantic.SecretStr, pydantic.SecretStr("a")),
@@ -256,12 +256,41 @@ def test_deep_value_beside_it_is_restored(padding):
     assert restored.value == items
 
 
-@pytest.mark.parametrize("digits", [30, 400, 4_300, 4_301])
-@pytest.mark.parametrize("sign", [1, -1])
-def test_integer_in_place_of_a_float_is_restored(sign, digits):
-    value = sign * (10 ** (digits - 1) + 1)
-    restored, losses = restart(holder(value=(list[float], [value])))
-    assert (restored.value == [value], losses) == (True, [])
+@pytest.mark.parametrize("value", VALUES)
+@pytest.mark.parametrize("hint", [float, Decimal, bytes, Literal[1, "a"]], ids=repr)
+def test_it_is_refused_in_place_of_another_type(hint, value):
+    with pytest.raises(SnapshotFailed, match=r"Shop\.value"):
+        restart(holder(value=(list[hint], [VALUES[value]])))
+
+
+@dataclass
+class Measured:
+    value: int
+    bits: int = 0
+
+    def __post_init__(self):
+        self.bits = self.value.bit_length()
+
+
+def test_record_that_differs_from_that_of_msgspec_is_refused():
+    with pytest.raises(SnapshotFailed, match="compute no field from it"):
+        restart(holder(value=(list[Measured], [Measured(2**64)])))
+
+
+@pytest.mark.parametrize("kind", [list, dict])
+def test_large_collection_is_restored_in_the_pieces_that_were_verified(kind):
+    """The builder cannot decode this time, and gets only the piece with the wide value."""
+    keys = [datetime(2020, 1, 2, tzinfo=UTC), *range(2**60, 2**60 + 20_000)]
+    value = kind(dict.fromkeys([*keys, 2**64]))
+    hint = dict[Any | None, None] if kind is dict else list[Any | None]
+    restored, _ = restart(holder(value=(hint | None, value)))
+    assert restored.value == value
+
+
+def test_buckets_refuse_it_as_a_stored_key():
+    parts = Objects([holder(value=(dict[str, int], {"\ud83d": 1}))]).snapshot()
+    with pytest.raises(ConfigurationError, match="annotate it as dict"):
+        Objects([holder(value=(Buckets[int], Buckets()))]).restore(parts)
 
 
 @pytest.mark.parametrize("value", [2**64, 2**64 + 1, 10**400], ids=["exact", "rounded", "no float"])

@@ -58,7 +58,7 @@ def _record_pieces(record: Any, usual: Callable[[Any], bytes]) -> Iterator[bytes
     """Fields without a wide value stay as they are, because their record may leave them out."""
     encoded: dict[int, msgspec.Raw] = {}
     for field in (getattr(record, name, None) for name in fields_of(type(record))):
-        if _is_wide(field, usual):
+        if is_wide(field, usual):
             data = bytearray()
             for piece in wide_pieces(field, usual):
                 data += piece
@@ -74,9 +74,10 @@ def _usual_or_none(usual: Callable[[Any], bytes], value: Any) -> bytes | None:
         return None
 
 
-def _is_wide(field: Any, usual: Callable[[Any], bytes]) -> bool:
+def is_wide(value: Any, usual: Callable[[Any], bytes] = encode) -> bool:
+    """Whether a value is or contains a wide one."""
     try:
-        return _usual_or_none(usual, field) is None
+        return _usual_or_none(usual, value) is None
     except TypeError:  # Such as UNSET, which has no encoding outside its record.
         return False
 

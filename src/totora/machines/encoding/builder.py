@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final, cast
 
@@ -19,7 +18,7 @@ from msgspec import inspect as mi
 from ...schema.decoding import decoder_of, model_with
 from ...schema.field_types import Scalar, field_type, union_of
 from ...schema.models import UNSET_KEY, is_model
-from ...schema.wide_values import decode_wide, exceeds_floats, may_be_wide
+from ...schema.wide_values import decode_wide, may_be_wide
 from .layout import Layout, Variant
 from .pieces import items_of
 
@@ -83,7 +82,7 @@ class Builder:
                     raise
         fields, kind = dict(self._values(stored, variant)), variant.kind
         if kind is dict:
-            return {name: value for name, value in fields.items() if value is not msgspec.UNSET}
+            return {name: fields[name] for name in stored if name in fields}
         if issubclass(kind, tuple):
             return tuple.__new__(kind, fields.values())
         if is_model(kind):
@@ -128,8 +127,8 @@ def _scalar(data: Any, layout: Layout) -> Any:
         return value
     if kinds and wide is None:
         return _scalar_decoder(*kinds)(data)
-    if isinstance(wide, int) and (float in kinds or Decimal in kinds):
-        return wide if exceeds_floats(wide) else (float if float in kinds else Decimal)(wide)
+    if isinstance(wide, int) and float in kinds:  # The annotation was `int` when the snapshot was taken.
+        return float(wide)
     for kind in kinds if isinstance(wide, str) else ():
         if isinstance(text_type := field_type(kind, use_enum_values=False), Scalar):
             return text_type.parse(wide)

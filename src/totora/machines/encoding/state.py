@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
+from itertools import chain
 from typing import Any, ClassVar, Final, get_args, get_origin
 
 import msgspec
@@ -27,6 +28,7 @@ from .generics import arguments, filled_in
 from .large_dicts import large_part, model_pieces
 from .layout import layout_of
 from .pieces import LARGE_BYTES, join, split
+from .stand_ins import outline, with_stand_ins
 from .values import (
     custom_types,
     empty,
@@ -266,7 +268,7 @@ class Attribute:
             may_reject = any(each.may_reject for each in self.layout.values())
             if isinstance(error, MemoryError) or not (may_reject or has_wide(data)):
                 raise
-            with suppress(ValueError):  # The error of msgspec has the path.
+            with suppress(ValueError, TypeError):  # The error of msgspec has the path.
                 return Builder().value(data, self.layout)
             raise
 
@@ -285,18 +287,34 @@ class Attribute:
         try:
             for start, piece in self._split(value):
                 tree = Builder(is_tree=True) if is_tree else None
-                yield start, _with_less_stack(frames, partial(self._decode, piece, tree))
+                decode = self._decode_compared if has_wide(piece) else self._decode
+                yield start, _with_less_stack(frames, partial(decode, piece, tree))
         except RecursionError as error:
             raise SnapshotFailed(too_deep(self.label, None)) from error
         except ValueError as error:
             raise self.failed(owner, error) from error
 
+    def _decode_compared(self, data: Any, tree: Builder | None) -> Any:
+        """Decode a value with wide values. Raises SnapshotFailed unless the rest is as it would be without them."""
+        usual = outline(self._decode(with_stand_ins(data), tree))
+        with suppress(ValueError, OverflowError):
+            if outline(decoded := self._decode(data, tree)) == usual:
+                return decoded
+        raise wide_refused(self.label)
+
     def _decode_whole(self, value: msgspec.Raw, tree: Builder | None) -> Any:
-        """Decode a large dictionary in pieces, because msgspec holds the interpreter lock, and so stops the event loop."""
-        if get_origin(self.hint) is not dict:
+        """Decode a large dictionary in pieces, because msgspec holds the interpreter lock, and so stops the event loop.
+
+        The same for a collection with wide values, so that the builder gets only the pieces that it got in the verification.
+        """
+        is_built = tree is not None and self._needs_builder
+        if get_origin(self.hint) is not dict and (is_built or not has_wide(value)):
             return self._decode(value, tree)
         pieces = (self._decode(piece, tree) for _, piece in self._split(value))
-        decoded = next(pieces)
+        decoded: Any = next(pieces)
+        if not isinstance(decoded, dict):
+            rest = list(pieces)
+            return type(decoded)(chain(decoded, *rest)) if rest else decoded
         for piece in pieces:
             decoded.update(piece)
         return decoded
@@ -317,7 +335,12 @@ class Attribute:
         if isinstance(state := getattr(replica, self.name), Buckets):
             if is_first and state:
                 state.clear()
-            state.update(decoded)
+            try:
+                state.update(decoded)
+            except UnicodeEncodeError as error:
+                raise ConfigurationError(
+                    f"{self.label} has a key with a lone surrogate, which Buckets cannot keep: annotate it as dict"
+                ) from error
         elif is_first:
             setattr(replica, self.name, decoded)
         elif isinstance(state, dict):
@@ -325,6 +348,14 @@ class Attribute:
         else:
             raise ConfigurationError(f"{self.label} is stored as Buckets: annotate it as Buckets or dict")
         return decoded
+
+
+def wide_refused(label: str) -> SnapshotFailed:
+    """The error for a wide value with which a restore might give another state."""
+    return SnapshotFailed(
+        f"{label} has an integer of more than 64 bits or a lone surrogate in a place where a snapshot cannot keep it: "
+        "annotate that place as int or str, and let __post_init__ compute no field from it"
+    )
 
 
 def _with_less_stack(frames: int, function: Callable[[], Any]) -> Any:

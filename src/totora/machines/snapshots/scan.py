@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from bisect import bisect_right
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -23,9 +23,11 @@ import msgspec
 from ...errors import SnapshotFailed
 from ...schema.decoding import decoder_of
 from ...schema.models import encode, is_model
-from ...schema.wide_values import encode_each, encode_wide, exceeds_floats
-from ..encoding.builder import Builder, Members, has_wide
+from ...schema.wide_values import encode_each, encode_wide, is_wide
+from ..encoding.builder import Builder, Members
 from ..encoding.layout import Access, Branch, Layout, Variant, positions_by_class
+from ..encoding.stand_ins import with_stand_ins
+from ..encoding.state import wide_refused
 from ..encoding.values import in_order
 from .corrections import FACTORIES, Correction, Path, Shared, conversion, has_fixed_offset, variant_for
 
@@ -240,8 +242,8 @@ class Scan:
             layout = Layout({variant.kind: variant})
             builder, encoded = Builder(), encode_each(records, encode)
             copies = [builder.value(each, layout) for each in encoded]
-            # Without a wide value, msgspec has failed because of a rejection, which may be that of a validator.
-            self.has_rejected |= builder.has_rejected or not any(map(has_wide, encoded))
+            # The builder does not notice the rejection by a validator or a constraint.
+            self.has_rejected |= builder.has_rejected or _rejects(variant, map(with_stand_ins, encoded))
             return copies
         return None
 
@@ -258,8 +260,8 @@ class Scan:
             value = chunk.values[at]
             if is_model(type(value)):  # Earlier releases keep the log of such a state, which is exact.
                 raise SnapshotFailed(f"{chunk.label} {_described(value)}")
-            if type(value) is int and exceeds_floats(value):
-                continue  # Decoding keeps it, and the JSON of a correction might not.
+            if isinstance(value, int | str) and is_wide(value):  # The JSON of a correction might not keep it.
+                raise wide_refused(chunk.label)
             correction = None if chunk.is_hashed else conversion(chunk.path(at), value, chunk.layout)
             if correction is None:
                 self._lose(chunk, _described(value))
@@ -279,6 +281,14 @@ class Scan:
     def _report(self, loss: str) -> None:
         if loss not in self.losses and len(self.losses) < LOSSES_MAX:
             self.losses.append(loss)
+
+
+def _rejects(variant: Variant, encoded: Iterable[bytes]) -> bool:
+    try:
+        deque(map(decoder_of(variant.record), encoded), maxlen=0)
+    except Exception:  # `__post_init__` may raise anything.
+        return True
+    return False
 
 
 def _described(lost: object) -> str:
