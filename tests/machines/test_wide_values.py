@@ -257,7 +257,7 @@ def test_deep_value_beside_it_is_restored(padding):
 
 
 @pytest.mark.parametrize("value", VALUES)
-@pytest.mark.parametrize("hint", [float, Decimal, bytes, Literal[1, "a"]], ids=repr)
+@pytest.mark.parametrize("hint", [float, Decimal, bytes, Literal[1], Literal["a"]], ids=repr)
 def test_it_is_refused_in_place_of_another_type(hint, value):
     with pytest.raises(SnapshotFailed, match=r"Shop\.value"):
         restart(holder(value=(list[hint], [VALUES[value]])))
