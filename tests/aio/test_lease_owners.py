@@ -300,6 +300,7 @@ def test_context_variables_of_an_ended_thread_keep_no_lease(kind, first, caplog,
         thread = threading.Thread(target=work)
         thread.start()
         thread.join()
+        del thread  # Since Python 3.14, this object keeps the context of its thread.
         eventually_in_thread("the lease is reported", is_orphaned, every_s=0.1)
 
 
