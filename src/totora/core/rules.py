@@ -6,7 +6,7 @@ would a replay of an old log. So each batch has a number, its rules, and code ch
     if running.rules >= Rule.TIMERS:
 
 Several names have the same number, because a release changes several things. Rules 0 are those of release 0.1.0, 1 to 3 came with
-0.2.0, 4 and 5 with 0.3.0, and 6 with 0.4.0. The meaning of a released number never changes.
+0.2.0, 4 and 5 with 0.3.0, 6 with 0.4.0, and 7 with 0.5.0. The meaning of a released number never changes.
 """
 
 from __future__ import annotations
@@ -85,6 +85,15 @@ class Rule(IntEnum):
     """Snapshots and checkpoints can contain integers of more than 64 bits, and texts with lone surrogates."""
     UNSENT_RESULTS = 6
     """If the result of a plain command cannot be copied or translated, the error says that the command took effect."""
+
+    FAIR_TIMERS = 7
+    """A timer that is set for the past takes its place behind those that are due."""
+    LIMITED_RETURNS = 7
+    """The endings of a job that count as no delivery are limited, and a dead letter records its last error."""
+    STORED_AS_WRITTEN = 7
+    """Rows, jobs, events and the arguments of timers are stored unchanged at each depth, or refused."""
+    OWN_VIEWS = 7
+    """A transaction keeps each value that it reads, and refuses the changes that its rows would lose."""
 
 
 RULES: Final[int] = max(Rule).value
