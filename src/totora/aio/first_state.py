@@ -6,21 +6,28 @@ import random
 from collections.abc import Callable, Iterator, Mapping
 from hashlib import blake2b
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
 from ..config import Settings
 from ..core.configuration import Configuration, Member
 from ..core.effects import Base
-from ..core.rules import RULES
+from ..core.rules import Rule
 from ..core.summary import LogSummary
-from ..core.versions import known_here
+from ..core.version_numbers import library_version, program_of
 from ..machines.objects import Objects
 from ..storage.restoring import start_from_snapshot
 from ..types import Address, LogIndex, NodeId
 from .api.machine_api import codec_of
 from .server.apply.local_machine import AnyLocalMachine, LocalMachine
 from .system.shared_directory import shared_disk
+
+_NEEDED_RULES: Final = Rule.ETCD_PEER_URLS.value
+"""The latest rules that have changed what a first state contains.
+
+They are not the latest rules of this release, so that members form one cluster with those of the release before it, and can go back.
+"""
 
 
 def write_first_state(
@@ -35,7 +42,7 @@ def write_first_state(
     """Write the state of the objects as the snapshot with which a member starts. The directory must have no files of a node.
 
     index: the log continues after this entry.
-    origin: identifies the state. Members form one cluster only if they have the same origin, nodes and rules.
+    origin: identifies the state. Members form one cluster only if they have the same origin and nodes.
     report: gets the size of the state that is written so far.
 
     Raises ConfigurationError, StorageError, OSError. After an error no file of a node remains.
@@ -44,14 +51,15 @@ def write_first_state(
     # Other members must find the same ID. A single one gets a new ID each time, as after any restore.
     unique = rng.randbytes(16) if len(members) == 1 else b""
     cluster_id = blake2b(
-        msgspec.msgpack.encode((origin, members, index, RULES, unique)), digest_size=16
+        msgspec.msgpack.encode((origin, members, index, _NEEDED_RULES, unique)), digest_size=16
     ).digest()
     configuration = Configuration(
         tuple(Member(id, *address) for id, address in members), frozenset(nodes), cluster_id=cluster_id
     )
     summary = LogSummary(configuration)
     summary.configurations = [(index, configuration)]
-    summary.machine_version, summary.rules = known_here(objects.signature.version), RULES
+    summary.machine_version = library_version(_NEEDED_RULES) | program_of(objects.signature.version)
+    summary.rules = _NEEDED_RULES
     codec = codec_of(None, objects.signature)
     local: AnyLocalMachine = LocalMachine(objects, codec, objects.signature)
     local.time.use_version(summary.machine_version)
