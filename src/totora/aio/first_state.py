@@ -26,7 +26,7 @@ from .system.shared_directory import shared_disk
 _NEEDED_RULES: Final = Rule.ETCD_PEER_URLS.value
 """The latest rules that have changed what a first state contains.
 
-They are not the latest rules of this release, so that members form one cluster with those of the release before it, and can go back.
+With the latest rules of this release, members could neither form one cluster with those of the release before it, nor go back.
 """
 
 
