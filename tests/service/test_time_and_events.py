@@ -197,7 +197,8 @@ def test_advance_needs_a_test_cluster():
 def test_failed_timer_is_logged_and_not_repeated(program, caplog):
     program.alarms.set.wait("broken", HOUR)
     program.alarms.set.wait("next", HOUR)
-    program.service.advance(5 * HOUR)
+    with pytest.warns(RuntimeWarning, match="the timer for Alarms.ring raised KeyError: 'broken'"):
+        program.service.advance(5 * HOUR)
     assert program.labels() == ["NEXT"]
     (record,) = (each for each in caplog.records if getattr(each, "event", "") == "timer_failed")
     assert (record.fields["command"], record.fields["cause"]) == ("Alarms.ring", "KeyError")

@@ -219,7 +219,9 @@ def test_pause_does_not_set_the_time_back(transport):
 # -- timers
 
 
-def test_timers_catch_up_in_the_order_of_their_times():
+def test_timers_catch_up_in_the_order_of_their_times(monkeypatch):
+    """With rules 6, also those that are set for the past."""
+    monkeypatch.setattr("totora.core.versions.RULES", 6)
     cluster, alarms = started()
     with cluster:
         alarms.set.wait("5.5", 5.5)
@@ -247,7 +249,9 @@ def test_entries_with_rules_5_keep_their_effect(monkeypatch):
         assert 9.9 <= (alarms.now.wait() - before).total_seconds() < 10
 
 
-def test_skipped_entry_removes_the_timer_that_it_would_execute():
+def test_skipped_entry_removes_the_timer_that_it_would_execute(monkeypatch):
+    monkeypatch.setattr("totora.core.versions.RULES", 6)  # Later, no new timer precedes one that is due.
+
     def run(skipped):
         with Cluster(1, seed=1, machine=Alarms, settings=Settings(skip_entries=skipped)).start() as cluster:
             alarms = cluster.settle().attach(Alarms())

@@ -103,7 +103,7 @@ class Service:
 
         Meanwhile no service of this process or of a new child process uses its configured cluster.
         A command gives a RuntimeWarning if it reads a real clock, draws random numbers, or changes the state and
-        then raises an exception.
+        then raises an exception. So does a timer whose command raises one.
 
         Raises ConfigurationError within another such block of this service.
         """

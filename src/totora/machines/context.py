@@ -92,7 +92,7 @@ class Context:
         return self._add(self._now_ns + delay_ns_of(delay_s), command, args, kwargs)
 
     def at(self, when: datetime, command: Call[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> int:
-        """Like `after`, at a time with a time zone. If it has passed, the command follows soon."""
+        """Like `after`, at a time with a time zone. If it has passed, the command follows the timers that are due."""
         if not _is_aware(when):
             raise ValueError(f"the time of a timer is a datetime with a time zone, not {when!r}")
         delay_ns_of(max(when - self.now, timedelta()))
@@ -111,9 +111,8 @@ class Context:
         if self._group is None:
             require_arguments(method.name, method.function, replica, *args, **kwargs)
             return self._timers.add(self._moment, due_ns, b"")
-        return self._timers.add(
-            self._moment, due_ns, self._group.stored.encode(replica, method.name, args, kwargs)
-        )
+        add = self._timers.add_late if due_ns < self._now_ns else self._timers.add
+        return add(self._moment, due_ns, self._group.stored.encode(replica, method.name, args, kwargs))
 
 
 def _is_aware(when: object) -> bool:

@@ -89,7 +89,7 @@ class Keys(Replicated):
             fingerprint += digest
         if key in self.keys:
             return self._repeated(key, fingerprint, call, moment.batch.rules)
-        steps = group_of(self).stored.execute(call, is_timer=False)
+        steps = group_of(self).stored.execute(call)
         try:
             outcome = yield from steps
         except Exception as error:

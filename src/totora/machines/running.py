@@ -72,6 +72,10 @@ class Running(Protocol):
         """Report the error of a command that has no caller."""
         ...
 
+    def timer_behind(self, command: str, lag_ns: int) -> None:
+        """Report a chain of timers that stays this far behind the clock."""
+        ...
+
     def ignored(self, call: str) -> Awaitable[Any]:
         """The result of a call within a command or query, with rules 0: a future that never completes. Nothing is sent."""
         ...

@@ -19,7 +19,7 @@ from .idempotency import KEYS
 from .nesting import require_depth
 from .own import Group, name_of_call
 from .parameters import require_arguments
-from .running import require_moment
+from .running import require_moment, running_here
 from .steps import Steps, Unfinished
 from .timers import TIMERS
 from .transaction import current
@@ -30,6 +30,7 @@ class StoredCalls:
 
     start: executes a command, and raises `steps.Unfinished` if it needs further steps.
     version: the one in force.
+    on_timer_error: also gets the name and the error of a timer's command, apart from the log of the node.
     """
 
     def __init__(
@@ -39,6 +40,7 @@ class StoredCalls:
         self._group: Final = group
         self._start: Final = start
         self.version = version
+        self.on_timer_error: Callable[[str, Exception], None] | None = None
         self._codecs: Final[dict[tuple[type, int], tuple[EntryCodec[Any], EntryReader[Any]]]] = {}
         self._fingerprints: Final[dict[type, Fingerprints]] = {}
         self._result_types: Final[dict[CallType, bytes]] = {}
@@ -60,20 +62,39 @@ class StoredCalls:
         require_depth(self._group, f"an argument of {name}", call, CALL_DEPTH_MAX)
         return call
 
-    def execute(self, call: bytes, *, is_timer: bool) -> Steps[Any]:
-        """The steps of a call. Raises InvalidRequest or VersionTooNew at once if it cannot be executed.
+    def execute(self, call: bytes) -> Steps[Any]:
+        """The steps of a call. Raises InvalidRequest or VersionTooNew at once if it cannot be executed."""
+        # Before anything is decoded, which may fail on some versions of Python only.
+        require_depth(self._group, "an argument", call, CALL_DEPTH_MAX)
+        return self._steps(self._decoded(call, may_be_removed=False))
 
-        is_timer: it was accepted earlier, so it is executed even if its command was removed since, and at any depth.
+    def execute_timer(self, call: bytes) -> Steps[None]:
+        """Execute a call that has no caller, and report its error.
+
+        It was accepted earlier, so it is executed even if its command was removed since, and at any depth.
         """
-        if not is_timer:  # Before anything is decoded, which may fail on some versions of Python only.
-            require_depth(self._group, "an argument", call, CALL_DEPTH_MAX)
+        try:
+            try:
+                self._start(self._decoded(call, may_be_removed=True))
+                return
+            except Unfinished as unfinished:
+                steps = unfinished.steps
+            yield from steps
+        except Exception as error:  # Outside of this generator, StopIteration would be a RuntimeError.
+            name = name_of_call(call)
+            if (running := running_here()) is not None:
+                running.timer_failed(name, error)
+            if self.on_timer_error is not None:
+                self.on_timer_error(name, error)
+            raise
+
+    def _decoded(self, call: bytes, *, may_be_removed: bool) -> Any:
         try:
             kind = self.commands[name_of_call(call)]
-            self._require_available(kind, may_be_removed=is_timer)
-            message = self._codec_of(kind.message)[1].decode(call)
+            self._require_available(kind, may_be_removed=may_be_removed)
+            return self._codec_of(kind.message)[1].decode(call)
         except (KeyError, ValueError) as error:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from error
-        return self._steps(message, is_timer=is_timer)
 
     def result_type(self, call: bytes) -> bytes:
         """The encoded schema of the result of a call. Empty: it is unknown, or belongs to totora."""
@@ -85,13 +106,13 @@ class StoredCalls:
             self._result_types[kind] = b"" if schema.kind == "any" else msgspec.msgpack.encode(schema)
         return self._result_types[kind]
 
-    def _steps(self, message: Any, *, is_timer: bool) -> Steps[Any]:
+    def _steps(self, message: Any) -> Steps[Any]:
         try:
             return self._start(message)
         except Unfinished as unfinished:
             steps = unfinished.steps
         except StopIteration as error:  # A generator would raise RuntimeError in its place.
-            if is_timer or require_moment("a stored call").batch.rules < Rule.KEYED_STOP_ITERATION:
+            if require_moment("a stored call").batch.rules < Rule.KEYED_STOP_ITERATION:
                 raise
             return CommandFailed(0, error)
         return (yield from steps)

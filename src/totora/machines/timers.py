@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Final
 from ..core.rules import Rule
 from ..errors import EntryTooLarge
 from .containers.deadlines import Deadlines
+from .late_chains import LateChains
 from .own import group_of, name_of_call
 from .replicated import Replicated, command
 from .running import Moment, require_moment, running_here
@@ -47,7 +48,7 @@ class Timers(Replicated):
     now_ns, age_ns: the latest time that a command has read, and the age of the log then.
     """
 
-    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("calls", "_size_bytes")
+    __totora_uncompared__: ClassVar[tuple[str, ...]] = ("calls", "_size_bytes", "_chains")
     __totora_strict__: ClassVar[tuple[str, ...]] = ("calls",)
 
     dues: dict[int, int]
@@ -62,6 +63,7 @@ class Timers(Replicated):
     def prepare(self) -> None:
         self._deadlines = Deadlines(self.dues)
         self._size_bytes = sum(map(len, self.calls.values()))
+        self._chains = LateChains()
 
     def time_at(self, utc_ns: int, age_ns: int, rules: int) -> int:
         """The time for a batch with this clock reading, this age and these rules."""
@@ -99,6 +101,20 @@ class Timers(Replicated):
             transaction.undo.append(partial(self.cancel, self.last))
         return self.last
 
+    def add_late(self, moment: Moment, due_ns: int, call: bytes) -> int:
+        """Like `add`, for a time before that of the command.
+
+        The timer takes its place behind those that are due. Otherwise a chain of such timers would keep them from running.
+        """
+        now_ns, is_fair = self.read_time(moment), moment.batch.rules >= Rule.FAIR_TIMERS
+        id = self.add(moment, now_ns if is_fair else due_ns, call)
+        if is_fair:
+            group_of(self).depend_on(Rule.FAIR_TIMERS)
+        lag_ns = (now_ns - due_ns) // 1_000 * 1_000  # Commands see whole microseconds.
+        if lag_ns and self._chains.add(id, now_ns, lag_ns) and (running := running_here()) is not None:
+            running.timer_behind(name_of_call(call), lag_ns)
+        return id
+
     def cancel(self, id: int) -> bool:
         """Remove a timer. Returns whether it was pending."""
         if (transaction := current()) is not None:
@@ -107,6 +123,7 @@ class Timers(Replicated):
                 transaction.effects[self, id] = partial(self.cancel, id)
             return is_pending
         self._deadlines.drop(id)
+        self._chains.pop(id)
         call = self.calls.pop(id, None)
         self._size_bytes -= len(call or b"")
         return call is not None
@@ -140,14 +157,12 @@ class Timers(Replicated):
         if due_ns is None or due_ns > self.read_time(moment):
             return
         id = self.fired_by(id, moment)
-        call = self.calls[id]
+        call, self._chains.firing = self.calls[id], self._chains.pop(id)
         self.cancel(id)
         try:
-            yield from group_of(self).stored.execute(call, is_timer=True)
-        except Exception as error:
-            if (running := running_here()) is not None:
-                running.timer_failed(name_of_call(call), error)
-            raise
+            yield from group_of(self).stored.execute_timer(call)
+        finally:
+            self._chains.firing = None
 
 
 def skip_timer(objects: Mapping[str, Replicated], command: Any) -> None:

@@ -77,7 +77,7 @@ def encode_exception(position: int, error: Exception, *, is_nested: bool = False
     with suppress(Exception):
         typed = _typed(error, is_encoded=None not in (arguments, fields), is_nested=is_nested)
     kind = _name_of(type(error))
-    return Raised(position, kind, describe_error(error), arguments, fields, typed, _frames_of(error))
+    return Raised(position, kind, describe_error(error), arguments, fields, typed, frames_of(error))
 
 
 def _name_of(kind: type) -> str:
@@ -131,7 +131,8 @@ def _tagged(value: Any, owner: Exception, is_nested: bool) -> Any:
     return _name_of(kind), encode(value)
 
 
-def _frames_of(error: Exception) -> str:
+def frames_of(error: Exception) -> str:
+    """The innermost lines of the traceback, without those of totora."""
     if isinstance(error.__cause__, RemoteTraceback):  # A node sends a stored result again.
         return str(error.__cause__.args[0])
     frames = [each for each in walk_tb(error.__traceback__) if not _module_of(each[0]).startswith("totora.")]
@@ -143,7 +144,7 @@ def _frames_of(error: Exception) -> str:
 
 def place_of(error: Exception) -> str:
     """The innermost line of the user's code in the traceback."""
-    return _frames_of(error).rpartition("\n")[2].strip() or "totora"
+    return frames_of(error).rpartition("\n")[2].strip() or "totora"
 
 
 def _module_of(frame: FrameType) -> str:

@@ -88,7 +88,13 @@ BUGS: Final = (
         "job_dies_with_its_worker",
         "A job ends by being done alone.",
         "design/holding.md",
-        [(Queue.lease_ended, "self._returned.append(job, None)", "self.pop(job)")],
+        [
+            (
+                Queue.lease_ended,
+                "(self._ready if is_passed else self._returned).append(job, None)",
+                "self.pop(job)",
+            )
+        ],
         tests=["test_job_of_dead_worker_is_redelivered_first"],
         workload="holding",
     ),

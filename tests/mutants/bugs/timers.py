@@ -83,7 +83,7 @@ BUGS: Final = (
         "listed_timer_overtakes",
         "Timers run in the order of their times.",
         (Timers.fired_by, "moment.batch.rules >= Rule.TIMERS_IN_ORDER", "False"),
-        ["timers run in the order of their times"],
+        [],  # With later rules than 6, no new timer precedes one that is due.
         "test_timers_catch_up_in_the_order_of_their_times",
     ),
     _bug(
@@ -119,8 +119,8 @@ BUGS: Final = (
         "A timer runs once, even if it raises an error.",
         (
             Timers.fire,
-            "except Exception as error:",
-            "except Exception as error:\n        self.calls[id] = call; self._deadlines.put(id, self.now_ns + 10**9)",
+            "finally:",
+            "except Exception:\n        self.calls[id] = call; self._deadlines.put(id, self.now_ns + 10**9); raise\n    finally:",
         ),
         ["a timer takes effect once"],
         "test_timer_runs_once_across_a_failover",

@@ -59,6 +59,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "migration_failed": "keeps the previous version until `totora finalize`, because at entry {index:,} {cause}",
     "migration_not_tried": "raises the version to {version} without a trial, so a failed migration stops all nodes: {cause}",
     "timer_failed": "got {cause} from the timer for {command} at entry {index:,}, which is not repeated: {place}",
+    "timer_behind": "keeps setting timers for {command} at times that have passed, by {lag_s:,.3f} s at entry {index:,}, so they "
+    "run without a pause: check how the command computes its next time",
     "lease_orphaned": "{what} with token {token} is no longer renewed, and will expire: its thread or task has ended without "
     "releasing it, and nothing refers to it. Take it in a `with` block",
     "mirror_value_left_out": "a copy of a mirror leaves out the key {key}: {cause}",
@@ -116,9 +118,9 @@ def _format_value(value: Any) -> Any:
 def log_event(
     level: int, event: str, fields: Mapping[str, Any], *, error: BaseException | None = None
 ) -> None:
-    """Log an event with the logger `totora`. error: the field `cause`, and the traceback."""
+    """Log an event with the logger `totora`. error: the traceback, and the default of the field `cause`."""
     if _LOGGER.isEnabledFor(level):
-        if error is not None:
+        if error is not None and "cause" not in fields:
             fields = {"cause": repr(error), **fields}
         extra = {"event": event, "fields": fields}
         _LOGGER.log(level, "%s", message_of(event, fields), extra=extra, exc_info=error)

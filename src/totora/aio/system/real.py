@@ -28,7 +28,8 @@ _LEVELS: Final = {
 
 
 def _log(level: str, event: str, fields: dict[str, Any]) -> None:
-    log_event(_LEVELS[level], event, fields)
+    error = fields.pop("exc_info", None)
+    log_event(_LEVELS[level], event, fields, error=error)
 
 
 class _Held:

@@ -22,7 +22,7 @@ from traceback import walk_stack, walk_tb
 from types import FrameType
 from typing import Any, Final, NamedTuple
 
-from ...errors import LocalFailure
+from ...errors import LocalFailure, describe_error
 from ...machines.call_types import CallType
 from ...machines.containers.buckets import Buckets
 from ...machines.encoding.state import Attribute, state_of
@@ -46,6 +46,9 @@ SHARE: Final = 0.1
 FIRST_CALLS: Final = 3
 """This many calls of each command are checked even so, because others may have used up the time."""
 
+ERRORS_MAX: Final = 100
+"""The end of a block reports this many warnings that a filter has made errors."""
+
 LOGGING: Final = frozenset(
     ("logging", "warnings", "loguru", "structlog", "sentry_sdk", "opentelemetry", "prometheus_client")
 )
@@ -67,16 +70,25 @@ class _Mistake(NamedTuple):
 
 @contextmanager
 def warning_of_mistakes(objects: Objects) -> Generator[None]:
-    """Give a RuntimeWarning for each mistake. If a filter makes it an error, the end of the block raises it."""
-    errors: list[str] = []
+    """Give a RuntimeWarning for each mistake and each failed timer. If a filter makes it an error, the end of the block
+    raises it.
+    """
+    errors: dict[str, None] = {}
 
     def warn(mistake: _Mistake) -> None:
         try:
             warnings.warn_explicit(mistake.cause, RuntimeWarning, mistake.file, mistake.line, mistake.module)
         except RuntimeWarning:  # It must not become the outcome of the command.
-            errors.append(f"{mistake.file}:{mistake.line}: {mistake.cause}")
+            if len(errors) < ERRORS_MAX:
+                errors[f"{mistake.file}:{mistake.line}: {mistake.cause}"] = None
+
+    def timer_failed(command: str, error: Exception) -> None:
+        cause = _failed_timer(command, error)
+        line = _users_line(reversed(list(walk_tb(error.__traceback__))))
+        warn(_mistake_at(line, cause) if line else _Mistake(cause, command, 0, ""))
 
     objects.wrap_calls(_Checks(objects, warn).wrap)
+    objects.stored.on_timer_error = timer_failed
     yield
     if errors:
         raise RuntimeWarning("\n".join(errors))
@@ -262,6 +274,13 @@ def _partial_change(command: str, attributes: list[str], error: Exception) -> st
     return (
         f"{command} changes {', '.join(attributes)} and then raises {type(error).__name__}, which does not undo "
         "the change: derive the class from Transactional, or make all checks before the first change"
+    )
+
+
+def _failed_timer(command: str, error: Exception) -> str:
+    return (
+        f"the timer for {command} raised {describe_error(error)}. No caller gets this error, and the timer is not repeated: "
+        "correct the command, or catch the errors that you expect"
     )
 
 

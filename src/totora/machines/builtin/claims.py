@@ -26,6 +26,7 @@ class Claims(Replicated):
     def __init__(self, letters: DeadLetters, name: str | None = None) -> None:
         self.letters, self.queue = letters, letters.queue
         self.queue.claims = self
+        self._declined: int | None = None
         super().__init__(name)
 
     @command
@@ -51,17 +52,22 @@ class Claims(Replicated):
     @command
     def decline(self, lease: int) -> bool:
         """End the lease of a caller that has given up, and do not count its job. Returns False if it had ended."""
-        if lease in self.queue.taken:
-            self.unclaimed[lease] = None
-        self.is_used = True
-        return self.queue.leases.end.direct(lease)
+        self.is_used, self._declined = True, lease
+        try:
+            return self.queue.leases.end.direct(lease)
+        finally:
+            self._declined = None
 
     def ended(self, lease: int, job: int | None) -> bool:
-        """Handle the end of a lease. If its worker has not received the job, undo the delivery and return True."""
-        if lease not in self.unclaimed:
+        """Handle the end of a lease. If its worker has declined the job or not received it, undo the delivery and return
+        True, unless that has happened too often.
+        """
+        was_received = lease not in self.unclaimed
+        self.unclaimed.pop(lease, None)
+        if job is None or (was_received and lease != self._declined):
             return False
-        del self.unclaimed[lease]
-        if job is not None:
-            jobs = self.queue.jobs
-            jobs[job] = replace(jobs[job], deliveries=jobs[job].deliveries - 1)
+        jobs, endings = self.queue.jobs, self.queue.endings
+        if endings is not None and not endings.excuse(job, lease, was_received=was_received):
+            return False
+        jobs[job] = replace(jobs[job], deliveries=jobs[job].deliveries - 1)
         return True

@@ -91,7 +91,15 @@ class DeadLetters(Replicated):
         limit = self.limits.pop(lease, None)
         if job is None or limit is None or (deliveries := self.queue.jobs[job].deliveries) < limit:
             return False
-        self._set_aside(job, f"delivered {deliveries} times and never done")
+        reason = f"delivered {deliveries} times and never done"
+        if self.queue.endings is not None and (last := self.queue.endings.last_error(job)) is not None:
+            error, delivery = last
+            reason += (
+                f"; last error: {error}"
+                if delivery == deliveries
+                else f"; last error, in delivery {delivery}: {error}"
+            )
+        self._set_aside(job, reason)
         return True
 
     def _set_aside(self, id: int, reason: str) -> None:

@@ -1,5 +1,5 @@
 """State machine of a job queue. Each job is given to one worker. If the worker fails, the next free worker gets the job before
-any new one.
+any new one, unless it has returned too often (`endings`).
 """
 
 from __future__ import annotations
@@ -49,14 +49,27 @@ class Extension(Protocol):
         ...
 
 
+class History(Protocol):
+    """See `endings.Endings`."""
+
+    def excuse(self, job: int, lease: int, *, was_received: bool) -> bool: ...
+
+    def lets_others_pass(self, job: int) -> bool: ...
+
+    def last_error(self, job: int) -> tuple[str, int] | None: ...
+
+    def job_left(self, job: int) -> None: ...
+
+
 class Queue(LeaseHolder):
     """A job queue whose values are bytes. `totora.objects.Queue` converts them to and from a type. A job stays in the queue until
     a worker calls `done`, or it becomes a dead letter.
 
     dead_letters: the object that gets jobs which failed too often; None: such jobs are delivered again without limit.
     claims: the object that undoes deliveries which no worker received; None: all deliveries count.
+    endings: the object that limits how often a job returns to the front; None: it always does.
     jobs: all jobs by ID.
-    ready: the new jobs.
+    ready: the new jobs, and those that have returned too often.
     returned: the jobs that a worker has given back or failed to finish. They are delivered first.
     taken: the job of each worker, by lease.
     workers: the leases of workers that wait for a job.
@@ -76,6 +89,7 @@ class Queue(LeaseHolder):
     def __init__(self, name: str | None = None) -> None:
         self.dead_letters: Extension | None = None
         self.claims: Extension | None = None
+        self.endings: History | None = None
         super().__init__(name)
 
     def prepare(self) -> None:
@@ -106,6 +120,8 @@ class Queue(LeaseHolder):
 
     def pop(self, id: int) -> Job:
         """Remove and return a job that neither waits nor is taken."""
+        if self.endings is not None:
+            self.endings.job_left(id)
         self._ids.remove(id)
         return self.jobs.pop(id)
 
@@ -149,7 +165,8 @@ class Queue(LeaseHolder):
         if self.dead_letters is not None and self.dead_letters.ended(lease, None if is_undone else job):
             return
         if job is not None:
-            self._returned.append(job, None)
+            is_passed = self.endings is not None and self.endings.lets_others_pass(job)
+            (self._ready if is_passed else self._returned).append(job, None)
             self._assign_jobs()
 
     def _assign_jobs(self) -> None:

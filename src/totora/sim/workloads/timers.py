@@ -197,7 +197,7 @@ class _Model:
         for index, (id, delay_s) in enumerate(zip(action.timers, request.delays_s, strict=True)):
             assert id not in self.timer_names, f"no ID of a timer repeats: {action}"
             name = self.timer_names[id] = _timer_name(request, index)
-            due = action.time + timedelta(microseconds=round(delay_s * 1e6))
+            due = action.time + timedelta(microseconds=round(max(0, delay_s) * 1e6))
             self.pending[name] = _Timer(id, due, delay_s, now_ns, action.number)
         was_pending = self.pending.pop(self.timer_names.get(request.cancels, ""), None) is not None
         assert action.has_cancelled == was_pending, f"cancel tells whether the timer was pending: {action}"

@@ -543,9 +543,12 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         except (ValueError, MemoryError):
             return "unknown command"
 
-    def _warn(self, event: str, **fields: str) -> None:
+    def _warn(
+        self, event: str, level: str = "warning", details: dict[str, object] | None = None, /, **fields: str
+    ) -> None:
+        """Log an event, unless it was just logged with these fields. details: further fields."""
         if self._logged.allows((event, *fields.values()), self._clock.now_ns()):
-            self._around.log("warning", event, **fields, index=self.applied_index + 1)
+            self._around.log(level, event, **fields, **details or {}, index=self.applied_index + 1)
 
     def _fail_locally(self, index: LogIndex, name: str, error: BaseException) -> NoReturn:
         """Stop the node, because other nodes may not get this error."""
