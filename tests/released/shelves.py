@@ -29,7 +29,6 @@ class Shelf:
             env=environment,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
             text=True,
         )
         stack.callback(self.kill)

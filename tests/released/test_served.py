@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import random
 import re
 import sys
 import urllib.error
@@ -14,6 +15,7 @@ import pytest
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually_in_thread
 from tests.cli.shell import totora
+from tests.etcd.snapshot_files import exported, random_store
 from tests.programs import Program
 from tests.released.release import HERE, RELEASES, data, programs, python
 from totora.etcd.server.methods import BY_GRPC_PATH
@@ -171,6 +173,21 @@ def test_rolling_upgrade_keeps_keys_and_users(release, tmp_path):
             assert ranges[0]["count"] == str(step)
         for address in servers.http.values():
             eventually_in_thread("it is ready", lambda address=address: request(address, "/readyz")[0] == 200)
+
+
+@pytest.mark.ci
+def test_members_of_two_releases_restore_one_snapshot_of_etcd(tmp_path):
+    """They form one cluster, although each starts with the directory that the other release has written."""
+    old, store = programs(tmp_path / "released", "3341ce1") / "src", random_store(random.Random(1), 50)
+    (tmp_path / "etcd.db").write_bytes(exported(store))
+    with Servers(tmp_path, 2) as servers:
+        for id, writer, server in ((1, old, None), (2, None, old)):
+            words = "restore", "etcd.db", f"--data={id}", f"--id={id}", f"--nodes={servers.nodes}", "--write"
+            python("-m", "totora.cli", *words, cwd=tmp_path, source=writer)
+            servers.start(id, server)
+        servers.wait()
+        assert servers.call("kv/put", key=b64("new"))["header"] == str(store.revision + 1)
+        assert servers.call("kv/range", **EVERY_KEY) == servers.call("kv/range", id=2, **EVERY_KEY)
 
 
 PROGRAM = """

@@ -1,0 +1,66 @@
+"""Tests that entries of rules 6 have the effect that they have in release 0.4.0, also where later rules correct it.
+
+The tests contain no expected results: the release itself computes them.
+"""
+
+import json
+import shutil
+
+import pytest
+
+from support.ports import free_addresses
+from tests.released.release import programs, python
+from tests.released.shelves import ROOT
+from totora.core.rules import RULES
+
+pytestmark = pytest.mark.ci
+
+
+class Site:
+    """Runs `tests.released.corrected`. The directory "empty" has no commands, and the release has worked in "worked"."""
+
+    def __init__(self, folder):
+        self.folder, self.port = folder, free_addresses(1)[1][1]
+        self.old = programs(folder / "released", "3341ce1") / "src"
+        self.run(folder / "empty", source=self.old)
+        self.expected = self.run(self.copy(folder / "empty", folder / "worked"), "work", source=self.old)
+
+    def copy(self, data, to, *, without="*.tmp"):
+        return shutil.copytree(data, to, ignore=shutil.ignore_patterns(without, "*.tmp"))
+
+    def run(self, data, *actions, source=None):
+        words = "-m", "tests.released.corrected", self.port, data, *actions
+        seen = json.loads(python(*words, cwd=ROOT, source=source))
+        assert seen["diverged"] is None
+        return seen
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    return Site(tmp_path_factory.mktemp("corrected"))
+
+
+def test_log_and_checkpoint_of_the_release_give_its_state(site, tmp_path):
+    """The new rules come into force after these entries, and do not change what is stored."""
+    assert "overdue 100" in site.expected["state"]["notes"]
+    assert len(site.expected["state"]["dead letters"]) == 2
+    for name, without in (("replayed", "*.checkpoint"), ("restored", "*.tmp")):
+        seen = site.run(site.copy(site.folder / "worked", tmp_path / name, without=without), "finalize")
+        assert (seen["state"], seen["rules"]) == (site.expected["state"], RULES), name
+
+
+def test_calls_under_a_hold_have_the_effect_of_the_release_which_can_come_back(site, tmp_path):
+    """It gets the same state from the log, from a checkpoint, from a snapshot, and from a backup that was restored."""
+    held = site.copy(site.folder / "empty", tmp_path / "held")
+    seen = site.run(held, "work", "backup")
+    assert seen["outcomes"] == site.expected["outcomes"]
+    assert (seen["state"], seen["rules"]) == (site.expected["state"], 6)
+
+    site.copy(held, tmp_path / "log", without="*.checkpoint")
+    site.copy(held, tmp_path / "checkpoint")
+    site.run(held, "snapshot")
+    site.copy(held, tmp_path / "snapshot", without="*.checkpoint")
+    words = "restore", "held.backup", "--data=backup", "--id=1", f"--address=127.0.0.1:{site.port}", "--write"
+    python("-m", "totora.cli", *words, cwd=tmp_path)
+    for name in ("log", "checkpoint", "snapshot", "backup"):
+        assert site.run(tmp_path / name, source=site.old)["state"] == site.expected["state"], name

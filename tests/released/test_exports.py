@@ -1,0 +1,52 @@
+"""Tests the export file that release 0.4.0 has written of its directory with tables."""
+
+import ast
+import json
+from contextlib import contextmanager
+
+import pytest
+
+from support.ports import free_addresses
+from tests.cli.shell import started, totora
+from tests.released.release import data, programs
+
+pytestmark = pytest.mark.ci
+
+
+@pytest.fixture
+def lines(tmp_path):
+    """The lines of export.jsonl. The folder also gets the data, and the module `state` that has written it."""
+    data(tmp_path, "3341ce1", "tables", "export")
+    writer = ast.parse((programs(tmp_path / "released", "3341ce1") / "write_program.py").read_text())
+    (module,) = (each.value.value for each in writer.body if ast.unparse(each).startswith("TABLES ="))
+    (tmp_path / "state.py").write_text(module)
+    return [json.loads(line) for line in (tmp_path / "export.jsonl").read_text("utf-8").splitlines()]
+
+
+@contextmanager
+def node(folder, name):
+    """Run a node. Yields a function that runs a command with it, and returns the objects that it has printed."""
+    variables = {"TOTORA_NODES": f"1=127.0.0.1:{free_addresses(1)[1][1]}", "PYTHONPATH": str(folder)}
+
+    def run(*words, stdin=""):
+        ended = totora(*words, "--objects=state:service", "--timeout=60", stdin=stdin, **variables)
+        assert ended.code == 0, ended
+        return ended.objects
+
+    with started("run", "state:service", "--id=1", "--data", folder / name, **variables):
+        yield run
+
+
+def test_file_matches_its_cluster_and_an_edit_causes_no_conflict(lines, tmp_path):
+    with node(tmp_path, "stopped") as run:
+        assert run("export", "-") == lines
+        next(line for line in lines if line.get("attribute") == "shelves")["value"]["count"] += 1
+        (counts,) = run("import", "-", "--only-edited", "--json", stdin="\n".join(map(json.dumps, lines)))
+        assert (counts["change"], counts["not_edited"]) == (1, len(lines) - 1)
+
+
+def test_file_is_imported_into_a_new_cluster(lines, tmp_path):
+    with node(tmp_path, "new") as run:
+        run("import", tmp_path / "export.jsonl", "--json")
+        unmarked = {"exported": None}
+        assert [line | unmarked for line in run("export", "-")] == [line | unmarked for line in lines]
