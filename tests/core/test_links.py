@@ -7,20 +7,26 @@ import pytest
 from totora.config import Settings
 from totora.core import effects as fx
 from totora.core import events as ev
+from totora.core.election import hears_leader
 from totora.core.messages import (
+    AppendAccepted,
     AppendEntries,
+    AppendRejected,
+    InstallSnapshot,
     PreVoteAccepted,
     PreVoteRejected,
     RequestPreVote,
     RequestVote,
     VoteRejected,
 )
-from totora.core.roles import Follower, PreCandidate
+from totora.core.roles import PreCandidate
+from totora.core.summary import Snapshot
 
-from .cluster import MS, Cluster, sent, store_id
+from .cluster import MS, Cluster, entry, sent, store_id
 
 SETTINGS = Settings()
 DELAY_NS = SETTINGS.failover_delay_ns
+SNAPSHOT = Snapshot(9, 1, 1_000, b"file")
 
 
 def elected_cluster() -> Cluster:
@@ -92,15 +98,56 @@ def test_pre_vote_is_retried_while_link_is_down() -> None:
         assert c.role(2) == "pre-candidate"
 
 
-def test_leader_message_cancels_early_election() -> None:
-    """The message may arrive over any link. The follower then waits for an election timeout again."""
+REMAINS = {
+    "heartbeat": lambda term: AppendEntries(term, 1, 0, 0, 0, 9),
+    "entries": lambda term: AppendEntries(term, 1, 1, 1, 0, 9, (entry(2, term, b"x"),)),
+    "entries after a gap": lambda term: AppendEntries(term, 1, 7, 1, 0, 9, (entry(8, term, b"x"),)),
+    "snapshot": lambda term: InstallSnapshot(term, 1, SNAPSHOT),
+    "request for a vote": lambda term: RequestVote(term, 1, 9, 1),
+}
+
+
+@pytest.mark.parametrize("kind", REMAINS)
+@pytest.mark.parametrize("is_later_term", [False, True])
+@pytest.mark.parametrize("role", ["follower", "pre-candidate", "candidate"])
+def test_remains_of_a_lost_link_are_no_sign_of_life(role: str, is_later_term: bool, kind: str) -> None:
+    """The message of a dead server is read after its link is lost. This server still votes, and the election is not delayed."""
     c = elected_cluster()
-    c.step(2, ev.LinkLost(1))
-    c.receive(2, 1, AppendEntries(1, 1, 0, 0, 0, 9))
-    role = c.nodes[2].role
-    assert isinstance(role, Follower)
-    assert (role.leader_lost, role.heard_ns) == (False, c.now)
-    assert c.nodes[2].deadline() - c.now >= c.settings.election_min_ns
+    c.crash(1)
+    if role != "follower":
+        c.tick(2)
+    if role == "candidate":
+        c.receive(2, 3, PreVoteAccepted(2, None))
+    assert c.role(2) == role
+    term, deadline = c.nodes[2].current_term + is_later_term, c.nodes[2].deadline()
+    c.receive(2, 1, REMAINS[kind](term))
+    assert c.nodes[2].deadline() <= deadline
+    assert not hears_leader(c.nodes[2].state)
+    if is_later_term and kind != "request for a vote":
+        assert c.nodes[2].deadline() - c.now <= DELAY_NS
+
+
+def test_late_entries_do_not_interrupt_a_pre_vote() -> None:
+    """Otherwise a node that hears the leader, but cannot reach it, would change its role with every heartbeat."""
+    c = elected_cluster()
+    c.propose(1, b"x")
+    (late,) = c.in_flight(AppendEntries, to=2)
+    c.crash(1)
+    c.tick(2)
+    c.receive(2, 1, late.message)
+    assert (c.role(2), c.payloads(2)) == ("pre-candidate", [b"x"])
+
+
+@pytest.mark.parametrize("response", [AppendAccepted(1, 1, 1, 0), AppendRejected(1, 1, 0, 0, 0, 0)])
+def test_leader_without_links_steps_down_despite_responses(response: AppendAccepted | AppendRejected) -> None:
+    """Heartbeats and their responses may still pass while the connections for entries are lost."""
+    c = elected_cluster()
+    for peer in 2, 3:
+        c.step(1, ev.LinkLost(peer))
+    for _ in range(25):
+        c.receive(1, 2, response)
+        c.advance(100, deliver=False)
+    assert c.role(1) != "leader"
 
 
 def test_leader_reconnect_cancels_early_election() -> None:

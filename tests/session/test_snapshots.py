@@ -115,6 +115,15 @@ def test_chunk_requests_are_windowed() -> None:
     assert node.transfers.fetching == (FILE, CHUNK_BYTES)
 
 
+def test_late_offer_of_a_lost_leader_does_not_keep_out_the_next() -> None:
+    node = Node()
+    node.linked.remove(2)
+    node.transfers.link_lost(2)
+    node.transfers.fetch(2, FILE)
+    node.transfers.fetch(3, OTHER)
+    assert {(peer, call.snapshot) for peer, call in node.handler.calls()} == {(3, OTHER)}
+
+
 def whole(node: Node) -> Iterator[tuple[NodeId, RequestChunk]]:
     """Yield each request for a piece, then let the piece arrive and be written. The order differs from that in the file."""
     calls = node.handler.calls()

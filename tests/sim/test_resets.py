@@ -46,7 +46,7 @@ class Scene:
 
     def _written(self, stream, data):
         is_answer = stream not in self._streams and not stream.peer.endswith(f":{PORT}")
-        self._streams[stream] = None
+        self._streams.setdefault(stream, data)
         is_lost = is_answer and self.waiting is not None and stream.peer_host == self.waiting.name
         if "client" not in (stream.host, stream.peer_host):
             self.world.network.set_distance(stream.host, stream.peer_host, HOP_NS + is_lost * RETRANSMIT_NS)
@@ -56,6 +56,19 @@ class Scene:
         for stream in list(self._streams):
             if (stream.host, stream.peer) == (host.name, f"{other.name}:{PORT}"):
                 stream.fail(errno.ETIMEDOUT, "timed out")
+
+    def stream(self, host, other, role):
+        """The end at `host` of its latest connection of this role to `other`."""
+        address = f"{other.name}:{PORT}"
+        return [
+            stream
+            for stream, hello in self._streams.items()
+            if (stream.host, stream.peer) == (host.name, address) and role.encode() in hello
+        ][-1]
+
+    def link_events(self, host):
+        logged = ((event, fields) for _, _, event, fields in self.world.log if event.startswith("link_"))
+        return [event for event, fields in logged if fields["node"] == host.id]
 
 
 async def refused_transfer(scene):
@@ -153,5 +166,37 @@ def test_messages_that_wait_for_a_handshake_are_limited(monkeypatch):
         assert not taken[-1]
         monkeypatch.undo()
         await scene.node.read_index(timeout_s=3)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("noticed_by", ["both", "the opener"])
+@pytest.mark.parametrize("role", ["control", "bulk"])
+def test_both_nodes_report_a_replaced_connection_as_a_new_link(role, noticed_by):
+    """Each of them may wait for an answer that was in it, for example for a chunk of a snapshot."""
+
+    async def scenario(scene):
+        for host, other in (scene.leader, scene.follower), (scene.follower, scene.leader):
+            scene.world.log.clear()
+            stream = scene.stream(host, other, role)
+            for end in (stream, stream.other) if noticed_by == "both" else (stream,):
+                end.fail(errno.ECONNRESET, "reset")
+            await scene.world.sleep(0.5)
+            assert scene.link_events(host) == scene.link_events(other) == ["link_lost", "link_up"]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(("role", "is_replaced"), [("control", False), ("control", True), ("bulk", False)])
+def test_loss_of_one_inbound_connection_is_noticed(role, is_replaced):
+    """The peer does not connect again. An earlier connection that still looks open must not hide the loss."""
+
+    async def scenario(scene):
+        if is_replaced:
+            scene.stream(scene.third, scene.follower, role).fail(errno.ETIMEDOUT, "timed out")
+            await scene.world.sleep(0.5)
+        scene.world.log.clear()
+        scene.stream(scene.third, scene.follower, role).other.fail(errno.ECONNRESET, "reset")
+        assert scene.link_events(scene.follower) == ["link_lost"]
 
     run(scenario)

@@ -2,7 +2,7 @@
 
 Each has an ID, a deadline and exactly one outcome, which `resolve` gets.
 
-Transfers         sent to the leader, and again over a new link -> another node leads, or the leader refuses
+Transfers         sent to the leader, and again if it may be lost -> another node leads, or the leader refuses
 Changes           sent to the leader, and again to each new one -> done at an index -> committed on this node
 SnapshotRequests  sent to the core of this node -> a snapshot that contains the index, or the reason why there is none
 """
@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, TypeVar
 
 from ..core.configuration import Change
+from ..core.messages import Message, RequestChange, RequestTransfer
 from ..core.summary import Snapshot
 from ..errors import (
     ChangeFailed,
@@ -83,33 +84,78 @@ class PendingRequests(Generic[Q]):
 
 
 @dataclass(slots=True, kw_only=True)
-class TransferRequest(_Pending):
-    """A request to the leader `leader_id` of `term`. The outcome is the ID of the new leader."""
+class _ToLeader(_Pending):
+    """sent: how often it was sent. again_ns: when to send it (again); FAR_NS: when the leader or the link to it changes."""
+
+    sent: int = 0
+    again_ns: int = 0
+
+    def message(self, request_id: int, leader_id: NodeId, term: Term) -> Message | None:
+        """The message for this leader. None: it is not asked."""
+        raise NotImplementedError
+
+
+L = TypeVar("L", bound=_ToLeader)
+
+
+class LeaderRequests(PendingRequests[L]):
+    """Requests that the leader decides. They are sent again whenever they or their responses may be lost.
+
+    retransmit_ns: a request is sent again after this time, on networks that lose messages; 0: the network loses none.
+    """
+
+    def __init__(self, *, retransmit_ns: int = 0) -> None:
+        super().__init__()
+        self._retransmit_ns = retransmit_ns
+
+    def outgoing(self, now: int, leader_id: NodeId, term: Term) -> list[Message]:
+        """The messages to send to the leader now."""
+        due = []
+        for request_id, request in self.in_flight.items():
+            if now >= request.again_ns and (message := request.message(request_id, leader_id, term)):
+                request.sent += 1
+                request.again_ns = now + self._retransmit_ns if self._retransmit_ns else FAR_NS
+                due.append(message)
+        return due
+
+    def leader_changed(self) -> None:
+        """There is another leader, or a new link to it. No answer may come, so all requests are sent again."""
+        for request in self.in_flight.values():
+            request.again_ns = 0
+
+    def deadline(self) -> int:
+        again = (request.again_ns or FAR_NS for request in self.in_flight.values())
+        return min(super().deadline(), min(again, default=FAR_NS))
+
+    def expire(self, now: int, why: Callable[[], str]) -> None:
+        for request in self.in_flight.values():
+            if now >= request.again_ns:
+                request.again_ns = 0  # Send it as soon as there is a leader.
+        super().expire(now, why)
+
+
+@dataclass(slots=True, kw_only=True)
+class TransferRequest(_ToLeader):
+    """A request to the leader `leader_id` of `term`, and to no other. The outcome is the ID of the new leader."""
 
     target: NodeId | None
     leader_id: NodeId
     term: Term
-    is_repeated: bool = False
+
+    def message(self, request_id: int, leader_id: NodeId, term: Term) -> Message | None:
+        is_addressee = (leader_id, term) == (self.leader_id, self.term)
+        return RequestTransfer(request_id, self.target) if is_addressee else None
 
 
-class TransferRequests(PendingRequests[TransferRequest]):
+class TransferRequests(LeaderRequests[TransferRequest]):
     """Leadership transfers that were requested on this node."""
 
     what = "transfers"
 
-    def repeat(self, leader_id: NodeId, term: Term) -> list[tuple[int, NodeId | None]]:
-        """The IDs and targets of the requests to send again. They concern only the leadership that they were made for."""
-        again = []
-        for request_id, request in self.in_flight.items():
-            if (request.leader_id, request.term) == (leader_id, term):
-                request.is_repeated = True
-                again.append((request_id, request.target))
-        return again
-
     def refused(self, request_id: int, term: Term, why: str) -> None:
         """In a later term, the first copy of a repeated request may have succeeded. Then `led` decides."""
         request = self.in_flight.get(request_id)
-        if request is not None and not (request.is_repeated and term > request.term):
+        if request is not None and not (request.sent > 1 and term > request.term):
             self.end(request_id, TransferFailed(why))
 
     def led(self, leader_id: NodeId, term: Term) -> None:
@@ -127,44 +173,20 @@ class TransferRequests(PendingRequests[TransferRequest]):
 
 
 @dataclass(slots=True, kw_only=True)
-class ChangeRequest(_Pending):
-    """was_sent: it was sent to a leader. again_ns: when to send it (again); FAR_NS: when the leader changes.
-
-    index: of the entry with the new members, which is not committed on this node yet.
-    """
+class ChangeRequest(_ToLeader):
+    """index: of the entry with the new members, which is not committed on this node yet."""
 
     change: Change
-    was_sent: bool = False
-    again_ns: int = 0
     index: LogIndex | None = None
 
+    def message(self, request_id: int, leader_id: NodeId, term: Term) -> Message | None:
+        return RequestChange(request_id, self.change) if self.index is None else None
 
-class ChangeRequests(PendingRequests[ChangeRequest]):
-    """Membership changes. A change names the version of the configuration that it applies to, so sending it again is safe.
 
-    retransmit_ns: a request is sent again after this time, on networks that lose messages; 0: the network loses none.
-    """
+class ChangeRequests(LeaderRequests[ChangeRequest]):
+    """Membership changes. A change names the version of the configuration that it applies to, so sending it again is safe."""
 
     what = "changes of the members"
-
-    def __init__(self, *, retransmit_ns: int = 0) -> None:
-        super().__init__()
-        self._retransmit_ns = retransmit_ns
-
-    def outgoing(self, now: int) -> list[tuple[int, Change]]:
-        """Changes to send to the leader now."""
-        due = []
-        for request_id, request in self.in_flight.items():
-            if request.index is None and now >= request.again_ns:
-                request.was_sent = True
-                request.again_ns = now + self._retransmit_ns if self._retransmit_ns else FAR_NS
-                due.append((request_id, request.change))
-        return due
-
-    def leader_changed(self) -> None:
-        """The former leader may never answer: send all requests to the new one."""
-        for request in self.in_flight.values():
-            request.again_ns = 0
 
     def accepted(self, request_id: int, index: LogIndex, commit_index: LogIndex) -> None:
         """The leader has made the change. The request ends when this node has committed it."""
@@ -187,18 +209,8 @@ class ChangeRequests(PendingRequests[ChangeRequest]):
         else:
             self.end(request_id, ChangeFailed(why))
 
-    def deadline(self) -> int:
-        again = (request.again_ns or FAR_NS for request in self.in_flight.values())
-        return min(super().deadline(), min(again, default=FAR_NS))
-
-    def expire(self, now: int, why: Callable[[], str]) -> None:
-        for request in self.in_flight.values():
-            if now >= request.again_ns:
-                request.again_ns = 0  # Send it as soon as there is a leader.
-        super().expire(now, why)
-
     def _timeout_error(self, request: ChangeRequest, why: Callable[[], str]) -> RaftError:
-        if request.was_sent:
+        if request.sent:
             return OutcomeUnknown("the members may still change: list them before you try again")
         return Unavailable(why())
 

@@ -57,12 +57,13 @@ WARN_EVERY_NS: Final = 60_000_000_000
 
 
 class _Peer:
-    """The link to one peer: two streams, and whether its own control stream reaches this node.
+    """The link to one peer: two streams to it, and what is known about its two streams to this node.
 
     listed: its address in the list of members.
     address: the address for the next attempt: the listed one, or the one that the peer has announced.
     is_unlisted: it is not in the list, and knows later members. The link to it lasts as long as its own connection.
-    hello: its latest introduction.
+    hello: the latest introduction on its control stream.
+    inbound: for each role of which it has opened a stream, whether that is still open.
     """
 
     def __init__(self, id: NodeId, address: Address, *, is_unlisted: bool = False) -> None:
@@ -73,7 +74,7 @@ class _Peer:
         self.bulk: Dialled | None = None
         self.welcome: Welcome | None = None
         self.hello: Hello | None = None
-        self.inbound_lost = False
+        self.inbound: dict[str, bool] = {}
         self.up = False
         self.unanswered = 0
         self.backoff_ns = 0
@@ -91,7 +92,7 @@ class _Peer:
 
     def attempt_failed(self, address: Address) -> None:
         """Try the listed and the announced address in turn, while the peer is connected to this node."""
-        if address == self.listed and self.hello is not None and not self.inbound_lost:
+        if address == self.listed and self.hello is not None and self.inbound["control"]:
             self.address = self.hello.host, self.hello.port
         else:
             self.address = self.listed
@@ -103,8 +104,8 @@ class Links:
     The node is told `link_up` and `link_lost` for a peer in turns. Messages may be lost only together with a stream,
     and nothing is queued for a peer that is not connected. The engine relies on that: it sends pending requests again
     at `link_up`, so a stream that was replaced silently would leave them waiting until their deadlines. Responses use
-    the control stream of the peer. So each new one is reported as a new link, and carries everything that the peer
-    sends after its introduction.
+    the two streams of the peer. So the loss of either is reported, and each new one is reported as a new link, and carries
+    everything that the peer sends after its introduction.
 
     No message is passed on before the handshake has checked the cluster, the member and its data directory, and a
     second process under the same ID is refused while the first one runs. Raft counts votes and acknowledgements by ID,
@@ -148,13 +149,18 @@ class Links:
         for id, address in addresses.items():
             known = self._peers.get(id)
             if known is None:
-                self._peers[id] = peer = _Peer(id, address)
-                self._dial(peer)
+                self._dial(self._add_peer(id, address))
                 continue
             known.is_unlisted = False
             if known.listed != address:
                 known.listed = known.address = address
                 self._dial_soon(known)
+
+    def _add_peer(self, id: NodeId, address: Address, *, is_unlisted: bool = False) -> _Peer:
+        peer = self._peers[id] = _Peer(id, address, is_unlisted=is_unlisted)
+        # The bulk stream of an unlisted peer can arrive before its control stream.
+        peer.inbound = {known.role: True for known in self._streams_of(id).values()}
+        return peer
 
     def _forget(self, id: NodeId) -> None:
         """Close all streams. The peer must introduce itself again if it wants a link."""
@@ -278,7 +284,7 @@ class Links:
 
     def _update(self, peer: _Peer) -> None:
         """Tell the node if the link was established or broken."""
-        up = peer.reachable and not peer.inbound_lost
+        up = peer.reachable and all(peer.inbound.values())
         if up and not peer.up and peer.welcome is not None:
             peer.up, peer.backoff_ns = True, 0
             self._observer.link_up(peer.id, peer.welcome)
@@ -369,6 +375,27 @@ class Links:
         self._observer.admitted(hello)
         if hello.role == "control":
             self._connect_back(hello)
+            self._close_replaced(end, hello)
+        elif (peer := self._peers.get(hello.node_id)) is not None:
+            self._inbound_opened(peer, hello.role)
+            self._update(peer)
+
+    def _inbound_opened(self, peer: _Peer, role: str) -> None:
+        """The peer's former stream of this role has ended, even if this node has not noticed that. Call `_update` after this."""
+        if role in peer.inbound:
+            peer.inbound[role] = False
+            self._update(peer)
+        peer.inbound[role] = True
+
+    def _close_replaced(self, end: Accepted, hello: Hello) -> None:
+        """Close earlier control streams of a peer. One that only looks open would hide the loss of the new one.
+
+        Bulk streams stay, because a `Probe` also has this role, and replaces nothing.
+        """
+        for other, known in self._streams_of(hello.node_id).items():
+            if other is not end and known.role == "control":
+                self.lost(other)
+                other.abort()
 
     def _refuse_stream(self, end: Accepted, hello: Hello, refusal: Refusal) -> None:
         end.write(encode_handshake(refusal))
@@ -383,16 +410,14 @@ class Links:
         announced = hello.host, hello.port
         peer = self._peers.get(hello.node_id)
         if peer is None:
-            peer = self._peers[hello.node_id] = _Peer(hello.node_id, announced, is_unlisted=True)
+            peer = self._add_peer(hello.node_id, announced, is_unlisted=True)
         if peer.is_outdated_by(hello):
             self._drop(peer)
         if peer.hello is not None and _repeats_start(peer.hello, hello):
             why = f"start {hello.incarnation} of the directory follows start {peer.hello.incarnation}"
             self._observer.rolled_back(peer.id, why)
-        if peer.hello is not None:  # Its former stream has ended, even if this node has not noticed that.
-            peer.inbound_lost = True
-            self._update(peer)
-        peer.hello, peer.inbound_lost = hello, False
+        self._inbound_opened(peer, hello.role)
+        peer.hello = hello
         if peer.reachable:
             self._update(peer)
             return
@@ -532,10 +557,10 @@ class Links:
             return
         self._received_bytes[hello.node_id] += end.received_bytes
         peer = self._peers.get(hello.node_id)
-        if hello.role == "control" and peer is not None and self._control_of(hello.node_id) is None:
-            peer.inbound_lost = True
+        if peer is not None and all(known.role != hello.role for known in self._streams_of(peer.id).values()):
+            peer.inbound[hello.role] = False
             self._update(peer)
-            if peer.is_unlisted:
+            if peer.is_unlisted and hello.role == "control":
                 self._forget(peer.id)
 
     def received_bytes(self) -> dict[NodeId, int]:
@@ -545,12 +570,6 @@ class Links:
             if hello.role != "client":
                 total[hello.node_id] += end.received_bytes
         return dict(total)
-
-    def _control_of(self, peer: NodeId) -> Accepted | None:
-        return next(
-            (e for e, known in self._accepted.items() if known.role == "control" and known.node_id == peer),
-            None,
-        )
 
     def _log_limited(self, cause: Hashable, who: str, why: str) -> None:
         """Log this at most once per peer, cause and minute."""
