@@ -127,3 +127,85 @@ def test_forked_child_gets_working_hint(tmp_path: Path) -> None:
     )
     assert ended.stderr == ""
     assert ended.stdout.splitlines() == [remedy] * 3 + ["a client starts once: make a new Client", "2", "3 4"]
+
+
+HOLDERS: Final = """
+import asyncio, os, sys
+from contextlib import suppress
+from support.long_timeouts import extend_for_nodes
+from totora import LeaseLost, Service
+from totora.objects import Dict, Locks, Once, Queue
+
+extend_for_nodes()
+jobs, locks, records = Queue(str, ttl_s=600, deliveries_max=9, retry_delay_s=1), Locks(), Dict(str)
+lock, parent = locks.lock("x", ttl_s=600), os.getpid()
+
+def fail(task):
+    raise OSError
+
+def refused(call):
+    try:
+        call()
+    except LeaseLost:
+        return
+    os._exit(1)
+
+ENDINGS = {
+    "return": lambda task: None,
+    "exit": lambda task: sys.exit(),
+    "raise": fail,
+    "done": lambda task: refused(task.done.wait),
+    "reject": lambda task: refused(task.reject.wait),
+    "delay": lambda task: refused(lambda: task.give_back.wait(delay_s=1)),
+    "give back": lambda task: task.give_back.wait(),
+    "release": lambda task: task.held.release.wait(),
+}
+
+def fork(name, task):
+    if os.fork() == 0:
+        ENDINGS[name](task)
+    else:
+        assert os.wait()[1] == 0, name
+        state = jobs.count.wait().taken, len(lock.holders.wait()), records.get.wait(key)
+        assert state == (1, 1, None), (name, state)
+
+def in_thread(name):
+    with lock, jobs.take.wait() as task:
+        def job(run):
+            global key
+            key = once._key(run.period)
+            fork(name, task)
+        once = Once(name, per_s=3_600, locks=locks, records=records, ttl_s=600)
+        once.wait(job)
+
+async def in_task(name):
+    global key
+    key = "none"
+    try:
+        async with lock, await jobs.take() as task:
+            fork(name, task)
+    finally:
+        leave()
+
+def leave():
+    if os.getpid() != parent:
+        os._exit(0 if isinstance(sys.exception(), SystemExit | OSError | None) else 1)
+
+with Service(jobs, locks, records).testing():
+    for name in ENDINGS:
+        for run in [in_thread] + [lambda name: asyncio.run(in_task(name))] * (name in ("return", "exit", "raise")):
+            jobs.put.wait(name)
+            try:
+                run(name)
+            finally:
+                leave()
+    print(jobs.count.wait(), lock.holders.wait())
+"""
+
+
+@pytest.mark.ci
+def test_only_the_parent_ends_its_jobs_and_locks() -> None:
+    """The child of a `Service` has a client of its own, so its commands would reach the cluster."""
+    words = [sys.executable, "-W", "ignore", "-c", HOLDERS]
+    ended = subprocess.run(words, capture_output=True, text=True, check=False)
+    assert (ended.stdout, ended.stderr) == ("Jobs(waiting=0, taken=0, delayed=0) []\n", "")

@@ -103,7 +103,8 @@ def test_job_over_delivery_limit_is_dead_lettered(cluster: Cluster) -> None:
         await (await jobs.take()).held.release()
         async with await jobs.take() as task:
             assert task.value == "good"
-        assert await listed(jobs) == [(1, 3, "delivered 3 times and never done")]
+        reason = "delivered 3 times and never done; last error, in delivery 1: OSError: no route"
+        assert await listed(jobs) == [(1, 3, reason)]
         assert await jobs.count() == Jobs(0, 0)
 
     call(cluster, work)
@@ -184,7 +185,7 @@ def test_rolling_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
         call(cluster, lambda: fail(jobs))
         assert [id for id, _, _ in call(cluster, lambda: listed(jobs))] == [1]
         cluster.settle()
-        assert required(cluster) == {4}
+        assert required(cluster) == {7}
         monkeypatch.setattr(versions, "RULES", 1)
         cluster.stop(2)
         with pytest.raises(ConfigurationError, match="upgrade totora here"):

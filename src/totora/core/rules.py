@@ -89,7 +89,8 @@ class Rule(IntEnum):
     FAIR_TIMERS = 7
     """A timer that is set for the past takes its place behind those that are due."""
     LIMITED_RETURNS = 7
-    """The endings of a job that count as no delivery are limited, and a dead letter records its last error."""
+    """The endings of a job that count as no delivery are limited, other jobs pass one that keeps returning, and a dead letter
+    records its last error."""
     STORED_AS_WRITTEN = 7
     """Rows, jobs, events and the arguments of timers are stored unchanged at each depth, or refused."""
     OWN_VIEWS = 7

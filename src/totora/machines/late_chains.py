@@ -1,6 +1,6 @@
 """`LateChains`: finds timers that keep setting their next one for a time that has passed.
 
-This serves only a warning. It is not a part of the state, and no effect of an entry depends on it.
+It is not a part of the state, and no effect of an entry depends on it.
 """
 
 from __future__ import annotations
@@ -16,34 +16,52 @@ LINKS: Final = 64
 CATCH_UP_NS: Final = 10_000_000_000
 """A chain that gains on the clock, as after an outage, has this time to reach it."""
 
+ENDLESS_LINKS: Final = 1_024
+"""A chain counts as endless if it has not gained on the clock with this many timers."""
+
 
 class Chain(NamedTuple):
     """Timers for past times, each of which was set by the one before.
 
-    links: their number. since_ns: when the first one was set. lag_ns: how far it was behind when it was last judged.
+    links: their number. since_ns: when the first one was set.
+    first_lag_ns, lag_ns, judged_lag_ns: how far the first one was behind, the last one, and the last one that was judged.
     """
 
     links: int
     since_ns: int
+    first_lag_ns: int
     lag_ns: int
+    judged_lag_ns: int
 
 
 class LateChains:
-    """firing: the chain of the timer that is being executed; None: there is none."""
+    """The chains of the pending timers.
+
+    firing: the chain of the timer that is being executed; None: there is none.
+    behind: the command and the lag to report after that timer. Logging reads the clock, which a command must not do.
+    """
 
     def __init__(self) -> None:
         self._chains: Final[dict[int, Chain]] = {}
         self.firing: Chain | None = None
+        self.behind: tuple[str, int] | None = None
 
     def add(self, id: int, now_ns: int, lag_ns: int) -> bool:
         """A timer was set for `lag_ns` ago. Returns whether its chain stays behind the clock."""
-        before = self.firing or Chain(0, now_ns, lag_ns)
-        links = before.links + 1
-        is_judged = links % LINKS == 0
+        before = self.firing or Chain(0, now_ns, lag_ns, lag_ns, lag_ns)
+        is_judged = (before.links + 1) % LINKS == 0
         if len(self._chains) < CHAINS_MAX:
-            self._chains[id] = Chain(links, before.since_ns, lag_ns if is_judged else before.lag_ns)
-        return is_judged and (lag_ns >= before.lag_ns or now_ns - before.since_ns >= CATCH_UP_NS)
+            judged_lag_ns = lag_ns if is_judged else before.judged_lag_ns
+            self._chains[id] = before._replace(
+                links=before.links + 1, lag_ns=lag_ns, judged_lag_ns=judged_lag_ns
+            )
+        return is_judged and (lag_ns >= before.judged_lag_ns or now_ns - before.since_ns >= CATCH_UP_NS)
 
     def pop(self, id: int) -> Chain | None:
         """Forget a timer that runs or is cancelled, and return its chain."""
         return self._chains.pop(id, None)
+
+    def is_endless(self, id: int) -> bool:
+        """Whether this timer belongs to a chain that will presumably never reach the clock."""
+        chain = self._chains.get(id)
+        return chain is not None and chain.links >= ENDLESS_LINKS and chain.lag_ns >= chain.first_lag_ns

@@ -111,8 +111,8 @@ class Timers(Replicated):
         if is_fair:
             group_of(self).depend_on(Rule.FAIR_TIMERS)
         lag_ns = (now_ns - due_ns) // 1_000 * 1_000  # Commands see whole microseconds.
-        if lag_ns and self._chains.add(id, now_ns, lag_ns) and (running := running_here()) is not None:
-            running.timer_behind(name_of_call(call), lag_ns)
+        if lag_ns and self._chains.add(id, now_ns, lag_ns):
+            self._chains.behind = name_of_call(call), lag_ns
         return id
 
     def cancel(self, id: int) -> bool:
@@ -136,6 +136,12 @@ class Timers(Replicated):
     def earliest(self) -> int | None:
         """The time of the next timer; None: there is none."""
         return self._deadlines.earliest()
+
+    def earliest_of_finite(self) -> int | None:
+        """Like `earliest`, without the chains that stay behind the clock for ever. Replicas may differ in this."""
+        return next(
+            (due_ns for due_ns, id in self._deadlines.in_order() if not self._chains.is_endless(id)), None
+        )
 
     def due(self, now_ns: int, count_max: int) -> list[tuple[int, str]]:
         """The arguments of `fire` for the first timers that are due."""
@@ -162,7 +168,9 @@ class Timers(Replicated):
         try:
             yield from group_of(self).stored.execute_timer(call)
         finally:
-            self._chains.firing = None
+            behind, self._chains.firing, self._chains.behind = self._chains.behind, None, None
+            if behind is not None and (running := running_here()) is not None:
+                running.timer_behind(*behind)
 
 
 def skip_timer(objects: Mapping[str, Replicated], command: Any) -> None:

@@ -6,6 +6,7 @@ See docs/design/holding.md.
 
 from __future__ import annotations
 
+import sys
 import threading
 import weakref
 from collections.abc import Awaitable, Callable
@@ -29,6 +30,9 @@ class Interruptible(Protocol):
 
     def _interrupted(self, error: BaseException, *, may_repeat: bool = False) -> None:
         """Give the lease back, from any thread. may_repeat: the caller may try its call again before that."""
+
+    def _note(self, error: BaseException | None) -> None:
+        """From any thread: the lease is about to end, while the program handles this error."""
 
 
 def guarded(method: F) -> F:
@@ -56,6 +60,7 @@ class _Ending(Request[P, A_co]):
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> A_co:
         try:
+            cast(Interruptible, self._owner)._note(sys.exception())
             started = super().__call__(*args, **kwargs)
             self._failed(error_of_start(started))
             return started
@@ -65,6 +70,7 @@ class _Ending(Request[P, A_co]):
 
     def wait(self, *args: P.args, **kwargs: P.kwargs) -> Any:
         try:
+            cast(Interruptible, self._owner)._note(sys.exception())
             return super().wait(*args, **kwargs)
         except BaseException as error:
             self._failed(error)

@@ -117,6 +117,8 @@ class Once:
                 return False
             async with run.held:
                 await _await_job(job(run))
+                if run.held._lease.is_inherited:  # The job continues in the parent.
+                    return False
                 recording = asyncio.ensure_future(self._record(run))
                 await asyncio.shield(recording)
         except LeaseLost:
@@ -146,6 +148,8 @@ class Once:
                 _require_finished(
                     job(run), "the job is asynchronous: use `await once.run(job)` instead of `wait`"
                 )
+                if run.held._lease.is_inherited:  # The job continues in the parent.
+                    return False
                 wait_for(self._replica, "once", partial(self._record, run))
                 is_recorded = True
         except LeaseLost:

@@ -34,7 +34,7 @@ async def advance(runner: TimerRunner | None, duration_ns: int) -> None:
         await next_entry()
     end_ns = now_ns + duration_ns
     for _ in range(ROUNDS_MAX):
-        due_ns = runner.timers.earliest()
+        due_ns = runner.timers.earliest_of_finite()  # An endless chain must not keep the time from passing.
         if due_ns is None or due_ns > end_ns:
             break
         _skip_to(runner, due_ns)

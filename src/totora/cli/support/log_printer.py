@@ -26,6 +26,7 @@ CLOSE_S: Final = 5.0
 
 class LogPrinter(logging.Handler):
     """Prints each event in one line: a sentence on stderr, or JSON on stdout. Records of other libraries go to stderr.
+    The field `traceback` follows its sentence in further lines.
 
     As a context manager, it replaces the root logger's handlers for these streams, which would block. Their
     streams, formats, levels and filters still apply to the records of other libraries.
@@ -82,7 +83,8 @@ class LogPrinter(logging.Handler):
 
     def _add_event(self, record: logging.LogRecord) -> None:
         fields: dict[str, Any] = {"node": self._id, **getattr(record, "fields", {})}
-        self._add(record.levelname.lower(), record.__dict__["event"], fields, record.getMessage())
+        lines = filter(None, (record.getMessage(), fields.get("traceback")))
+        self._add(record.levelname.lower(), record.__dict__["event"], fields, "\n".join(lines))
 
     def finish(self) -> None:
         """Print the remaining lines. If the reader does not take them, discard all output, so that the process can end."""
