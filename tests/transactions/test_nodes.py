@@ -96,7 +96,8 @@ def test_failed_transfer_leaves_no_job_and_no_event():
 def test_failed_timer_changes_nothing():
     ledger.transfer_later.wait("ann", "bbo", 10)
     ledger.transfer_later.wait("ann", "bob", 20)
-    service.advance(61)
+    with pytest.warns(RuntimeWarning, match="raised KeyError"):
+        service.advance(61)
     assert ledger.page.wait() == {"ann": Account(80), "bob": Account(20)}
 
 
