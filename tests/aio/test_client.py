@@ -29,7 +29,7 @@ from totora import (
     RaftError,
     Settings,
 )
-from totora.aio.remote import connection
+from totora.aio.remote import connection, progress
 from totora.aio.remote.client_stream import LATE, ClientEnd
 from totora.core.messages import RequestVote
 from totora.wire.handshake import Welcome, encode_handshake
@@ -60,7 +60,7 @@ def test_fails_over_from_silent_node(monkeypatch: pytest.MonkeyPatch) -> None:
 
     Another one accepts the client, but answers neither requests nor pings.
     """
-    monkeypatch.setattr(connection, "ATTEMPT_NS", 100_000_000)
+    monkeypatch.setattr(progress, "ATTEMPT_NS", 100_000_000)
     nodes = free_addresses(3)
 
     async def scenario() -> None:
@@ -77,13 +77,13 @@ def test_fails_over_from_silent_node(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("second", "expected"), [(LATE, [1, 1, 2, 2, 4, 4]), ("connection refused", [1, 1, 1, 1, 1, 1])]
+    ("second", "expected"), [(LATE, [1, 1, 2, 2, 4, 4]), ("connection refused", [1, 1, 2, 1, 4, 1])]
 )
-def test_timeout_grows_when_all_nodes_are_slow(
+def test_timeout_grows_for_each_slow_node(
     second: str, expected: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, a client could never connect if every handshake took longer than the first timeout."""
-    monkeypatch.setattr(connection, "ATTEMPT_NS", 1_000_000)
+    monkeypatch.setattr(progress, "ATTEMPT_NS", 1_000_000)
     nodes = free_addresses(2)
     timeouts: list[int] = []
 
@@ -100,6 +100,7 @@ def test_timeout_grows_when_all_nodes_are_slow(
             answering(nodes[2], responds_with(b"")),
             Client(nodes, entry_type=str) as client,
         ):
+            begin_with(client, nodes[1])
             request = client.propose("entry")
             await eventually("three rounds", partial(at_least, timeouts, 6))
             request.cancel()

@@ -139,7 +139,9 @@ MESSAGES: Final = {
         "3600000036000000f82a3b7395346309049302c4039207c0919701ad73746f636b3a536f6c644f7574ad536f"
         "6c644f75743a2070656172c40691a470656172c0c0a0"
     ),
-    "AskMachine": "19000000190000004e673beb963555cf000000012a05f200c4057175657279ce3b9aca00c3",
+    "AskMachine": "1b0000001b000000654744f7983555cf000000012a05f200c4057175657279ce3b9aca00c300c2",
+    "QueryState": "05000000050000005f5df65f943855c3c3",
+    "Receiving": "0300000003000000d408e9db923963",
     "MachineAnswered": "0a0000000a000000b6f184699336559301c402910790",
     "RequestFailed": (
         "2300000023000000c16a8b8297255fac6f75745f6f665f72616e6765af61736b2077697468696e207468656d010903"
@@ -370,6 +372,12 @@ def test_node_of_3016b68_reports_no_unresolved_difference() -> None:
 
 def without_commands(sample: Any) -> Any:
     return replace(sample, commands=None) if isinstance(sample, Hello) else sample
+
+
+def test_query_of_3341ce1_has_no_timeout() -> None:
+    (sample,) = (sample for sample in SAMPLES if named(sample) == "AskMachine")
+    earlier = "19000000190000004e673beb963555cf000000012a05f200c4057175657279ce3b9aca00c3"
+    assert receive(bytes.fromhex(earlier)) == [sample]
 
 
 def test_awaiting_commits_defaults_to_false() -> None:

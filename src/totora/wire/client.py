@@ -259,6 +259,8 @@ class AskMachine(msgspec.Struct, frozen=True, array_like=True, tag=53):
 
     If the state machine has no answer yet, the node waits for one, at most `remaining_ns`.
     query: the encoded query; b"": a request for the current version of the state machine, which gets a `VersionAnswer`.
+    timeout_ns: how long the query may run once it has begun. 0: the client runs an earlier release, and gets no `QueryState`.
+    is_repeated: a connection was lost while another node had this query, so it may have ended or blocked that node.
     """
 
     request_id: int
@@ -266,6 +268,25 @@ class AskMachine(msgspec.Struct, frozen=True, array_like=True, tag=53):
     query: bytes
     max_age_ns: Number = 0
     leased: bool = False
+    timeout_ns: Number = 0
+    is_repeated: bool = False
+
+
+class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
+    """The node is executing a query, or has stopped because it has no answer yet. The answer follows later.
+
+    is_safe: the query is code of totora, so the client may send it to another node if this one is lost.
+    """
+
+    request_id: int
+    is_running: bool
+    is_safe: bool = False
+
+
+class Receiving(msgspec.Struct, frozen=True, array_like=True, tag=57):
+    """A large request is still arriving. request_id: that of the last `Propose` that has arrived completely."""
+
+    request_id: int
 
 
 class VersionAnswer(msgspec.Struct, frozen=True, array_like=True):
@@ -325,6 +346,8 @@ ClientMessage: TypeAlias = (
     | SubscribeResults
     | CommandsDone
     | AskMachine
+    | QueryState
+    | Receiving
     | MachineAnswered
     | AwaitCommit
     | CommitReached

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from ...core.messages import Message
+from ...core.messages import Message, Propose
+from ...core.rules import Rule
 from ...errors import ProtocolError
 from ...ports import Clock, Stream, Timer
 from ...types import Address, NodeId
 from ...wire import codec
+from ...wire.client import Receiving
 from ...wire.frames import FRAME_BYTES_MAX, HANDSHAKE_BYTES_MAX, FrameReader
 from ...wire.handshake import (
     Hello,
@@ -22,6 +24,9 @@ from ...wire.handshake import (
 
 BUFFERED_BYTES_MAX: Final = 64 << 20
 """The connection to a receiver with more unread data than this is closed. The data is sent again after it reconnects."""
+
+TRANSFER_NS: Final = 100_000_000
+"""A frame between a client and a node that takes longer to arrive counts as progress, once in this time."""
 
 
 def read_answer(header: memoryview) -> Welcome | Refusal:
@@ -60,6 +65,7 @@ class StreamEnd:
         self.closed = False
         self.error: Exception | None = None
         self._received_bytes = 0
+        self._incomplete_ns: int | None = None
 
     # -- ports.StreamHandler
 
@@ -73,10 +79,18 @@ class StreamEnd:
             for header, blob in self._reader.feed(data):
                 if self.closed:
                     return
+                self._incomplete_ns = None
                 self.frame(header, blob)
         except ProtocolError as error:
             self._owner.failed(self, error)
             self.abort()
+
+    def _is_transferring(self, now: int) -> bool:
+        """After data has left a frame incomplete: whether that is progress, see `TRANSFER_NS`."""
+        if self._incomplete_ns is not None and now < self._incomplete_ns + TRANSFER_NS:
+            return False
+        is_same_frame, self._incomplete_ns = self._incomplete_ns is not None, now
+        return is_same_frame
 
     @property
     def received_bytes(self) -> int:
@@ -212,7 +226,7 @@ class Accepted(StreamEnd):
     wants_results: a client that wants the results of its commands.
     waits_until_ns: until then, it may wait for one of those results.
     delivered: called with each message after the handshake.
-    on_traffic: called with the size of received and written data.
+    on_traffic: called with the size of received and written data. Only clients have it.
     """
 
     def __init__(
@@ -226,7 +240,8 @@ class Accepted(StreamEnd):
         super().__init__(owner, clock, handshake_timeout_ns)
         self.hello: Hello | None = None
         self.wants_results = False
-        self.waits_until_ns = 0
+        self.waits_until_ns = self._last_command_id = 0
+        self._clock = clock
         self._out_bytes = 0
         self._on_hello = on_hello
         self.delivered = delivered
@@ -242,6 +257,14 @@ class Accepted(StreamEnd):
         super().received(data)
         if self.on_traffic is not None:
             self.on_traffic(len(data))
+            if self._reader.buffered_bytes:
+                self._report_transfer()
+
+    def _report_transfer(self) -> None:
+        """The client cannot ask whether this node lives, because its question would wait behind the request."""
+        understands = self.hello is not None and self.hello.rules >= Rule.PROGRESS_REPORTS
+        if understands and self._is_transferring(self._clock.now_ns()):
+            self.send(Receiving(self._last_command_id))
 
     def frame(self, header: memoryview, blob: memoryview) -> None:
         if self.hello is None:
@@ -250,7 +273,10 @@ class Accepted(StreamEnd):
         elif self._deadline is not None:
             raise ProtocolError("handshake", "sent a message before it was accepted")
         else:
-            self.delivered(self, self._decode(header, blob))
+            message = self._decode(header, blob)
+            if type(message) is Propose:
+                self._last_command_id = message.request_id
+            self.delivered(self, message)
 
     def write(self, parts: list[bytes]) -> None:
         """A few bytes of an unknown sender may request many, so nothing is queued beyond the limit."""

@@ -91,7 +91,7 @@ GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None],
 class Loan:
     """term: an answer from a later one ends the loan, because another node may lead.
 
-    until_ns: no request begins after this time. attempt_ns: see `Attempts`.
+    until_ns: no request begins after this time. attempt_ns: see `progress.Limits`.
     give_back: calls `ClientLink.given_back` on the event loop, with this loan and the same arguments.
     allows_stale: whether it may be used for stale reads, because the client stays at its own node.
     """
@@ -128,7 +128,9 @@ class Loan:
         message: AskMachine | Propose
         if request.level is not None:
             time_ns = min(time_for_node(request.timeout_ns), self._attempt_ns)
-            message = AskMachine(turn.request_id, time_ns, request.payload, *request.level)
+            message = AskMachine(
+                turn.request_id, time_ns, request.payload, *request.level, request.timeout_ns
+            )
         else:
             assert turn.position is not None, "a command claims only a turn in an open session"
             message = turn.position.call(turn.request_id, request.payload, request.timeout_ns)

@@ -6,7 +6,7 @@ from ...ports import Ports
 from ...types import Address, NodeId, RepairStatus, SnapshotStatus
 from ...wire.client import RepairReport, RepairState, SnapshotReport, TakeSnapshot
 from .client_stream import ONLY_ID, ClientIdentity, no_answer, probe
-from .connection import ATTEMPT_NS
+from .progress import ATTEMPT_NS
 
 
 async def take_snapshot(ports: Ports, address: Address, deadline_ns: int) -> SnapshotStatus:

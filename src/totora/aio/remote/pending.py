@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from typing import Any, Final
 
 from msgspec import Struct
@@ -12,15 +12,15 @@ from msgspec.structs import replace
 from ...errors import NotYet, OutcomeUnknown, ProtocolError, RaftError, Unavailable
 from ...machines.containers.deadlines import Deadlines
 from ...types import FAR_NS
-from ...wire.client import AskMachine, ClientMessage
+from ...wire.client import AskMachine, ClientMessage, QueryState
 from ..api.ranges import RangeGroup
+from .progress import Kind
 
 PARKED_NS: Final = 10_000_000_000
 """The maximum time for which a node keeps a query that had no answer before."""
 
-
-CALM_NS: Final = 10_000_000_000
-DOUBLINGS_MAX: Final = 8
+LOSSES_MAX: Final = 2
+"""A query is sent to no further node when it was lost with this many that may have executed it without saying so."""
 
 
 def time_for_node(left_ns: int) -> int:
@@ -28,28 +28,18 @@ def time_for_node(left_ns: int) -> int:
     return left_ns - left_ns // 8
 
 
-class Attempts:
-    """The time that one node gets to answer a read, before the client tries the next.
+class Loss(Struct, frozen=True):
+    """The end of a stream to a node.
 
-    It doubles whenever all nodes were too slow, because then they are busy, and a new attempt only waits again. It begins
-    anew after `CALM_NS` without a failure.
+    process: identifies that start of the node. why: a sentence about it.
+    reports: whether the node says when it begins a query that is repeated.
+    was_left: the client has ended the stream, because the node was of no use.
     """
 
-    def __init__(self, first_ns: int, node_count: int) -> None:
-        self._first_ns, self._node_count = first_ns, node_count
-        self._failures, self._failed_ns = 0, -FAR_NS
-
-    def timeout_ns(self, now: int) -> int:
-        timeout_ns = self._first_ns << min(self._failures // self._node_count, DOUBLINGS_MAX)
-        if now < self._failed_ns + timeout_ns + CALM_NS:
-            return timeout_ns
-        self._failures = 0
-        return self._first_ns
-
-    def failed(self, now: int) -> None:
-        """A node has not answered. One that refuses at once was not too slow."""
-        if now >= self._failed_ns + self.timeout_ns(now) // 2:
-            self._failures, self._failed_ns = self._failures + 1, now
+    process: Hashable
+    why: str
+    reports: bool
+    was_left: bool
 
 
 class PendingRequest(Struct):
@@ -60,6 +50,9 @@ class PendingRequest(Struct):
     ranges: its parts, which a node may answer a few at a time; None: it has one part.
     changes: whether it changes something. Then it may have taken effect once it was sent.
     refusal: the error of the last node that had no answer yet.
+    is_query: whether it runs code of the user, which may end or block the node.
+    losses: see `LOSSES_MAX`.
+    only_at: the only process that may get this query again, and the error if the client reaches another one.
     """
 
     message: Callable[[int, int], ClientMessage]
@@ -68,6 +61,9 @@ class PendingRequest(Struct):
     changes: bool = False
     was_sent: bool = False
     refusal: NotYet | None = None
+    is_query: bool = False
+    losses: int = 0
+    only_at: tuple[Hashable, str] | None = None
 
     @property
     def count(self) -> int:
@@ -90,6 +86,8 @@ class RequestQueue:
         self._by_deadline: Final = Deadlines(self._deadlines_ns)
         self._parked: dict[int, PendingRequest] = {}
         self._repeated: int | None = None
+        self.running: Final[set[int]] = set()
+        """The queries that the node has said it is executing."""
 
     def add(self, request: PendingRequest, deadline_ns: int) -> None:
         request_id = self._next_request_id()
@@ -108,16 +106,59 @@ class RequestQueue:
             message = request.message(request_id, remaining_ns)
             if request_id in self._parked and isinstance(message, AskMachine):
                 message = replace(message, remaining_ns=min(remaining_ns, PARKED_NS))
+            if request.losses and isinstance(message, AskMachine):
+                message = replace(message, is_repeated=True)
             yield message
 
-    @property
-    def expects_answer(self) -> bool:
-        """Whether there is a request that does not just wait for a change."""
-        return len(self.requests) > len(self._parked) + (self._repeated in self.requests)
+    def kind_of(self, request_id: int) -> Kind | None:
+        """What the node owes for a request that is being sent; None: nothing, because another one stands for it."""
+        if request_id in self._parked:
+            return None
+        request = self.requests[request_id]
+        return "wait" if request.changes or request.refusal is not None else "read"
 
-    def send_again(self) -> None:
-        """There is another stream, so requests over the former one will not be answered."""
+    def state_reported(self, state: QueryState) -> None:
+        """The node has begun a query, or has parked it."""
+        if (request := self.requests.get(state.request_id)) is None:
+            return
+        if state.is_safe:
+            request.is_query = False
+        if state.is_running:
+            self.running.add(state.request_id)
+        else:
+            self.running.discard(state.request_id)
+
+    def send_again(self, process: Hashable) -> None:
+        """There is another stream, to this process, so requests over the former one will not be answered."""
+        self.running.clear()
+        self._unsent.clear()
+        for request_id, request in list(self.requests.items()):
+            if request.only_at is not None and request.only_at[0] != process:
+                self.answered("", request_id, Unavailable(request.only_at[1]))
         self._unsent = OrderedDict(self.requests)
+
+    def lost(self, loss: Loss) -> bool:
+        """The stream has failed. Queries that may be the cause must not end or block one node after the other.
+
+        Returns whether some wait for the same process, which still runs if only the connection was reset.
+        """
+        waits = False
+        for request_id, request in list(self.requests.items()):
+            if not request.is_query or request_id in self._unsent:
+                continue
+            is_running = request_id in self.running
+            if not is_running and request.refusal is None and not (loss.reports and request.losses):
+                request.losses += 1
+            if not is_running and request.losses < LOSSES_MAX:
+                continue
+            text = f"{loss.why}; the query may be the cause, so it is not sent to another node"
+            if loss.was_left:
+                self.answered("", request_id, Unavailable(text))
+            else:
+                request.losses, request.only_at, waits = max(1, request.losses), (loss.process, text), True
+        self.running.clear()
+        self._unsent = OrderedDict(self.requests)
+        return waits
 
     def answered(self, node: str, request_id: int, outcome: object, count: int = 1) -> None:
         """The next `count` parts of a request have this outcome, if it is in flight. The rest is sent again.
@@ -131,6 +172,7 @@ class RequestQueue:
             del self.requests[request_id]
             self._by_deadline.drop(request_id)
             self._parked.pop(request_id, None)
+            self.running.discard(request_id)
         elif 1 <= count < request.count:
             self._unsent[request_id] = request
             self._unsent.move_to_end(request_id, last=False)
@@ -138,18 +180,24 @@ class RequestQueue:
             raise ProtocolError(node, f"answers {count} of {request.count} ranges")
         request.respond(count, outcome)
 
+    def given_up(self, request_id: int) -> None:
+        """The node has given this request up, so it is not lost with that node."""
+        if request_id in self.requests:
+            self._unsent[request_id] = self.requests[request_id]
+
     def failed(self, node: str, request_id: int, error: RaftError, count: int) -> bool:
         """Like `answered`, but a request is sent again if the state machine has no answer yet.
 
         False: it is not one of these requests, or another node may be able to answer.
         """
         request = self.requests.get(request_id)
+        self.running.discard(request_id)
         if request is None or isinstance(error, Unavailable):
             return False
         if isinstance(error, OutcomeUnknown) and not request.changes:
             return False
         if isinstance(error, NotYet):
-            request.was_sent, request.refusal = False, error
+            request.was_sent, request.refusal, request.losses, request.only_at = False, error, 0, None
             self._unsent[request_id] = request
             if request_id != self._repeated:
                 self._parked[request_id] = request
@@ -169,7 +217,10 @@ class RequestQueue:
             self._parked.pop(request_id, None)
             if request.ranges is not None:
                 request.ranges.room = 0
-            if request.changes and request.was_sent:
+            if request_id in self.running:
+                self.running.remove(request_id)
+                request.respond(1, Unavailable("the query was still running at its timeout"))
+            elif request.changes and request.was_sent:
                 request.respond(1, OutcomeUnknown(f"it was sent, and may still take effect: {why()}"))
             else:
                 request.respond(request.count, request.refusal or Unavailable(why()))

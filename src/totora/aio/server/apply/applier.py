@@ -50,6 +50,7 @@ from .calls import Calls
 from .local_machine import LocalMachine
 from .migration import Migrator
 from .notes import Digests
+from .parked import Caller
 from .query_scheduler import QueryScheduler
 from .reading import LogReader
 
@@ -683,18 +684,23 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return OutcomeUnknown(f"applied at {index}; its result is not kept") if found is None else found
 
     def query(
-        self, index: LogIndex, query: QueryT_contra, deadline_ns: int, respond: Callable[[Any], None]
+        self,
+        index: LogIndex,
+        query: QueryT_contra,
+        deadline_ns: int,
+        respond: Callable[[Any], None],
+        caller: Caller | None = None,
     ) -> None:
         """Answer a query once the entries up to `index` are executed. `respond` gets the answer or a RaftError once."""
         index = max(index, self.former_index)
         if self.refusal is not None:
             respond(Unavailable(self.refusal))
         elif index <= self.applied_index and not self._suspended and not self._is_held:
-            self.queries.ask_soon(index, query, deadline_ns, respond, self._unfinished is not None)
+            self.queries.ask_soon(index, query, deadline_ns, respond, caller, self._unfinished is not None)
             if self.calls.ready:
                 self.wake()
         else:
-            self.queries.ask_later(index, query, deadline_ns, respond)
+            self.queries.ask_later(index, query, deadline_ns, respond, caller)
             self._expedite(index)
 
     def _expedite(self, index: LogIndex) -> None:

@@ -20,7 +20,7 @@ from ....session.expiry import next_scan_ns
 from ....types import FAR_NS, LogIndex
 from ....wire.results import Results, decode_results
 from ...api.backend import Deliver
-from .parked import Parked, Query
+from .parked import Caller, Parked, Query
 
 RESULTS_MAX: Final = 65_536
 RESULTS_BYTES_MAX: Final = 16 << 20
@@ -171,6 +171,8 @@ class Calls:
     def ask(self, query: Query) -> None:
         """Ask the state machine now. If it has no answer yet, park the query."""
         unwoken = self.parked.unsubscribe(query.number) if query.is_late else None
+        if query.caller is not None:
+            query.caller.started()
         try:
             answer = query.ask()
         except Unfinished:
@@ -195,6 +197,8 @@ class Calls:
         self._number += 1
         query.number, query.refusal = self._number, refusal
         self.parked.add(query, topic_of(refusal))
+        if query.caller is not None:
+            query.caller.parked()
 
     def _make_ready(self, query: Query) -> None:
         self._earliest_ns = min(self._earliest_ns, query.deadline_ns)
@@ -211,9 +215,10 @@ class Calls:
         deadline_ns: int,
         ask: Callable[[], Any],
         respond: Callable[[Any], None],
+        caller: Caller | None = None,
     ) -> None:
         """Ask once the entries up to `index` are executed."""
-        heappush(self._queries, Query(index, self._next(deadline_ns), deadline_ns, ask, respond))
+        heappush(self._queries, Query(index, self._next(deadline_ns), deadline_ns, ask, respond, caller))
         self.count += 1
 
     def reached(self, index: LogIndex) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from ....errors import NotYet
 from ....machines.containers.deadlines import Deadlines
@@ -13,10 +13,26 @@ from ....machines.waiters import Topic
 from ....types import FAR_NS, LogIndex
 
 
+class Caller(Protocol):
+    """A client that must know whether its query is running. ends_ns: its timeout."""
+
+    @property
+    def ends_ns(self) -> int: ...
+
+    def started(self) -> None:
+        """Call it on the event loop before the state machine is asked. It may be called again."""
+        ...
+
+    def parked(self) -> None:
+        """The state machine has no answer yet."""
+        ...
+
+
 @dataclass(slots=True, order=True)
 class Query:
     """A query that needs the entries up to `index`. ask: calls the state machine, and raises its errors.
 
+    deadline_ns: until then it may wait for its entries, its turn or a change.
     refusal: the error of the state machine when it had no answer yet.
     is_late: its timeout has passed, and it is repeated a last time.
     """
@@ -26,8 +42,14 @@ class Query:
     deadline_ns: int = field(compare=False)
     ask: Callable[[], Any] = field(compare=False)
     respond: Callable[[Any], None] = field(compare=False)
+    caller: Caller | None = field(default=None, compare=False)
     refusal: NotYet | None = field(default=None, compare=False)
     is_late: bool = field(default=False, compare=False)
+
+    @property
+    def ends_ns(self) -> int:
+        """Until then it may run, once it has begun."""
+        return self.deadline_ns if self.caller is None else max(self.deadline_ns, self.caller.ends_ns)
 
 
 class Parked:

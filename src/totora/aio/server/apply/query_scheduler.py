@@ -12,7 +12,7 @@ from ....types import LogIndex
 from ....wire.entries import EntryCodec
 from .calls import Calls
 from .local_machine import AnyLocalMachine
-from .parked import Query
+from .parked import Caller, Query
 from .query_runner import QueryRunner
 
 
@@ -53,22 +53,33 @@ class QueryScheduler:
         return bool(self._calls.ready) and not self._calls.is_held
 
     def ask_later(
-        self, index: LogIndex, query: object, deadline_ns: int, respond: Callable[[Any], None]
+        self,
+        index: LogIndex,
+        query: object,
+        deadline_ns: int,
+        respond: Callable[[Any], None],
+        caller: Caller | None,
     ) -> None:
         """Ask once the entries up to `index` are executed."""
-        self._calls.await_index(index, deadline_ns, partial(self.runner.ask, query), respond)
+        self._calls.await_index(index, deadline_ns, partial(self.runner.ask, query), respond, caller)
 
     def ask_soon(
-        self, index: LogIndex, query: object, deadline_ns: int, respond: Callable[[Any], None], is_busy: bool
+        self,
+        index: LogIndex,
+        query: object,
+        deadline_ns: int,
+        respond: Callable[[Any], None],
+        caller: Caller | None,
+        is_busy: bool,
     ) -> None:
         """Ask at once, unless a command is unfinished (`is_busy`), or queries have used the time of a slice."""
         calls = self._calls
         if calls.ready or is_busy or self._asked_ns >= self._slice_ns:
-            self.ask_later(index, query, deadline_ns, respond)
+            self.ask_later(index, query, deadline_ns, respond, caller)
             calls.reached(index)
         else:
             began_ns = self._clock.now_ns()
-            calls.ask(Query(index, 0, deadline_ns, partial(self.runner.ask, query), respond))
+            calls.ask(Query(index, 0, deadline_ns, partial(self.runner.ask, query), respond, caller))
             self._asked_ns += self._clock.now_ns() - began_ns
 
     def answer(self) -> None:

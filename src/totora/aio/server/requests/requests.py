@@ -35,7 +35,7 @@ from ....types import (
     Term,
     UpgradeStatus,
 )
-from ....wire.client import BackupStarted, ClientMessage, CommandsDone, VersionAnswer
+from ....wire.client import AskMachine, BackupStarted, ClientMessage, CommandsDone, VersionAnswer
 from ....wire.results import encode_for_client
 from ...api.backend import Deliver
 from ...api.commits import Watchers
@@ -44,10 +44,12 @@ from ...api.members import membership_of
 from ...api.ranges import RangeGroup, ResolveRanges
 from ...links.interface import Client, PeerLinks
 from ..apply.applier import Applier
+from ..apply.parked import Caller
 from ..apply.reading import Answered, LogReader, RangeReads
 from ..replica.replica import Replica
 from ..replica.restoring import index_of
 from ..replica.snapshots import Snapshots
+from .running_queries import RunningQueries
 
 POLL_S_MAX: Final = 10.0
 """Maximum time that a node keeps a client waiting for a commit: the client may have gone away."""
@@ -120,6 +122,7 @@ class Requests:
         self._watchers = watchers
         self._flush_scheduled = False
         self._queries_bytes = 0
+        self.running_queries: Final = RunningQueries(clock)
 
     # -- of this process
 
@@ -184,7 +187,12 @@ class Requests:
         (self._applier or self._machine()).await_results(index, count, deadline_ns, deliver)
 
     def ask_machine(
-        self, query: object, timeout_s: float | None, respond: Callable[[Any], None], level: Level
+        self,
+        query: object,
+        timeout_s: float | None,
+        respond: Callable[[Any], None],
+        level: Level,
+        caller: Caller | None = None,
     ) -> None:
         machine, deadline_ns = self._applier or self._machine(), self.deadline_ns(timeout_s)
 
@@ -192,7 +200,7 @@ class Requests:
             if isinstance(outcome, RaftError):
                 respond(outcome)
             else:
-                machine.query(outcome, query, deadline_ns, respond)
+                machine.query(outcome, query, deadline_ns, respond, caller)
                 if machine.calls.parked:
                     self.await_more()
 
@@ -408,8 +416,9 @@ class Requests:
     # -- of clients
 
     def answer_query(
-        self, query: bytes, timeout_s: float, respond: Callable[[object], None], level: Level
+        self, client: Client, message: AskMachine, respond: Callable[[object], None], level: Level
     ) -> None:
+        query, timeout_s = message.query, message.remaining_ns / 1e9
         self.admit()
         if not query:
             self.ask_version(timeout_s, respond)
@@ -418,11 +427,18 @@ class Requests:
         if self._queries_bytes + size_bytes > QUERIES_BYTES_MAX:
             raise Overloaded(QUERIES_BYTES_MAX, "bytes of queries")
 
+        applier = self._machine()
+        decoded = applier.queries.decode(query)
+        caller = self.running_queries.caller(client, message, decoded, applier.machine)
+
         def answered(answer: object) -> None:
             self._queries_bytes -= size_bytes
-            respond(answer)
+            if caller is None:
+                respond(answer)
+            else:
+                caller.finish(respond, answer)
 
-        self.ask_machine(self._machine().queries.decode(query), timeout_s, answered, level)
+        self.ask_machine(decoded, timeout_s, answered, level, caller)
         self._queries_bytes += size_bytes
 
     def accepted_for(self, client: Client, message: ProposeAccepted) -> None:

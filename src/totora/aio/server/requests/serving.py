@@ -63,6 +63,7 @@ def serve(node: Requests, client: Client, message: Message | ClientMessage) -> N
         case SubscribeResults():
             client.wants_results = True
         case RequestStatus(request_id):
+            node.running_queries.report(client)
             node.reply(client, StatusReport(request_id, node.status()))
         case ReadPiece():
             _check(1 <= message.size_bytes <= PIECE_BYTES_MAX, client, message)
@@ -204,6 +205,6 @@ def _serve_query(node: Requests, client: Client, message: AskMachine) -> None:
     try:
         is_weaker = message.max_age_ns or message.leased
         level = Level(message.max_age_ns, message.leased) if is_weaker else LINEARIZABLE
-        node.answer_query(message.query, message.remaining_ns / 1e9, respond, level)
+        node.answer_query(client, message, respond, level)
     except RaftError as error:
         respond(error)

@@ -1,0 +1,224 @@
+"""`Progress`: a client judges its node by the progress of its messages, and gives each address more time after it was late.
+
+    sent -> owed -> answered, or the node reports that it works on it
+              '--> no progress: the client asks for the status -> still none at the limit: it leaves, and the limit doubles
+
+A message stays owed when its caller's timeout has passed, so short timeouts hide nothing. A status alone is no progress.
+This module uses no clock or stream of its own.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable
+from typing import Final, Literal, TypeAlias
+
+from ...types import FAR_NS, Address, LogIndex
+
+ATTEMPT_NS: Final = 1_000_000_000
+"""The first limit of each address: the time for a handshake, a command, or the confirmation of a read."""
+
+DOUBLINGS_MAX: Final = 6
+
+CALM_NS: Final = 10_000_000_000
+"""A limit begins anew with a quick answer, once the node has not needed it for this time."""
+
+Kind: TypeAlias = Literal["command", "read", "wait"]
+"""Each kind must make progress, because a node may answer stale reads and no commands. wait: no answer is expected soon."""
+
+
+class Limits:
+    """The time that the node at each address gets. It outlives calls and connections.
+
+    It doubles whenever that node was too slow, whatever happens at other addresses. So a slow node or line succeeds in the
+    end, and the others are still tried soon.
+    """
+
+    def __init__(self, addresses: Iterable[Address]) -> None:
+        self._addresses = tuple(addresses)
+        self._grown: dict[Address, tuple[int, int]] = {}
+        """How often the limit has doubled, and when that was last needed."""
+        self._failed: dict[Address, int] = {}
+        self._failures = 0
+
+    def doublings(self, address: Address) -> int:
+        return self._grown[address][0] if address in self._grown else 0
+
+    def limit_ns(self, address: Address) -> int:
+        return ATTEMPT_NS << self.doublings(address)
+
+    def late(self, address: Address, now: int) -> None:
+        self._grown[address] = min(self.doublings(address) + 1, DOUBLINGS_MAX), now
+
+    def answered(self, address: Address, took_ns: int, now: int) -> None:
+        if (grown := self._grown.get(address)) is None:
+            return
+        if took_ns > ATTEMPT_NS // 2:
+            self._grown[address] = grown[0], now
+        elif now - grown[1] > CALM_NS:
+            del self._grown[address]
+
+    def failed(self, address: Address) -> None:
+        """The connection has ended, for any reason."""
+        self._failed[address] = self._failures = self._failures + 1
+
+    def next_index(self, index: int) -> int:
+        """The address to try after the one at this index: that whose last failure is the oldest."""
+        count = len(self._addresses)
+        following = [(index + step) % count for step in range(1, count + 1)]
+        return min(following, key=lambda each: self._failed.get(self._addresses[each], 0))
+
+
+class _Lane:
+    """The owed messages of one kind, in the order of sending. Only the first one is judged, so a long queue may take long.
+
+    owed: by request ID, when it was sent, and how long the node may take. moved_ns: the time of the last progress.
+    """
+
+    __slots__ = ("moved_ns", "owed")
+
+    def __init__(self) -> None:
+        self.owed: OrderedDict[int, tuple[int, int]] = OrderedDict()
+        self.moved_ns = 0
+
+    @property
+    def sent_ns(self) -> int:
+        return next(iter(self.owed.values()))[0] if self.owed else FAR_NS
+
+    @property
+    def since_ns(self) -> int:
+        """Since when there is no progress."""
+        return max(self.sent_ns, self.moved_ns)
+
+    @property
+    def due_ns(self) -> int:
+        return self.since_ns + next(iter(self.owed.values()))[1] if self.owed else FAR_NS
+
+
+class Progress:
+    """What the node at `address` owes over one connection. It is limited by the messages of one time limit.
+
+    heard_ns: when the node last sent anything.
+    """
+
+    def __init__(self, limits: Limits, address: Address) -> None:
+        self._limits, self._address = limits, address
+        self._lanes: dict[Kind, _Lane] = {"command": _Lane(), "read": _Lane(), "wait": _Lane()}
+        self._commands, self._reads, self._waits = self._lanes.values()
+        self._asked_ns = -FAR_NS
+        self._in_transit_ns = 0
+        self._awaited_index: LogIndex | None = None
+        self.heard_ns = 0
+
+    @property
+    def limit_ns(self) -> int:
+        return self._limits.limit_ns(self._address)
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self._commands.owed or self._reads.owed or self._waits.owed)
+
+    def sent(self, kind: Kind, request_id: int, now: int, allowed_ns: int) -> None:
+        """allowed_ns: how long the node may take."""
+        self._lanes[kind].owed[request_id] = now, allowed_ns
+
+    def in_transit(self, until_ns: int) -> None:
+        """A message may be on its way until then, and the node will not say so."""
+        self._in_transit_ns = max(self._in_transit_ns, until_ns)
+
+    # -- what counts as progress
+
+    def answered(self, request_id: int, now: int, *, is_served: bool = True) -> int | None:
+        """The node has answered a message, or is executing it. Returns how long it was owed; None: it was not.
+
+        is_served: the answer is no error.
+        """
+        for lane in self._lanes.values():
+            if request_id in lane.owed:
+                break
+        else:
+            return None
+        sent_ns = lane.owed[request_id][0]
+        for each in self._lanes.values():
+            if each.owed and sent_ns <= each.sent_ns:  # Its messages may have waited behind this one.
+                each.moved_ns = now
+        if lane is self._commands:  # Earlier attempts were rejected, or nobody waits for them.
+            lane.moved_ns, self._awaited_index = now, None
+            while lane.owed.popitem(last=False)[0] != request_id:
+                pass
+        else:
+            del lane.owed[request_id]
+        if is_served and lane is not self._waits:
+            self._limits.answered(self._address, now - sent_ns, now)
+        return now - sent_ns
+
+    def transferring(self, now: int, last_command_id: int = 0) -> None:
+        """A part of a large message has arrived, here or at the node. That is no excuse for commands that the node has."""
+        self._reads.moved_ns = self._waits.moved_ns = now
+        if next(iter(self._commands.owed), 0) > last_command_id:
+            self._commands.moved_ns = now
+
+    def leads(self, now: int, last_index: LogIndex, commit_index: LogIndex) -> None:
+        """The node is the leader. No other one can be faster until it has committed what it had when it was first asked."""
+        if self._asked_ns < self._commands.sent_ns:
+            return
+        if self._awaited_index is None:
+            self._awaited_index = last_index
+        if commit_index < self._awaited_index:
+            self._commands.moved_ns = now
+
+    # -- the judgement
+
+    def commands_stall(self, now: int) -> bool:
+        """Whether commands have waited for so long that a node without a leader may be disconnected."""
+        return now >= self._commands.since_ns + ATTEMPT_NS // 2
+
+    def deadline(self, leader_ns: int) -> int:
+        """When to call `check` next. leader_ns: if it is not 0, the node is the leader, and must answer within this time."""
+        if self.is_idle:
+            return FAR_NS
+        return min(self._ask_ns(leader_ns), self._silent_ns(leader_ns), self._stuck_ns())
+
+    def check(self, now: int, leader_ns: int) -> Literal["ask", "silent", "stuck"] | None:
+        """ask: send a request for the status. silent, stuck: leave this node."""
+        if self.is_idle:
+            return None
+        if now >= self._silent_ns(leader_ns):
+            return "silent"
+        if now >= self._stuck_ns():
+            return "stuck"
+        if now < self._ask_ns(leader_ns):
+            return None
+        self._asked_ns = now
+        return "ask"
+
+    @property
+    def _urgent_since_ns(self) -> int:
+        return min(self._commands.since_ns, self._reads.since_ns)
+
+    @property
+    def _due_ns(self) -> int:
+        return min(self._commands.due_ns, self._reads.due_ns, self._waits.due_ns)
+
+    def _ask_ns(self, leader_ns: int) -> int:
+        """The answer shows whether the node lives, why it is slow, and which queries it is executing."""
+        if self.heard_ns < self._asked_ns or self._asked_ns >= self._due_ns:
+            return FAR_NS
+        pause_ns = min(ATTEMPT_NS // 2, leader_ns or FAR_NS)
+        quiet_ns = max(self._waits.since_ns, self.heard_ns) + ATTEMPT_NS
+        when_ns = min(self._urgent_since_ns + pause_ns, quiet_ns, self._due_ns)
+        return max(when_ns, self._asked_ns + pause_ns)
+
+    def _silent_ns(self, leader_ns: int) -> int:
+        if self.heard_ns >= self._asked_ns:
+            return FAR_NS
+        first_ns = min(ATTEMPT_NS, leader_ns) if leader_ns and self._urgent_since_ns < FAR_NS else ATTEMPT_NS
+        silent_ns = self._asked_ns + (first_ns << self._limits.doublings(self._address))
+        # A limit that has grown beyond the time that the node may take would help no request.
+        return max(self._in_transit_ns, min(silent_ns, max(self._due_ns, self._asked_ns + first_ns)))
+
+    def _stuck_ns(self) -> int:
+        """The node is always asked first, because this process may have been suspended, with the answer in its socket."""
+        if self._asked_ns < self._due_ns:
+            return FAR_NS
+        return max(self._asked_ns + ATTEMPT_NS // 2, self._in_transit_ns)
