@@ -1,12 +1,15 @@
 """Programs that fork or patch their process: `python -m tests.service.programs NAME`."""
 
 import asyncio
+import atexit
+import itertools
 import math
 import multiprocessing
 import os
 import signal
 import socket
 import sys
+import threading
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -171,6 +174,63 @@ def exit_while_waiting():
     signal.signal(signal.SIGALRM, exit_if_waiting)
     signal.setitimer(signal.ITIMER_REAL, 0.05, 0.05)
     shop.locks.lock("a", ttl_s=3_600).acquire.wait()
+
+
+def _require_one_client(shop, count):
+    assert shop.visits.add.wait() == count + 1
+    with shop.locks.lock("a"):
+        pass
+    assert [thread.name for thread in threading.enumerate()].count("totora") == 1
+
+
+def reentered():
+    """Make a call at each step of the service while it opens its client, as a signal handler may."""
+    service, objects = import_module("totora").Service, import_module("totora.machines.objects").Objects
+    steps_of = [
+        each.__code__ for each in (service._connect, service._start_client, objects.__init__, objects.attach)
+    ]
+    for step in itertools.count():
+        shop, seen, steps, results = new_shop(), set(), itertools.count(), []
+
+        def trace(frame, event, _, shop=shop, seen=seen, steps=steps, results=results, step=step):
+            is_new = event == "line" and (frame.f_code, frame.f_lineno) not in seen
+            seen.add((frame.f_code, frame.f_lineno))
+            if is_new and next(steps) == step:
+                results.append(shop.visits.add.wait())
+            return trace if frame.f_code in steps_of else None
+
+        sys.settrace(trace)
+        last = shop.visits.add.wait()
+        sys.settrace(None)
+        _require_one_client(shop, last)
+        shop.service.close()
+        if not results:
+            assert step > 10
+            return
+        assert results == [last - 1]
+
+
+def greenlets_of_one_thread():
+    import_module("gevent.monkey").patch_all(thread=False)
+    gevent, shop = import_module("gevent"), new_shop()
+    calls = gevent.joinall([gevent.spawn(shop.visits.add.wait) for _ in range(3)], raise_error=True)
+    assert shop.visits.add.wait() == max(call.value for call in calls) + 1
+
+
+def after_main_thread():
+    """Make first calls from a thread that outlives the main one, and from an exit handler."""
+    shop = new_shop()
+
+    def call():
+        try:
+            shop.visits.add.wait()
+            shop.service.close()
+        except import_module("totora").ConfigurationError as error:
+            if not ((3, 12) <= sys.version_info < (3, 12, 3) and "3.12.3" in str(error)):
+                raise
+
+    threading.Thread(target=lambda: (threading.main_thread().join(), call())).start()
+    atexit.register(call)
 
 
 def node():

@@ -39,8 +39,14 @@ def test_program(name):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("name", ["fork_then_gevent", "gevent_then_fork"])
-def test_gevent_with_tls_and_hostname(name, tmp_path):
+@pytest.mark.parametrize("name", ["reentered", "greenlets_of_one_thread", "after_main_thread"])
+def test_first_call_opens_one_client(name, shop):
+    run_module(PROGRAMS, name)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("name", ["fork_then_gevent", "gevent_then_fork", "after_main_thread"])
+def test_program_with_tls_and_hostname(name, tmp_path):
     authority, nodes = trustme.CA(), free_addresses(1)
     ca, own = str(tmp_path / "ca.pem"), str(tmp_path / "own.pem")
     authority.cert_pem.write_to_path(ca)

@@ -82,8 +82,8 @@ class Service:
             None if nodes is None else checked_nodes(nodes), cert, key, ca, insecure_plaintext
         )
         self._client: _ServiceClient | None = None
-        self._inherited: Final[list[_ServiceClient]] = []
-        """The clients of parent processes. Their finalizers must not touch what the parents still use."""
+        self._opened: Final[dict[int, _ServiceClient]] = {}
+        """By process ID. Those of parent processes stay, so that their finalizers do not touch what the parents still use."""
         self._test: tuple[ClusterConfig, Objects, Callable[[], Ports]] | None = None
         self._test_node: Node[Any] | None = None
         self._replicas: Final = replicas_of(objects)
@@ -135,11 +135,13 @@ class Service:
             service.close()
         """
         with _lock():
-            if self._client is not None and not self._client.portal.is_forked:
+            if (client := self._client) is not None and not client.portal.is_forked:
                 try:
-                    self._client.__exit__(None, None, None)
+                    client.__exit__(None, None, None)
                 finally:
-                    self._client = None
+                    if self._client is client:  # A signal handler may have opened the next one.
+                        self._opened.pop(os.getpid(), None)
+                        self._client = None
 
     def _attach(self) -> None:
         for replica in self._replicas:
@@ -154,19 +156,38 @@ class Service:
         return client.portal
 
     def _connect(self) -> _ServiceClient:
+        """The lock only excludes other threads. A signal handler or a greenlet of this one may call this at any point.
+
+        So each call starts a client that no object knows, and one step decides which of them is used.
+        """
         with _lock():
-            if self._client is not None:
-                if not self._client.portal.is_forked:
-                    return self._client
-                self._inherited.append(self._client)
-                self._client = None
+            if (client := self._client) is not None and not client.portal.is_forked:
+                return client
             try:
-                config, objects, ports = self._test or (self._configured(), Objects(self.objects), None)
-                client = _ServiceClient(config, objects, self.settings, self._portal, ports)
-                self._client = background_context().run(client.__enter__)
+                started = self._start_client()
+                client = self._opened[os.getpid()]
+                client.attach(self._portal)
+                self._client = client
             finally:
                 self._attach()
-            return self._client
+            if started is not None and started is not client:
+                started.__exit__(None, None, None)
+            return client
+
+    def _start_client(self) -> _ServiceClient | None:
+        """Start a client, and put it into `_opened` unless another call was faster. None: none was started."""
+        pid = os.getpid()
+        try:
+            config, objects, ports = self._test or (self._configured(), Objects(self.objects), None)
+        except ConfigurationError:
+            if pid not in self._opened:  # Otherwise the objects are refused because that client has them.
+                raise
+            return None
+        if pid in self._opened:
+            return None
+        client = _ServiceClient(config, objects, self.settings, ports)
+        self._opened.setdefault(pid, background_context().run(client.__enter__))
+        return client
 
     def _configured(self) -> ClusterConfig:
         config = self.config.completed(os.environ)
@@ -250,7 +271,6 @@ class _ServiceClient(Client[Any]):
         config: ClusterConfig,
         objects: Objects,
         settings: Settings,
-        portal: Callable[[], Portal],
         ports: Callable[[], Ports] | None,
     ) -> None:
         files = config.tls_files()
@@ -262,7 +282,11 @@ class _ServiceClient(Client[Any]):
             settings=settings,
             ports=ports,
         )
-        objects.attach(self, self._uses_objects, portal)
+
+    def attach(self, portal: Callable[[], Portal]) -> None:
+        """Send the calls of the objects through this client. It may be called again."""
+        assert self._objects is not None, "a service has objects"
+        self._objects.attach(self, self._uses_objects, portal)
 
     def _bind_objects(self, objects: Objects, *, is_starting: bool) -> None:
         pass

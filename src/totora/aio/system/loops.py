@@ -12,7 +12,7 @@ def new_event_loop(*, use_uvloop: bool = True) -> asyncio.AbstractEventLoop:
     if use_uvloop and not uses_gevent():
         try:
             import uvloop
-        except ImportError:
+        except (ImportError, RuntimeError):  # It cannot be imported after the main thread has returned.
             pass
         else:
             return uvloop.new_event_loop()

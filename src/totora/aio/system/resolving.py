@@ -78,7 +78,15 @@ async def _in_thread(function: Callable[..., T], *arguments: Hashable) -> T:
                 raise OSError(f"{LOOKUPS_MAX} other names are being looked up")
             answer = _pending[question] = Future()
             answer.set_running_or_notify_cancel()
-            start_thread(functools.partial(_ask, question, answer), "totora-lookup")
+            try:
+                start_thread(functools.partial(_ask, question, answer), "totora-lookup")
+            except (
+                RuntimeError
+            ):  # No thread can start, as in Python 3.12.0 to 3.12.2 after the main thread has returned.
+                del _pending[question]
+                answer = None
+    if answer is None:
+        return function(*arguments)
     return await asyncio.wrap_future(answer)
 
 
