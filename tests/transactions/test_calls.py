@@ -203,6 +203,7 @@ def test_query_changes_only_its_copies():
         (lambda self: delattr(self, "rows"), "cannot be deleted"),
         (lambda self: Queue(str, name="other").put.direct("a"), "no queue 'other'"),
         (lambda self: STRANGER.add.direct("a"), "add that object to objects="),
+        (lambda self: Context(STRANGER), "add that object to objects="),
     ],
 )
 def test_change_that_cannot_be_undone_or_stored_is_refused(body, message):
@@ -213,7 +214,7 @@ def test_change_that_cannot_be_undone_or_stored_is_refused(body, message):
     assert machine.parts() == before
 
 
-STRANGER = Counts()
+STRANGER = Counts("stranger")
 
 
 def test_nested_calls_see_the_changes_so_far():

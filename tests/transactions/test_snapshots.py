@@ -130,7 +130,12 @@ def convert(self, key, item):
 
 
 def test_migration_of_a_table_runs_in_steps():
-    machine, done = migrating(convert), [0]
+    def counted(self, key, item):
+        convert(self, key, item)
+        calls.append(key)
+
+    calls = []
+    machine, done = migrating(counted), [0]
     replica, steps = machine.replica, machine.objects.migrate_in_steps(1, 2)
     while len(done) < 100:
         try:
@@ -140,7 +145,8 @@ def test_migration_of_a_table_runs_in_steps():
         except Unfinished:
             continue
         finally:
-            done.append(replica.total + len(replica.jobs.machine.ready))
+            done.append(len(calls) + len(replica.jobs.machine.ready))
+            assert replica.total == (1_000 if replica.jobs.machine.ready else 0)
     assert max(after - before for before, after in pairwise(done)) == STEP_ITEMS
     assert [each.size for each in replica.rows.values()] == list(range(1, 1_001))
     assert len(replica.index) == replica.total == len(replica.jobs.machine.ready) == 1_000

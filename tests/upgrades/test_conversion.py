@@ -1,6 +1,7 @@
 """A plain class becomes transactional in a running cluster, and a table is migrated while nodes crash."""
 
 import random
+from collections import Counter
 from contextlib import suppress
 from functools import partial
 
@@ -163,19 +164,21 @@ async def snapshot(node):
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
 def test_each_row_is_migrated_once_despite_crashes_and_snapshots(seed):
     async def scenario(cluster):
-        world, rng = cluster.world, random.Random(seed)
+        def count_row(host):
+            migrated[host.gate] += 1
+            type(host).spend_command_time(host)
+
+        world, rng, migrated = cluster.world, random.Random(seed), Counter()
         await cluster.start(FILLED, 1, 2, 3)
         await world.elected()
         await cluster.objects[1][0].fill()
         for host in cluster.hosts.values():
             host.command_ns = 100_000
+            host.spend_command_time = partial(count_row, host)
         await cluster.start(MIGRATED, 1, 2, 3)
 
         def migrating():
-            tables = {id: objects[0].rows for id, objects in cluster.objects.items()}
-            return [
-                id for id, rows in tables.items() if ROWS in rows and rows[1].paid and not rows[ROWS].paid
-            ]
+            return [id for id, host in cluster.hosts.items() if host.up and migrated[host.gate] % ROWS]
 
         for end in (*rng.choices(("kill", "lose_power"), k=3), "stop"):
             ids = await world.until(migrating)

@@ -27,6 +27,7 @@ from ..schema.schema import Schema
 from ..schema.schema_reader import schema_of, unsupported
 from ..schema.translation import ToStored
 from ..schema.type_info import has_models, types_in
+from .conversion import transaction_for
 from .encoding.generics import arguments, filled_in
 from .encoding.unset_fields import (
     completed,
@@ -40,9 +41,8 @@ from .own import is_ready_made
 from .replicated import Method, Replicated
 from .running import running_here
 from .steps import Steps, advance, steps_of
-from .tables.table import Table, TableView
+from .tables.results import as_dicts, encode_with_tables, with_table_as_dict
 from .transaction import CURRENT
-from .transactional import transaction_of
 
 RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
 """A result may have the deepest row inside a few collections or records."""
@@ -84,6 +84,8 @@ class CallType:
             _require_encodable(f"{kind.__name__}.{method.name}", hints)
         steps = steps_of(method.function)
         self.returns = hints.get("return", Any) if steps is None else get_args(hints["return"])[-1]
+        if replica.__totora_transactional__:
+            self.returns = as_dicts(self.returns)
         _, *parameters = inspect.signature(method.function).parameters.values()
         tag = f"{replica.__totora__.name}.{method.name}"
         # All classes that derive from a generic class share its methods, but have different argument types.
@@ -101,7 +103,7 @@ class CallType:
         if self.schema is not None and has_added_fields(self.message):
             function = _with_added_fields(function)
         if replica.__totora_transactional__ and may_change(self.returns):
-            function = _with_table_as_dict(function)
+            function = with_table_as_dict(function)
         if self.schema is not None and may_be_incomplete(self.returns):
             function = _with_complete_result(function)
         unchecked = function
@@ -124,17 +126,7 @@ def _in_transaction(function: Callable[..., Any], *, writes: bool) -> Callable[.
     """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too."""
 
     def run(*values: Any) -> Any:
-        return transaction_of(values[0], writes).run(function, values)
-
-    return run
-
-
-def _with_table_as_dict(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a method so that it can return a table, or a range of one, as a plain class returns a dictionary."""
-
-    def run(*values: Any) -> Any:
-        result = function(*values)
-        return dict(result.items()) if type(result) in (Table, TableView) else result
+        return transaction_for(values[0], writes).run(function, values)
 
     return run
 
@@ -156,7 +148,7 @@ def _checking_result(
         if result is None and allows_none:
             return None
         try:
-            if is_too_deep(encoded := encode(result), RESULT_DEPTH_MAX):
+            if is_too_deep(encoded := encode_with_tables(result), RESULT_DEPTH_MAX):
                 raise ValueError(f"it has more than {RESULT_DEPTH_MAX} levels")
             return _untyped_copy(result, encoded) if decode is None else decode(encoded)
         except Exception as error:
@@ -329,7 +321,7 @@ def _copying_result(
     def run(*values: Any) -> Any:
         result = function(*values)
         try:
-            return decode(encode(result))
+            return decode(encode_with_tables(result))
         except Exception as error:
             running = running_here()
             if running is not None and running.rules < Rule.CHECKED_RESULTS:

@@ -9,12 +9,14 @@ from typing import Any, Final, ParamSpec, cast
 from uuid import UUID
 
 from ..errors import ConfigurationError
+from .names import object_here, object_to_change
 from .parameters import require_arguments
 from .randomness import Random
 from .replicated import Call, Replicated, moment_of
 from .running import running_here
 from .timers import TIMERS, Timers
 from .transaction import writing
+from .wrapper import refuse_options
 
 P = ParamSpec("P")
 
@@ -43,6 +45,7 @@ class Context:
             raise TypeError(
                 f"Context takes the replicated object, as in Context(self), not {type(replica).__name__}"
             )
+        replica = object_to_change(replica, "a Context")
         self._moment: Final = moment_of(replica, "Context")
         writing("a Context")
         self._own: Final = replica.__totora__
@@ -107,7 +110,8 @@ class Context:
             raise ConfigurationError(
                 "a timer calls a method with @command, as in ctx.after(600, self.release, seat)"
             )
-        replica, method = command._owner, command._method
+        replica, method = object_here(command._owner), command._method
+        refuse_options(command, self._group, f"a timer for {method.name}")
         if self._group is None:
             require_arguments(method.name, method.function, replica, *args, **kwargs)
             return self._timers.add(self._moment, due_ns, b"")

@@ -6,8 +6,9 @@ depends on its program, so nothing but the answer to a listener may depend on th
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from functools import cached_property, partial
+from collections.abc import Iterator, Mapping
+from contextvars import ContextVar
+from functools import cached_property
 from itertools import takewhile
 from types import GenericAlias
 from typing import Any, Final
@@ -21,11 +22,12 @@ from ..wire.entries import EntryCodec
 from .containers.pages import page_of
 from .encoding.canonical import encode_in_order
 from .encoding.state import Declaration, declarations_of
+from .names import object_here, object_to_change
 from .nesting import require_depth
 from .own import group_of
 from .replicated import Replicated, moment_of, query
 from .running import running_here
-from .transaction import restore_on_failure, writing
+from .transaction import at_commit, staged, writing
 from .waiting import not_yet, wake
 
 EVENTS: Final = "(events)"
@@ -36,6 +38,11 @@ HISTORY_MAX: Final = 100_000
 """A snapshot encodes events other than models in one step, which must be much shorter than an election timeout."""
 HISTORY_BYTES_MAX: Final = 64 << 20
 """A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
+
+POSITIONS_READ: Final[ContextVar[Mapping[tuple[int, str], int] | None]] = ContextVar(
+    "positions_read", default=None
+)
+"""The positions that queries read (`state_version`); None: the current ones."""
 
 
 class History(msgspec.Struct):
@@ -64,9 +71,13 @@ class History(msgspec.Struct):
 
     @property
     def next_position(self) -> int:
-        if self.sizes and self.sizes[0] < 0 and (jump := self.jumps[-1])[0] == self.last:
+        return self.position_after(self.last)
+
+    def position_after(self, last: int) -> int:
+        """The position of the event after this one, which is the latest or a later one."""
+        if self.sizes and self.sizes[0] < 0 and (jump := self.jumps[-1])[0] == last:
             return jump[1]
-        return self.last + 1
+        return last + 1
 
     def runs(self, count: int) -> list[tuple[range, int]]:
         """The consecutive positions of the latest `count` events, the oldest first, each with the index of its first event."""
@@ -113,8 +124,16 @@ class EventLog(Declaration):
         found: list[Any] = getattr(replica, self.attribute)[0]
         return found
 
+    def position(self, replica: Replicated) -> int:
+        """The position of the latest event, as the current call sees it."""
+        replica, positions = object_here(replica), POSITIONS_READ.get()
+        if positions is not None and (id(replica), self.name) in positions:
+            return positions[id(replica), self.name]
+        return staged(self.history(replica), ("last",)).last
+
     def append(self, replica: Replicated, event: object) -> int:
         """Add a copy of the event, and return its position. Raises InvalidRequest if it has another type."""
+        replica = object_to_change(replica, f"{self.name}.emit")
         moment, history = moment_of(replica, f"{self.name}.emit"), self.history(replica)
         transaction = writing(f"{self.name}.emit")
         try:
@@ -124,20 +143,20 @@ class EventLog(Declaration):
         if len(encoded) > EVENT_BYTES_MAX:
             raise EntryTooLarge(len(encoded), EVENT_BYTES_MAX, "an event")
         require_depth(replica.__totora__.group, "an event", encoded, DEPTH_MAX)
-        events = self.events(replica)
-        events.append(self.codec.decode(encoded))
-        restore_on_failure(history, "last", "size_bytes")
+        copy, latest = self.codec.decode(encoded), staged(history, ("last",))
         # A restored log skips indexes. So this position is new even if the backup had no event yet.
-        history.last = history.next_position if history.last else moment.batch.first_index
-        history.sizes.append(len(encoded))
-        history.size_bytes += len(encoded)
-        if transaction is None:
-            self._shorten(events, history)
-        else:
-            transaction.undo += events.pop, history.sizes.pop
-            transaction.effects[id(history)] = partial(self._shorten, events, history)
+        latest.last = history.position_after(latest.last) if latest.last else moment.batch.first_index
+        at_commit(self._add, replica, copy, len(encoded), latest.last)
+        return latest.last
+
+    def _add(self, replica: Replicated, event: object, size_bytes: int, position: int) -> None:
+        events, history = self.events(replica), self.history(replica)
+        events.append(event)
+        history.last = position
+        history.sizes.append(size_bytes)
+        history.size_bytes += size_bytes
+        self._shorten(events, history)
         wake(replica, self)
-        return history.last
 
     def _shorten(self, events: list[Any], history: History) -> None:
         """Remove the oldest events, as long as the others reach one of the limits."""

@@ -9,6 +9,7 @@ from .replicated import Replicated
 from .snapshots.capture import Capture
 from .snapshots.contents import is_used, restore
 from .snapshots.preparing import add_uncompared
+from .tables.store import stores_of
 
 
 def require_free(replica: Replicated) -> None:
@@ -26,6 +27,8 @@ def begin(replica: Replicated) -> None:
     """
     own = replica.__totora__
     if own.beginning is None:
+        for store in stores_of(replica).values():
+            store.end_set_up()
         try:
             capture = add_uncompared(Capture({own.name: replica}))
             own.beginning = list(capture.parts()) if is_used(replica) else []

@@ -115,6 +115,12 @@ def count_renewal() -> None:
         running.moment.renewals += 1
 
 
+def follows(rule: int) -> bool:
+    """Whether this rule applies to what the current thread executes. Outside of a log, all rules do."""
+    running = running_here()
+    return running is None or running.rules >= rule
+
+
 def running_here() -> Running | None:
     """The state machine that is executing in the current thread; None: there is none, so a user makes the call."""
     for running in tuple(RUNNING):

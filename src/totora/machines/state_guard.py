@@ -9,7 +9,9 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
 
+from .columns import dict_of
 from .encoding.state import state_of
+from .names import object_here
 from .own import is_ready_made
 from .replicated import Replicated
 from .running import running_here
@@ -58,12 +60,13 @@ def _checked(kind: Any, method: str) -> Callable[..., Any]:
     """Subclasses inherit the result, so it must call the method of their next base class."""
 
     def check(replica: Any, name: str, *value: object) -> Any:
-        own = object.__getattribute__(replica, "__dict__").get("__totora__")
+        own = dict_of(replica).get("__totora__")
         if (
             own is not None
             and (report := own.guards.get(name))
             and type(replica) is kind
             and running_here() is None
+            and object_here(replica) is replica
         ):
             report(f"{own.name}.{name} is on the nodes, not in this process: {_ADVICE[method]}")
         return getattr(super(kind, replica), method)(name, *value)

@@ -9,7 +9,6 @@ Every group of objects has one. It is part of a snapshot only after its first us
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
-from functools import partial
 from itertools import islice, takewhile
 from typing import Any, ClassVar, Final
 
@@ -21,7 +20,7 @@ from .own import group_of, name_of_call
 from .replicated import Replicated, command
 from .running import Moment, require_moment, running_here
 from .steps import Steps, in_steps
-from .transaction import current, restore_on_failure
+from .transaction import at_commit, current, staged
 
 TIMERS: Final = "(timers)"
 """The name of the object. No class can have it."""
@@ -37,6 +36,16 @@ SLOWEST_PERCENT: Final = 90
 That is slower than UTC even if the monotonic clock is 10 % fast."""
 
 FORMER_SLOWEST_PERCENT: Final = 99
+
+_COUNTERS: Final = ("last", "now_ns", "age_ns")
+
+
+class _Changes:
+    """The timers that a transaction has set or cancelled. Those that it has cancelled count for the limits until it commits."""
+
+    def __init__(self) -> None:
+        self.is_pending: Final[dict[int, bool]] = {}
+        self.added = self.added_bytes = 0
 
 
 class Timers(Replicated):
@@ -67,39 +76,51 @@ class Timers(Replicated):
 
     def time_at(self, utc_ns: int, age_ns: int, rules: int) -> int:
         """The time for a batch with this clock reading, this age and these rules."""
-        if not self.now_ns:
+        latest = staged(self, _COUNTERS)
+        if not latest.now_ns:
             return utc_ns
         percent = SLOWEST_PERCENT if rules >= Rule.BOUNDED_TIME else FORMER_SLOWEST_PERCENT
-        return max(utc_ns, self.now_ns + (age_ns - self.age_ns) * percent // 100)
+        return max(utc_ns, latest.now_ns + (age_ns - latest.age_ns) * percent // 100)
 
     def read_time(self, moment: Moment) -> int:
         """The time of the current command. No later command gets an earlier one."""
-        restore_on_failure(self, "now_ns", "age_ns")
-        self.now_ns = self.time_at(moment.batch.utc_ns, moment.age_ns, moment.batch.rules)
-        self.age_ns = moment.age_ns
-        return self.now_ns
+        latest = staged(self, _COUNTERS)
+        latest.now_ns = self.time_at(moment.batch.utc_ns, moment.age_ns, moment.batch.rules)
+        latest.age_ns = moment.age_ns
+        return latest.now_ns
+
+    def _changes(self) -> _Changes:
+        """Those of the current transaction. Outside of one, each change takes effect at once, so there are none."""
+        if (transaction := current()) is None:
+            return _Changes()
+        changes: _Changes = transaction.staged.setdefault((id(self), _Changes), _Changes())
+        return changes
 
     def add(self, moment: Moment, due_ns: int, call: bytes) -> int:
         """Add a timer, and return its ID. Raises EntryTooLarge, OverflowError."""
         if len(call) > CALL_BYTES_MAX:
             raise EntryTooLarge(len(call), CALL_BYTES_MAX, "the call of a timer")
-        if len(self.dues) >= TIMERS_MAX:
+        changes, counters = self._changes(), staged(self, _COUNTERS)
+        if len(self.dues) + changes.added >= TIMERS_MAX:
             # Overloaded would tell the caller that the command had no effect.
             raise OverflowError(f"{TIMERS_MAX:,} timers are pending already: cancel some, or let them run")
-        if self._size_bytes + len(call) > CALLS_BYTES_MAX:
+        if self._size_bytes + changes.added_bytes + len(call) > CALLS_BYTES_MAX:
             raise OverflowError(
                 f"the calls of the pending timers would exceed {CALLS_BYTES_MAX:,} bytes: cancel some, "
                 "or pass keys instead of large arguments"
             )
-        restore_on_failure(self, "last")
         # A restored log skips indexes, so no ID is given out twice.
-        self.last = max(self.last + 1, moment.batch.first_index)
-        self.calls[self.last] = call
+        id = counters.last = max(counters.last + 1, moment.batch.first_index)
+        changes.is_pending[id] = True
+        changes.added += 1
+        changes.added_bytes += len(call)
+        at_commit(self._insert, id, due_ns, call)
+        return id
+
+    def _insert(self, id: int, due_ns: int, call: bytes) -> None:
+        self.calls[id] = call
         self._size_bytes += len(call)
-        self._deadlines.put(self.last, due_ns)
-        if (transaction := current()) is not None:
-            transaction.undo.append(partial(self.cancel, self.last))
-        return self.last
+        self._deadlines.put(id, due_ns)
 
     def add_late(self, moment: Moment, due_ns: int, call: bytes) -> int:
         """Like `add`, for a time before that of the command.
@@ -111,22 +132,27 @@ class Timers(Replicated):
         if is_fair:
             group_of(self).depend_on(Rule.FAIR_TIMERS)
         lag_ns = (now_ns - due_ns) // 1_000 * 1_000  # Commands see whole microseconds.
-        if lag_ns and self._chains.add(id, now_ns, lag_ns):
-            self._chains.behind = name_of_call(call), lag_ns
+        if lag_ns:
+            at_commit(self._note_lag, id, now_ns, lag_ns)
         return id
+
+    def _note_lag(self, id: int, now_ns: int, lag_ns: int) -> None:
+        if self._chains.add(id, now_ns, lag_ns):
+            self._chains.behind = name_of_call(self.calls[id]), lag_ns
 
     def cancel(self, id: int) -> bool:
         """Remove a timer. Returns whether it was pending."""
-        if (transaction := current()) is not None:
-            is_pending = id in self.calls and (self, id) not in transaction.effects
-            if is_pending:
-                transaction.effects[self, id] = partial(self.cancel, id)
-            return is_pending
+        changes = self._changes()
+        was_pending = changes.is_pending.get(id, id in self.calls)
+        if was_pending:
+            changes.is_pending[id] = False
+            at_commit(self._remove, id)
+        return was_pending
+
+    def _remove(self, id: int) -> None:
         self._deadlines.drop(id)
         self._chains.pop(id)
-        call = self.calls.pop(id, None)
-        self._size_bytes -= len(call or b"")
-        return call is not None
+        self._size_bytes -= len(self.calls.pop(id, b""))
 
     def cancel_calls(self, commands: Container[str]) -> None:
         """Remove the timers of the commands with these names."""

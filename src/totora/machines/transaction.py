@@ -2,238 +2,145 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from types import SimpleNamespace
+from typing import Any, ClassVar, Final, TypeVar, cast
 
-from ..errors import ConfigurationError, InvalidRequest, LocalFailure
-from .containers.rows import Rows
-from .own import Group
-from .running import running_here
+from ..core.rules import RULES, Rule
+from ..errors import ConfigurationError
+from .drafts.draft import Draft, Encoded, Lent, RowStore
+from .drafts.sharing import require_unshared
+from .own import Metadata
 
 R = TypeVar("R")
-
-
-class RowStore(Protocol):
-    """The rows of one attribute (`tables.store.Store`).
-
-    mutable: the classes of rows that can be changed in place.
-    """
-
-    rows: Rows
-
-    @property
-    def mutable(self) -> frozenset[type]: ...
-
-    def name_of(self, key: Any) -> str: ...
-
-    def encode(self, key: Any, value: Any) -> bytes: ...
-
-    def mutable_objects(self, value: Any) -> Iterator[object]: ...
-
-    def content_of(self, value: Any) -> bytes | None: ...
+T = TypeVar("T")
 
 
 class Transaction:
-    """Everything that one call has changed so far, so that it takes effect completely or not at all.
+    """Everything that one call has read and written so far. It changes the state only when it commits.
 
-    The call works on decoded copies of rows. When it returns, all of them are encoded and checked, and only then is the first one
-    stored. Any other change must do one of two things before it touches the state: add its reverse to `undo`, or wait in
-    `effects`. Otherwise a failed command would leave a part of its changes. Neither kind of function may fail.
+    The call works on a draft of each table that it uses. Any other change waits in `effects`. So a call that fails, or that is
+    abandoned at any line, needs no clean-up: it is enough not to commit it.
 
+    own: that of the object whose method was called; None: the object is being constructed.
     group: the state machine whose objects the call may use. None: they have none, as in a unit test.
-    writes: False for a query, whose copies are discarded.
-    is_atomic: False while members still run the class as a plain one. Then a failed command keeps its changes, as it does there.
-    is_constructor: the call may also set attributes that are not part of the state.
+    writes: False in a query, also while a command calls one.
+    rules: those of the entry.
     is_running: whether the call is being executed. A callback that it has scheduled inherits `CURRENT`, and must ignore it.
-    loaded: the decoded value of each row that the call has read or assigned, so that it gets the same object each time.
-    key_undo: the reverses of the keys that were added and removed since the rows were last stored.
-    lender: the command that has called this query with `.direct`; None: it is no such query.
-    refusal: why rows have refused something that a plain class accepts; None: they have not, or the call is atomic.
+    effects: called in this order at the commit. None of them may fail.
+    lent: what the command has given to the query that it is calling with `.direct`; None: it is calling none.
     """
 
     __slots__ = (
         "_failure",
-        "_positions",
+        "drafts",
         "effects",
         "group",
-        "is_atomic",
-        "is_constructor",
         "is_running",
-        "key_undo",
-        "lender",
-        "loaded",
-        "refusal",
-        "undo",
+        "lent",
+        "own",
+        "rules",
+        "staged",
         "writes",
     )
 
-    def __init__(self, group: Group | None, writes: bool = True, is_atomic: bool = True) -> None:
-        self.group, self.writes, self.is_atomic = group, writes, is_atomic
-        self.is_running = self.is_constructor = False
-        self.loaded: dict[tuple[RowStore, Any], Any] = {}
-        self.key_undo: list[Callable[[], object]] = []
-        self.undo: list[Callable[[], object]] = []
-        self.effects: dict[object, Callable[[], object]] = {}
-        self.lender: Lender | None = None
-        self.refusal: Exception | None = None
-        self._positions: dict[Rows, dict[Any, int]] | None = None
+    is_atomic: ClassVar[bool] = True
+    """False for a command that must act like one of a plain class (`conversion`)."""
+
+    def __init__(self, own: Metadata | None, writes: bool = True, rules: int = RULES) -> None:
+        self.own, self.writes, self.rules = own, writes, rules
+        self.group = None if own is None else own.group
+        self.is_running = False
+        self.drafts: dict[RowStore, Draft] = {}
+        self.effects: list[Callable[[], object]] = []
+        self.staged: dict[object, Any] = {}
+        self.lent: Lent | None = None
         self._failure: tuple[str, BaseException] | None = None
 
-    def run(self, function: Callable[..., R], values: tuple[Any, ...] = (), *, is_last: bool = True) -> R:
-        """Call the function and store its rows. If that fails, undo the whole transaction.
+    def run(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
+        """Call the function, and commit if it is a command and has succeeded."""
+        try:
+            result = self.execute(function, values)
+            if self.writes:
+                self.commit(self.encoded())
+        except BaseException:
+            self.drop()
+            raise
+        return result
 
-        is_last: False: more calls follow. Then `undo` must be able to restore the stored rows.
-        """
+    def execute(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
+        """Call the function as a part of this transaction."""
         token = CURRENT.set(self)
         self.is_running = True
         try:
-            result = function(*values)
-            self.is_running = False
-            if self.refusal is not None:  # The command has caught the error.
-                self._stop_if_members_differ(self.refusal)
-            if self.writes:
-                self._store_rows()
-        except BaseException:
-            self.is_running = False
-            self._fail()
-            raise
-        else:
-            if is_last:
-                for effect in self.effects.values():
-                    effect()
-            return result
+            return function(*values)
         finally:
-            self.loaded.clear()
+            self.is_running = False
             CURRENT.reset(token)
 
-    def call(self, name: str, function: Callable[[], R]) -> R:
-        """Run a command within this one. If it fails, so does this one, because its changes cannot be undone separately."""
-        try:
-            return function()
-        except BaseException as error:
-            if self.is_atomic and self._failure is None:
-                self._failure = name, error
-            raise
-
-    def ask(self, name: str, function: Callable[[], R]) -> R:
-        """Run a query within this command. If it changes a row in place, the command fails."""
-        query = Transaction(self.group, writes=False)
-        query.lender = lender = Lender(self)
-        try:
-            result = query.run(function, is_last=False)
-            self.undo += query.undo  # The command may have passed its `Context` to the query.
-            self.effects |= query.effects
-            return result
-        finally:
-            self.call(name, partial(lender.require_unchanged, name))
-
-    def give_up(self, stores: Container[RowStore]) -> None:
-        """Prepare for another transaction within this one, which is not atomic.
-
-        That one must see the changes so far. It may change these stores, so no copy from them may be stored after it.
-        """
-        self._store_rows()
-        for place in [each for each in self.loaded if each[0] in stores]:
-            del self.loaded[place]
-
-    def keep_position(self, rows: Rows, key: Any, position: int) -> None:
-        """This key is removed from rows that record their order. If that is undone, it returns to its position."""
-        self._positions = self._positions or {}
-        self._positions.setdefault(rows, {}).setdefault(key, position)
-
-    def _store_rows(self) -> None:
+    def encoded(self) -> list[tuple[Draft, Encoded]]:
+        """Encode and check the rows to be stored. Raises InvalidRequest or ConfigurationError if the command must fail."""
         if self._failure is not None:
             name, error = self._failure
             raise ConfigurationError(
                 f"{name}.direct raised {type(error).__name__}, and its caller continued. A part of a command cannot be undone, "
                 "so all of it fails: check before the call instead of catching the error"
             ) from error
-        encoded: list[tuple[Rows, Any, bytes]] = []
-        places: dict[int, tuple[RowStore, Any]] = {}
-        for place, value in self.loaded.items():
-            store, key = place
-            if type(value) in store.mutable and (first := places.setdefault(id(value), place)) is not place:
-                raise InvalidRequest(
-                    f"{store.name_of(key)} cannot be stored: it is the same object as {first[0].name_of(first[1])}, "
-                    "and rows share no objects: store the key of that row, or a copy"
-                )
-            encoded.append((store.rows, key, store.encode(key, value)))
-        if not self.is_atomic:
-            self._check_inner_objects()
-        for rows, key, row in encoded:
-            rows.put(key, row)
-        self.key_undo.clear()
-        self._positions = None
+        drafts = self.drafts.values()
+        encoded = [(draft, draft.encoded()) for draft in drafts]
+        # A constructor also runs before old entries are replayed, so it gets no new refusal.
+        require_unshared(drafts, looks_inside=self.rules >= Rule.OWN_VIEWS and self.own is not None)
+        return encoded
 
-    def _check_inner_objects(self) -> None:
-        """An object in two places becomes two copies here, but later commands of a plain class change both places."""
-        seen: set[int] = set()
-        for (store, key), value in self.loaded.items():
-            for each in store.mutable_objects(value):
-                if id(each) in seen:
-                    self._stop_if_members_differ(
-                        InvalidRequest(f"{store.name_of(key)} has an object that is also in another place")
-                    )
-                    return
-                seen.add(id(each))
+    def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
+        """Change the state. This runs no code of the user, and cannot fail."""
+        for draft, rows in encoded:
+            draft.commit(rows)
+        for effect in self.effects:
+            effect()
 
-    def _fail(self) -> None:
-        if not self.is_atomic:
-            if self.refusal is not None:
-                self._stop_if_members_differ(self.refusal)
-            try:
-                self._store_rows()
-            except InvalidRequest as error:
-                self._stop_if_members_differ(error)
-            else:
-                for effect in self.effects.values():
-                    effect()
-                return
-        for undo in reversed(self.undo + self.key_undo):
-            undo()
-        for rows, positions in (self._positions or {}).items():
-            rows.move(positions)
+    def drop(self) -> None:
+        """End without a commit."""
+        for draft in self.drafts.values():
+            draft.drop()
 
-    def _stop_if_members_differ(self, refusal: Exception) -> None:
-        """Raises LocalFailure if a member with the plain class may acknowledge what rows have refused.
+    def refused(self, error: Exception) -> None:
+        """Rows refuse something that a plain class accepts. The command may catch the error."""
 
-        Any outcome would be wrong then, and a majority of converted members would make that member discard the write.
+    # -- calls with `.direct`
+
+    def call(self, name: str, replica: Any, function: Callable[[], R]) -> R:
+        """Run a command of this object within this one. If it fails, so does this one, which has the same drafts."""
+        return self._required(name, function)
+
+    def _required(self, name: str, function: Callable[[], R]) -> R:
+        try:
+            return function()
+        except BaseException as error:
+            if self._failure is None:
+                self._failure = name, error
+            raise
+
+    def ask(self, name: str, function: Callable[[], R]) -> R:
+        """Run a query within this call. If this is a command and the query changes a row in place, the command fails.
+
+        Copies would not do: a command may change a record that the query returns, and that change would be lost without an error.
         """
-        if (
-            not self.is_atomic
-            and (running := running_here()) is not None
-            and running.may_have_older_members()
-        ):
-            raise LocalFailure(
-                f"{refusal}. Members with the plain class accept this, so this node cannot follow them: start the previous "
-                "release here, and correct the command and its data before you convert the class"
-            ) from refusal
+        if not self.writes:
+            return function()
+        self._lend(lent := Lent())
+        try:
+            return function()
+        finally:
+            self._lend(None)
+            self._required(name, partial(lent.require_unchanged, name))
 
-
-class Lender:
-    """Gives the values of a command to a query that it calls, and notices if the query changes them.
-
-    Copies would not do: a command may change a record that the query returns, and that change would be lost without an error.
-    """
-
-    def __init__(self, command: Transaction) -> None:
-        self.loaded: Final = command.loaded
-        self._contents: Final[dict[tuple[RowStore, Any], bytes | None]] = {}
-
-    def lend(self, store: RowStore, key: Any, value: Any) -> None:
-        """The query gets this value for the first time."""
-        self.loaded[store, key] = value
-        self._contents[store, key] = store.content_of(value)
-
-    def require_unchanged(self, name: str) -> None:
-        for (store, key), content in self._contents.items():
-            if store.content_of(self.loaded[store, key]) != content:
-                raise ConfigurationError(
-                    f"a query cannot change the state, as {name} does with {store.name_of(key)} when a command calls it: "
-                    "change a copy, or use @command"
-                )
+    def _lend(self, lent: Lent | None) -> None:
+        self.lent, self.writes = lent, lent is None
+        for draft in self.drafts.values():
+            draft.lent = lent
 
 
 CURRENT: Final[ContextVar[Transaction | None]] = ContextVar("transaction", default=None)
@@ -253,19 +160,28 @@ def writing(what: str) -> Transaction | None:
     return transaction
 
 
-def note_refusal(error: Exception) -> None:
-    """Tell the current transaction that rows refuse something which a plain class accepts. Its command may catch the error."""
-    if (transaction := current()) is not None and not transaction.is_atomic:
-        transaction.refusal = error
+def staged(owner: T, names: tuple[str, ...]) -> T:
+    """The object on which to read and assign these attributes of `owner`. All callers must pass the same names for it.
+
+    In a transaction it has only these attributes, and they reach `owner` at the commit. Elsewhere it is `owner` itself.
+    """
+    if (transaction := current()) is None:
+        return owner
+    if (found := transaction.staged.get(id(owner))) is None:
+        found = SimpleNamespace(**{name: getattr(owner, name) for name in names})
+        transaction.staged[id(owner)] = found
+        transaction.effects.append(partial(_assign, owner, vars(found)))
+    return cast(T, found)
 
 
-def restore_on_failure(owner: object, *names: str) -> None:
-    """If the current transaction fails, give these attributes the values that they have now."""
-    if (transaction := current()) is not None:
-        before = [(name, getattr(owner, name)) for name in names]
+def _assign(owner: object, values: dict[str, Any]) -> None:
+    for name, value in values.items():
+        setattr(owner, name, value)
 
-        def restore() -> None:
-            for name, value in before:
-                setattr(owner, name, value)
 
-        transaction.undo.append(restore)
+def at_commit(effect: Callable[..., object], *values: Any) -> None:
+    """Call this function when the current transaction commits, or at once if there is none. It must not fail."""
+    if (transaction := current()) is None:
+        effect(*values)
+    else:
+        transaction.effects.append(partial(effect, *values))

@@ -4,22 +4,23 @@ from __future__ import annotations
 
 import inspect
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, MutableMapping
+from copy import copy
 from functools import cached_property, partial, wraps
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
 
-from ..core.rules import Rule
+from ..core.rules import RULES, Rule
 from ..errors import ConfigurationError
 from ..schema.evolution import require_version
+from .columns import Column, Members, dict_of
+from .conversion import follow_conversion, transaction_for
 from .encoding.state import Attribute, state_of
 from .migrations import migrations_of, table_of
-from .own import group_of
 from .parameters import own_annotations
 from .replicated import Call, Replicated
-from .running import running_here
+from .running import follows, running_here
 from .tables.attribute import RowAttribute, row_attributes
-from .tables.column import Column
-from .tables.store import ONLY_KEY, STORES, Store, is_in_use, stores_of
+from .tables.store import ONLY_KEY, STORES, is_in_use, stores_of
 from .tables.table import Table
 from .transaction import Transaction, current
 
@@ -101,10 +102,19 @@ class Transactional(Replicated):
 
     def forget(self) -> None:
         """Reset the state to its initial value."""
-        kind, members = type(self), vars(self)
+        kind, members = type(self), dict_of(self)
         attributes = state_of(kind).attributes
         if STORES not in members:
             _add_stores(self, row_attributes(attributes))
+        elif (
+            (transaction := current()) is not None and transaction.own is not None and follows(Rule.OWN_VIEWS)
+        ):
+            raise ConfigurationError(
+                f"{kind.__name__}.forget() cannot be a part of a transaction: clear the tables and assign the other attributes"
+            )
+        elif transaction is not None:
+            for store in stores_of(self).values():
+                transaction.drafts.pop(store, None)
         for name, attribute in attributes.items():
             if isinstance(attribute, RowAttribute):
                 attribute.reset(stores_of(self)[name])
@@ -121,18 +131,34 @@ class Transactional(Replicated):
     def __getstate__(self) -> dict[str, Any]:
         """Copy and compare the values instead of the rows, whose bytes may differ between equal objects."""
         members = {
-            name: each for name, each in vars(self).items() if name != STORES and not isinstance(each, Call)
+            name: each
+            for name, each in dict_of(self).items()
+            if name != STORES and not isinstance(each, Call)
         }
         return members | {name: _value_of(self, name) for name in stores_of(self)}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state)
+        dict_of(self).update(state)
         attributes = row_attributes(state_of(type(self)).attributes)
         _add_stores(self, attributes)
         follow_conversion(self, self.__totora__.version)
         for name, store in stores_of(self).items():
             for key, value in {ONLY_KEY: state[name]}.items() if store.keys is None else state[name].items():
                 store.rows.put(key, store.encode(key, value))
+
+    def __dir__(self) -> list[str]:
+        return list({*super().__dir__(), *dict_of(self)} - self.__totora__.guards.keys())
+
+    def __totora_test_copy__(self) -> Self:
+        other = object.__new__(type(self))
+        members = dict_of(other)
+        members.update((name, each) for name, each in dict_of(self).items() if not isinstance(each, Call))
+        del members[STORES]
+        members["__totora__"] = copy(self.__totora__)
+        other.forget()
+        for name, store in stores_of(self).items():
+            stores_of(other)[name].reset((store.first_rows or store.settled()).copy())
+        return other
 
     def __totora_direct__(self, name: str, changes: bool, method: Callable[[], R]) -> R:
         outer, running = current(), running_here()
@@ -143,16 +169,18 @@ class Transactional(Replicated):
                 raise ConfigurationError(
                     f"{name}.direct would change only the state in this process: call {name} without .direct"
                 )
-        elif not changes:
-            return outer.ask(name, method) if outer.writes and outer.is_atomic else method()
-        elif outer.is_atomic or not is_atomic(self):
-            return outer.call(name, method)
-        else:
-            outer.give_up(_atomic_stores(self))
-        # Within a plain command, or one that members still execute as such, this one succeeds or fails by itself.
-        return transaction_of(self, changes).run(method)
+            # Within a plain command, this one succeeds or fails by itself.
+            return transaction_for(self, changes).run(method)
+        return outer.call(name, self, method) if changes else outer.ask(name, method)
 
     if not TYPE_CHECKING:  # Type checkers would accept any name.
+
+        @property
+        def __dict__(self) -> MutableMapping[str, Any]:
+            """With the real dictionary, `vars(self).update(...)` would change the object behind its transaction."""
+            if not follows(Rule.OWN_VIEWS):
+                return dict_of(self)
+            return Members(self, partial(_assign_member, self), partial(delattr, self))
 
         def __setattr__(self, name: str, value: object) -> None:
             store = stores_of(self).get(name)
@@ -176,30 +204,19 @@ class Transactional(Replicated):
             super().__delattr__(name)
 
 
-def is_atomic(replica: Transactional) -> bool:
-    """Whether all members execute the commands of this object as transactions, at the current entry."""
+def atomic_transaction(replica: Replicated) -> Transaction:
+    """A new transaction for a migration or a hook of this object. No member runs it as a plain class does."""
     running = running_here()
-    return running is None or (
-        running.rules >= Rule.TRANSACTIONS and replica.__totora__.version >= replica.__totora_converted__
-    )
+    return Transaction(replica.__totora__, True, RULES if running is None else running.rules)
 
 
-def follow_conversion(replica: Replicated, version: int) -> None:
-    """Let the tables act as dictionaries if this version of the program is before the conversion of their class."""
-    for store in stores_of(replica).values():
-        store.act_as_dict(version < replica.__totora_converted__)
-
-
-def transaction_of(replica: Transactional, writes: bool) -> Transaction:
-    """A new transaction for a command or a query of this object."""
-    return Transaction(replica.__totora__.group, writes, not writes or is_atomic(replica))
-
-
-def _atomic_stores(replica: Transactional) -> set[Store]:
-    """The stores of the objects in its group whose commands are transactions at the current entry."""
-    objects = group_of(replica).objects.values()
-    atomic = [each for each in objects if isinstance(each, Transactional) and is_atomic(each)]
-    return {store for each in atomic for store in stores_of(each).values()}
+def _assign_member(replica: Transactional, name: str, value: object) -> None:
+    """Assign an item of `vars(replica)`. As in any object, that calls no `__setattr__` of the user."""
+    if name in stores_of(replica):
+        Transactional.__setattr__(replica, name, value)
+    else:
+        _require_outside_of_calls(replica, name)
+        dict_of(replica)[name] = value
 
 
 def _value_of(replica: Transactional, name: str) -> object:
@@ -208,8 +225,8 @@ def _value_of(replica: Transactional, name: str) -> object:
 
 
 def _add_stores(replica: Transactional, attributes: list[RowAttribute]) -> None:
-    kind, members = type(replica), vars(replica)
-    stores = {each.name: each.new_store(replica.__totora__) for each in attributes}
+    kind, members = type(replica), dict_of(replica)
+    stores = {each.name: each.new_store(replica) for each in attributes}
     for base in kind.__mro__:
         for name, member in vars(base).items():
             _require_declared(kind, name, member)
@@ -232,9 +249,9 @@ def _add_stores(replica: Transactional, attributes: list[RowAttribute]) -> None:
 def _require_outside_of_calls(replica: Transactional, name: str) -> None:
     """Raises ConfigurationError if a command or a query changes an attribute that is not stored."""
     transaction = current()
-    if transaction is None or transaction.is_constructor:
+    if transaction is None or transaction.own is None:
         return
-    if not inspect.isdatadescriptor(inspect.getattr_static(type(replica), name, None)):
+    if not _is_property(type(replica), name):
         raise ConfigurationError(
             f"{type(replica).__name__}.{name} is not part of the state, so a restart would lose it: annotate it in the class"
         )
@@ -248,11 +265,16 @@ def _require_declared(kind: type, name: str, value: object) -> None:
     if not isinstance(value, list | dict | set | deque | bytearray) or name.startswith("__"):
         return
     is_annotated = any(name in own_annotations(base) for base in kind.__mro__)
-    if not is_annotated and not inspect.isdatadescriptor(inspect.getattr_static(kind, name, None)):
+    if not is_annotated and not _is_property(kind, name):
         raise ConfigurationError(
             f"{kind.__name__}.{name} is not annotated, so a restart would lose what commands put into it: annotate it in "
             f"the class to make it part of the state, or write `{name}: Final[{type(value).__name__}]` there if it never changes"
         )
+
+
+def _is_property(kind: type, name: str) -> bool:
+    member = inspect.getattr_static(kind, name, None)
+    return inspect.isdatadescriptor(member) and type(member) is not Column
 
 
 def _as_transaction(function: Callable[..., R], *, is_constructor: bool = False) -> Callable[..., R]:
@@ -262,8 +284,7 @@ def _as_transaction(function: Callable[..., R], *, is_constructor: bool = False)
     def run(replica: Transactional, /, *args: Any, **kwargs: Any) -> R:
         if current() is not None:
             return function(replica, *args, **kwargs)
-        transaction = Transaction(None if is_constructor else replica.__totora__.group)
-        transaction.is_constructor = is_constructor
+        transaction = Transaction(None) if is_constructor else atomic_transaction(replica)
         return transaction.run(partial(function, replica, *args, **kwargs))
 
     return run

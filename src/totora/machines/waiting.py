@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from ..errors import NotYet
+from .names import object_here
 from .replicated import Replicated
 from .waiters import Topic
 
@@ -33,7 +34,7 @@ def not_yet(replica: Replicated, why: str, *, key: Hashable = None, prefix: str 
     if prefix is not None and (key is not None or not isinstance(prefix, str)):
         raise TypeError("not_yet takes either a key, or a prefix that is a string")
     hash(key)  # An unhashable key must fail the query, not the node.
-    return Topic(replica.__totora__.waiters, key, prefix).not_yet(why)
+    return Topic(object_here(replica).__totora__.waiters, key, prefix).not_yet(why)
 
 
 def wake(replica: Replicated, key: Hashable = None) -> None:
@@ -48,4 +49,4 @@ def wake(replica: Replicated, key: Hashable = None) -> None:
             self.stock[sku] = self.stock.get(sku, 0) + count
             wake(self, sku)
     """
-    replica.__totora__.waiters.wake(key)
+    object_here(replica).__totora__.waiters.wake(key)

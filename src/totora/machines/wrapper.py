@@ -6,11 +6,13 @@ import inspect
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, Generic, ParamSpec, Protocol, Self, TypedDict, TypeVar
 
+from ..core.rules import Rule
 from ..errors import ConfigurationError, InvalidRequest
 from ..schema.copies import with_copies
 from ..session.requests import Leased, Stale, level_of, timeout_ns_of
-from .own import Caller
+from .own import Caller, Group
 from .parameters import function_signature
+from .running import running_here
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -132,3 +134,21 @@ class Wrapper(Generic[P, A_co]):
         """The signature of the method, for editors, `help` and frameworks."""
         signature = function_signature(self._method.function)
         return signature.replace(parameters=list(signature.parameters.values())[1:])
+
+
+def refuse_options(call: Wrapper[..., Any], group: Group | None, what: str) -> None:
+    """Raises ConfigurationError if a call that is no request has options, unless the entry has earlier rules.
+
+    group: that of the object which is called.
+    """
+    running = running_here()
+    if not call._options or (running is not None and running.rules < Rule.OWN_VIEWS):
+        return
+    if running is not None and group is not None:
+        group.depend_on(Rule.OWN_VIEWS)
+    advice = (
+        "pass the key to the outer command, or check a Table" if "key" in call._options else "remove using()"
+    )
+    raise ConfigurationError(
+        f"{what} sends no request, so it cannot have {', '.join(f'{name}=' for name in call._options)}: {advice}"
+    )

@@ -81,7 +81,7 @@ class EventSource(Generic[E]):
 
         Return it together with the state, so that a listener can continue exactly there.
         """
-        return self._log.history(self._replica).last
+        return self._log.position(self._replica)
 
     def listen(self, after: int | None = None) -> Stream[Event[E]]:
         """Iterate over the events in their order, with `async for`, or `for` in a thread. The iteration does not end,

@@ -103,7 +103,7 @@ BUGS: Final = (
     _bug(
         "time_follows_the_clocks_back",
         "The time never decreases.",
-        (Timers.time_at, "if not self.now_ns:", "if True:"),
+        (Timers.time_at, "if not latest.now_ns:", "if True:"),
         ["the time never decreases"],
         "test_time_passes_when_all_clocks_are_set_back",
     ),
@@ -185,7 +185,7 @@ BUGS: Final = (
     _bug(
         "listener_not_woken",
         "A waiting listener gets the next event.",
-        (EventLog.append, "wake(replica, self)", "pass"),
+        (EventLog._add, "wake(replica, self)", "pass"),
         ["a query that has an answer is woken"],
         "test_listener_continues_at_another_node",
     ),

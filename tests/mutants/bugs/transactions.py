@@ -7,15 +7,16 @@ from typing import Final
 from tests.mutants.bug import Bug, Mistake
 from totora.machines.builtin.jobs_of_commands import put_in_transaction
 from totora.machines.containers.rows import Rows
+from totora.machines.drafts.draft import Draft
 from totora.machines.events import EventLog
 from totora.machines.snapshots.tables import TableCapture
-from totora.machines.tables.store import Store
 from totora.machines.timers import Timers
 from totora.machines.transaction import Transaction, writing
 
 __all__ = ["BUGS"]
 
 SINGLE_NODE: Final = "test_single_node_has_the_effects_of_successful_commands"
+MODEL: Final = "test_commands_take_effect_completely_or_not_at_all"
 CHECKSUMS: Final = "test_checksums_are_right_after_abandoned_and_overlapping_snapshots"
 WRONG_SUMS: Final = ("updated checksums equal those of all rows", "Equal Replicas")
 
@@ -32,64 +33,56 @@ BUGS: Final = (
     _bug(
         "failed_command_stores_rows",
         "A command that raises an error changes no row.",
-        (Transaction._fail, "not self.is_atomic", "True"),
+        (Transaction.run, "self.drop()", "self.writes and self.commit(self.encoded())"),
         _has("accounts", "reserve", "jobs", "events", "timers"),
     ),
     _bug(
         "row_stored_before_all_are_checked",
         "No row is stored until all rows of the command are checked.",
         (
-            Transaction._store_rows,
-            "encoded.append((store.rows, key, store.encode(key, value)))",
-            "store.rows.put(key, store.encode(key, value))",
+            Draft.encoded,
+            "(key, encode(key, value))",
+            "(key, (row := encode(key, value), self.store.rows.put(key, row))[0])",
         ),
         _has("accounts", "reserve"),
     ),
     _bug(
-        "added_key_not_undone",
+        "key_added_at_once",
         "A failed command adds no key.",
-        (Store.put, "transaction.key_undo.append(partial(self.rows.remove, key))", "pass"),
+        (Draft.add, "self._exists[key] = True", "self.store.rows.put(key, b'')"),
         ("DecodeError: Input data was truncated",),
     ),
     _bug(
-        "removed_key_not_undone",
+        "draft_changes_stored_keys",
         "A failed command removes no key.",
-        (
-            Store.remove,
-            "transaction.key_undo.append(partial(self.rows.put, key, row))",
-            "transaction.key_undo.append(partial(self.rows.put, key, row) if row == _NOT_STORED_YET else int)",
-        ),
-        _has("accounts"),
-        "test_commands_take_effect_completely_or_not_at_all",
+        (Draft.in_order, "self._take_copy()", "pass"),
+        (*_has("accounts"), "DecodeError: Input data was truncated"),
+        MODEL,
     ),
     _bug(
-        "cleared_table_not_undone",
+        "table_cleared_at_once",
         "A failed command clears no table.",
-        (
-            Store.clear,
-            "transaction.key_undo.append(partial(self.replace_rows, self.rows))",
-            "transaction.key_undo.clear()",
-        ),
+        (Draft.clear, "self._removed += 1", "self._removed += 1; self.store.rows = self.rows.copy()"),
         _has("accounts"),
-        "test_commands_take_effect_completely_or_not_at_all",
+        MODEL,
     ),
     _bug(
-        "timer_not_undone",
+        "timer_set_at_once",
         "A failed command sets no timer.",
-        (Timers.add, "transaction.undo.append(partial(self.cancel, self.last))", "pass"),
+        (Timers.add, "at_commit(self._insert, id, due_ns, call)", "self._insert(id, due_ns, call)"),
         (*_has("timers"), "each delayed job has one timer"),
     ),
     _bug(
         "timer_cancelled_at_once",
         "A failed command cancels no timer.",
-        (Timers.cancel, "(transaction := current()) is not None", "(transaction := None) is not None"),
+        (Timers.cancel, "at_commit(self._remove, id)", "self._remove(id); at_commit(self._remove, id)"),
         _has("timers"),
-        "test_commands_take_effect_completely_or_not_at_all",
+        MODEL,
     ),
     _bug(
-        "event_not_undone",
+        "event_emitted_at_once",
         "A failed command emits no event.",
-        (EventLog.append, "transaction.undo += events.pop, history.sizes.pop", "pass"),
+        (EventLog.append, "at_commit(self._add, replica,", "self._add(replica,"),
         _has("events"),
     ),
     _bug(
@@ -97,7 +90,7 @@ BUGS: Final = (
         "A failed command adds no job.",
         (
             put_in_transaction,
-            "transaction.effects[queue, job.id] = partial(queue.keep if delay_ns else queue.add, job)",
+            "at_commit(queue.keep if delay_ns else queue.add, job)",
             "(queue.keep if delay_ns else queue.add)(job)",
         ),
         ("only the jobs that exist have used an ID",),
@@ -105,7 +98,7 @@ BUGS: Final = (
     _bug(
         "snapshot_sees_later_rows",
         "A snapshot has the rows of the moment at which it began.",
-        (Rows.copy, "self._token = object()", "pass"),
+        (Rows.__init__, "original._token = True, object()", "original._token = True, original._token"),
         (*_has("accounts"), *WRONG_SUMS),
         "test_snapshot_keeps_the_state_of_its_start_in_one_step",
     ),

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 from zipimport import zipimporter
 
 from ...machines.bytecode import instructions
-from ...machines.tables.column import declared_members
+from ...machines.columns import declared_members
 from ...schema.models import is_model
 
 LIBRARY_ONLY: Final = 1

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 from ...errors import ConfigurationError, EntryTooLarge
 from ..context import Context
 from ..own import Group
-from ..transaction import restore_on_failure, writing
+from ..transaction import at_commit, staged, writing
 from .delays import Delays
 from .queues import Job
 
@@ -33,12 +32,16 @@ def put_in_transaction(delays: Delays, encode: Callable[[], bytes], delay_ns: in
     queue, value = delays.queue, encode()
     if len(value) > JOB_BYTES_MAX:
         raise EntryTooLarge(len(value), JOB_BYTES_MAX, "the job of a command")
-    job = Job(queue.last + 1, value)
+    own = transaction.own
+    if own is not None and not own.is_adopted and queue.__totora__.is_adopted:
+        # No worker can take the job of a unit test, and the queue of a service must not keep it.
+        return next(own.test_jobs)
+    counter = staged(queue, ("last",))
+    job = Job(counter.last + 1, value)
     if delay_ns:
         Context(delays).after(delay_ns / 1e9, delays.release, job.id)
-    restore_on_failure(queue, "last")
-    queue.last = job.id
-    transaction.effects[queue, job.id] = partial(queue.keep if delay_ns else queue.add, job)
+    counter.last = job.id
+    at_commit(queue.keep if delay_ns else queue.add, job)
     return job.id
 
 

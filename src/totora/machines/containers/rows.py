@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from itertools import count, islice
-from operator import itemgetter, lt
+from itertools import islice
+from operator import lt
 from typing import Any, Final, TypeAlias
 
 CHUNK_MAX: Final = 512
-
-_POSITIONS: Final = count()
-"""Numbers for keys in the order in which they are added. Only their order matters."""
 
 Span: TypeAlias = tuple[list[Any], list[bytes]]
 """Neighbouring keys in their order, and their rows."""
@@ -29,53 +26,38 @@ class _Chunk:
 class Rows:
     """A sorted mapping from keys to bytes. All keys must be comparable with each other.
 
-    The rows are in chunks. A copy shares all chunks with its original, and whichever of the two changes a chunk copies it first.
-    So another thread can read a copy while commands continue, and a copy of a million rows takes microseconds.
+    The rows are in chunks. A copy shares all chunks and their list with its original, and whichever of the two changes one
+    copies it first. So another thread can read a copy while commands continue, and the cost of a copy is constant.
 
     How the keys are divided into chunks depends on the history of a replica. So no result of a method may depend on it, apart
     from the lengths of spans.
 
+    original: the rows that these are a copy of; None: they begin empty.
     count: the number of rows.
-    order: the keys in the order in which they were added, each with its position; None: it is not recorded.
-        A copy of the rows copies all of it.
     """
 
-    __slots__ = ("_bounds", "_chunks", "_token", "count", "order")
+    __slots__ = ("_bounds", "_chunks", "_shares_lists", "_token", "count")
 
-    def __init__(self) -> None:
+    _bounds: list[Any]
+    """Where each chunk after the first begins. A chunk is empty only if there is no other."""
+    _chunks: list[_Chunk]
+    count: int
+
+    def __init__(self, original: Rows | None = None) -> None:
         self._token = object()
-        self._bounds: list[Any] = []
-        """Where each chunk after the first begins. A chunk is empty only if there is no other."""
-        self._chunks = [_Chunk([], [], self._token)]
-        self.count = 0
-        self.order: dict[Any, int] | None = None
+        self._shares_lists = original is not None
+        if original is None:
+            self._bounds, self._chunks, self.count = [], [_Chunk([], [], self._token)], 0
+        else:
+            self._bounds, self._chunks, self.count = original._bounds, original._chunks, original.count
+            original._shares_lists, original._token = True, object()
 
     def copy(self) -> Rows:
-        copy = Rows()
-        copy._bounds, copy._chunks, copy.count = self._bounds.copy(), self._chunks.copy(), self.count
-        copy.order = None if self.order is None else self.order.copy()
-        self._token = object()
-        return copy
+        return Rows(self)
 
-    def record_order(self) -> None:
-        """Begin to record the order, unless it is recorded. Existing keys get their sorted order."""
-        if self.order is None:
-            self.order = {key: next(_POSITIONS) for keys, _ in self.spans() for key in keys}
-
-    def move(self, positions: dict[Any, int]) -> None:
-        """Give those of these keys that exist their former positions in `order`."""
-        assert self.order is not None, "positions come from the order"
-        order = self.order
-        order.update((key, position) for key, position in positions.items() if key in order)
-        self.order = dict(sorted(order.items(), key=itemgetter(1)))
-
-    def cleared(self) -> Rows:
-        """New rows that replace these. A loop over `order` notices that, as a loop over a dictionary does."""
-        empty = Rows()
-        if self.order is not None:
-            empty.order, self.order = self.order, self.order.copy()
-            empty.order.clear()
-        return empty
+    def emptied(self) -> Rows:
+        """New rows that replace these."""
+        return Rows()
 
     def get(self, key: Any) -> bytes | None:
         chunk = self._chunks[bisect_right(self._bounds, key)]
@@ -97,8 +79,6 @@ class Rows:
         chunk.keys.insert(at, key)
         chunk.rows.insert(at, row)
         self.count += 1
-        if self.order is not None:
-            self.order[key] = next(_POSITIONS)
         if len(chunk.keys) > CHUNK_MAX:
             # Ascending keys leave full chunks behind, because each chunk has a fixed cost in a snapshot.
             is_last = at == CHUNK_MAX and index == len(self._bounds)
@@ -116,14 +96,17 @@ class Rows:
         at = bisect_left(chunk.keys, key)
         del chunk.keys[at], chunk.rows[at]
         self.count -= 1
-        if self.order is not None:
-            del self.order[key]
         if not chunk.keys and self._bounds:
             del self._bounds[max(index - 1, 0)], self._chunks[index]
+
+    def _own_lists(self) -> None:
+        if self._shares_lists:
+            self._bounds, self._chunks, self._shares_lists = self._bounds.copy(), self._chunks.copy(), False
 
     def _own(self, index: int) -> _Chunk:
         chunk = self._chunks[index]
         if chunk.owner is not self._token:
+            self._own_lists()
             chunk = self._chunks[index] = _Chunk(chunk.keys.copy(), chunk.rows.copy(), self._token)
         return chunk
 
@@ -133,8 +116,7 @@ class Rows:
             for key, row in zip(keys, rows, strict=True):
                 self.put(key, row)
             return
-        if self.order is not None:
-            self.order.update(zip(keys, _POSITIONS, strict=False))
+        self._own_lists()
         for start in range(0, len(keys), CHUNK_MAX):
             chunk = _Chunk(keys[start : start + CHUNK_MAX], rows[start : start + CHUNK_MAX], self._token)
             if self.count:

@@ -188,7 +188,7 @@ class Capture:
         """Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail."""
         self._scan.has_models |= attribute.has_models
         if attribute.keys is None:
-            row = store.rows.get(ONLY_KEY)
+            row = store.settled().get(ONLY_KEY)
             assert row is not None, "an attribute always has its row"
             if self._sort_sets and not attribute.has_one_encoding:
                 row = store.codec.with_sorted_sets(row)

@@ -15,13 +15,13 @@ import msgspec
 
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
+from ..conversion import follow_conversion
 from ..encoding.builder import Builder
 from ..encoding.state import PART, read_part, state_of
 from ..encoding.unset_fields import set_added_fields
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
-from ..transactional import follow_conversion
 from .capture import Capture
 from .corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
 from .cycles import MARKER

@@ -11,6 +11,7 @@ from typing import Any, Final, cast
 from ...errors import SnapshotFailed
 from ...schema.models import encode
 from ..containers.rows import CHUNK_MAX, Rows, Span
+from ..conversion import order_of
 from ..encoding.pieces import collection_head
 from ..tables.attribute import RowAttribute
 from ..tables.store import Store, Summed
@@ -38,18 +39,17 @@ class TableCapture:
         self._label: Final = f"{owner}.{attribute.stored}"
         self._head: Final = encode((owner, attribute.stored, None))[:-1]
         self._sort_sets: Final = sort_sets and not attribute.has_one_encoding
-        self._rows: Final = store.rows.copy()
+        self._rows: Final = store.settled().copy()
+        self._order: Final = order_of(self._rows)
         self._base: Final = store.summed.rows
-        self.checksums: Final = {self._label: 0, **({} if self._rows.order else store.summed.checksums)}
+        self.checksums: Final = {self._label: 0, **({} if self._order else store.summed.checksums)}
         self._added: Final = _Changed(partial(self._update, 1))
         self._removed: Final = _Changed(partial(self._update, -1))
 
     def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
         """Each part, with the function that adds it to the checksums. Another thread may call that."""
-        if (
-            self._rows.order
-        ):  # A plain class may read this. The checksums are computed from all rows, as it does.
-            for keys, rows in _short_spans(_in_order(self._rows, self._rows.order)):
+        if self._order:  # A plain class may read this. The checksums are computed from all rows, as it does.
+            for keys, rows in _short_spans(_in_order(self._rows, self._order)):
                 yield self._part(keys, rows), partial(self._update, 1, dict(zip(keys, rows, strict=True)))
             return
         start = None

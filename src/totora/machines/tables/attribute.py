@@ -6,7 +6,7 @@ unchanged, and a class can become transactional, or plain again, without a conve
 
 from __future__ import annotations
 
-from typing import Any, Final, get_args, get_origin
+from typing import Annotated, Any, Final, get_args, get_origin
 
 import msgspec
 
@@ -15,9 +15,10 @@ from ...schema.decoding import decoder_of
 from ...schema.depth import DEPTH_MAX, is_too_deep
 from ..containers.buckets import Buckets
 from ..containers.rows import Rows
+from ..drafts.sharing import record_finder
 from ..encoding.builder import Builder, has_wide
+from ..encoding.layout import layout_of
 from ..encoding.state import Attribute
-from ..own import Metadata
 from .codec import RowCodec
 from .comparison import Comparison
 from .keys import KeyType
@@ -34,9 +35,15 @@ class RowAttribute(Attribute):
     keys: the type of the keys; None: it is no table.
     """
 
-    __slots__ = ("_split_rows", "codec", "keys")
+    __slots__ = ("_records_in", "_split_rows", "codec", "keys")
 
     def __init__(self, kind: type, name: str, hint: Any, stored: str) -> None:
+        if get_origin(hint) is Annotated and (get_origin(inner := get_args(hint)[0]) or inner) is Table:
+            if any(isinstance(each, msgspec.Meta) for each in get_args(hint)[1:]):
+                raise ConfigurationError(
+                    f"{kind.__name__}.{name} is a table, which has no constraints: annotate its keys or values instead"
+                )
+            hint = inner
         label, origin = f"{kind.__name__}.{name}", get_origin(hint) or hint
         self.keys: KeyType | None = None
         row = hint
@@ -57,9 +64,10 @@ class RowAttribute(Attribute):
         if self.problem is not None:
             raise ConfigurationError(self.problem)
         self.codec: Final = RowCodec(row)
+        self._records_in: Final = record_finder(layout_of(row))
 
-    def new_store(self, own: Metadata) -> Store:
-        return Store(own, self.label, self.codec, self.keys)
+    def new_store(self, replica: object) -> Store:
+        return Store(replica, self.name, self.label, self.codec, self.keys, self._records_in)
 
     def reset(self, store: Store) -> None:
         """Give the attribute its initial value."""
@@ -85,6 +93,7 @@ class RowAttribute(Attribute):
     def restore(self, replica: object, value: msgspec.Raw, tree: Builder | None, *, is_first: bool) -> None:
         """Keep the rows of a part without decoding them. Raises ConfigurationError if rows cannot represent it."""
         store = stores_of(replica)[self.name]
+        store.end_set_up()
         if tree is not None:
             raise self.not_convertible("objects that refer to each other")
         if has_wide(value):

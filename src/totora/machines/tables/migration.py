@@ -2,31 +2,25 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
-from functools import partial
 from typing import Any
 
-from ..own import Group
 from ..steps import Steps
 from ..transaction import Transaction
-from .store import Store, stores_of
+from .store import Store
 
 
-def migrate_rows(group: Group, table: Store, migrate: Callable[[Any, Any], object]) -> Steps[None]:
+def migrate_rows(
+    transaction: Transaction, table: Store, migrate: Callable[[Any, Any], object]
+) -> Steps[None]:
     """Call `migrate` with the key and the value of each row that the table has now, unless an earlier call has deleted it.
 
-    The changed rows are stored after each call, so that memory does not grow with the table, and no result depends on where a
-    step ends. If a call fails, copies bring back all rows of all objects.
+    After each call, the changed rows are encoded into the transaction's own copies of the tables. So memory does not grow with
+    decoded values, and no result depends on where a step ends. The copies replace the stored rows after the last call.
     """
-    transaction = Transaction(group)
-    for replica in group.objects.values():
-        transaction.undo += (
-            partial(each.replace_rows, each.rows.copy()) for each in stores_of(replica).values()
-        )
 
     def migrate_row(key: Any) -> None:
-        if table.rows.get(key) is None:
+        if not table.draft().has(key):
             return
         try:
             result = migrate(key, value := table.get(key))
@@ -38,16 +32,19 @@ def migrate_rows(group: Group, table: Store, migrate: Callable[[Any, Any], objec
             error.add_note(f"in the row {table.name_of(key)}")
             raise
 
-    for keys, _ in table.rows.copy().spans():
-        for key in keys:
-            transaction.run(migrate_row, (key,), is_last=False)
-            yield 1
+    try:
+        for keys, _ in table.settled().copy().spans():
+            for key in keys:
+                transaction.execute(migrate_row, (key,))
+                for draft, rows in transaction.encoded():
+                    draft.write(rows)
+                yield 1
+    except BaseException:
+        transaction.drop()
+        raise
     # Each row may have added a job or a timer. Even freeing so many functions would take too long for one step.
-    effects = deque(transaction.effects.values())
-    transaction.effects.clear()
+    effects, transaction.effects = transaction.effects[::-1], []
+    transaction.commit(transaction.encoded())
     while effects:
-        effects.popleft()()
-        yield 1
-    while transaction.undo:
-        transaction.undo.pop()
+        effects.pop()()
         yield 1

@@ -1,20 +1,23 @@
-"""`Store`: the rows of one attribute of one transactional object, and how a transaction reads and changes them."""
+"""`Store`: the stored rows of one attribute of one transactional object, and the way to the draft of the current transaction."""
 
 from __future__ import annotations
 
 import reprlib
-from collections.abc import Callable, Iterator, Mapping
-from functools import partial
-from itertools import chain
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Mapping
+from contextvars import ContextVar
+from typing import Any, Final, NamedTuple, cast
 
+from ...core.rules import Rule
 from ...errors import ConfigurationError, InvalidRequest
 from ..containers.rows import Rows
+from ..drafts.draft import Draft
+from ..names import object_here
 from ..own import Metadata
 from ..running import RUNNING, running_here
-from ..transaction import CURRENT, Transaction, current, note_refusal, writing
+from ..transaction import CURRENT, Transaction, current, writing
 from .codec import RowCodec, Unstorable
 from .keys import KeyType
+from .set_up import SetUp
 
 ONLY_KEY: Final = 0
 """The key of the one row of an attribute that is no table."""
@@ -22,13 +25,11 @@ ONLY_KEY: Final = 0
 LARGE_ATTRIBUTE_BYTES: Final = 64 << 10
 """An attribute that is no table gets a warning from this size on, because each command that uses it encodes all of it."""
 
-_NOT_STORED_YET: Final = b""
-"""The row of a new key until its transaction stores it. Meanwhile the transaction has its value."""
-
-_MISSING: Final = object()
-
 STORES: Final = "__totora_stores__"
 """The attribute in which a transactional object keeps its stores."""
+
+ROWS_READ: Final[ContextVar[Mapping[Store, Rows] | None]] = ContextVar("rows_read", default=None)
+"""The rows that new drafts begin with (`state_version`); None: the stored ones."""
 
 
 class Summed(NamedTuple):
@@ -39,39 +40,53 @@ class Summed(NamedTuple):
 
 
 class Store:
-    """The rows of one attribute.
-
-    Outside of a transaction, every row decodes to the value that a command has written. Within one, keys are added and removed at
-    once, so that ranges and counts need no merging, but values are only in `Transaction.loaded` until it ends.
+    """The rows of one attribute. Each decodes to the value that a command has written, because only a commit changes them.
 
     keys: their type; None: the attribute is no table.
+    plain: keys of exactly this class need no check for a read.
+    records_in: see `sharing.record_finder`.
     summed: the base from which the next snapshot updates the checksums.
+    first_rows: the rows with which the object was first used; None: it is not in use yet.
+    new_draft: the class of its drafts, which a conversion replaces.
     """
 
     __slots__ = (
-        "_added",
-        "_label",
         "_own",
-        "_plain",
-        "_removed",
+        "_set_up",
         "codec",
+        "first_rows",
         "keys",
-        "mutable",
+        "label",
+        "name",
+        "new_draft",
+        "plain",
+        "records_in",
+        "replica",
         "rows",
         "summed",
     )
 
-    def __init__(self, own: Metadata, label: str, codec: RowCodec, keys: KeyType | None) -> None:
-        self._own, self._label, self.codec, self.keys = own, label, codec, keys
-        self._plain = int if keys is None else keys.plain
-        self.mutable: Final = codec.mutable
+    def __init__(
+        self,
+        replica: Any,
+        name: str,
+        label: str,
+        codec: RowCodec,
+        keys: KeyType | None,
+        records_in: Callable[[Any], list[Any]] | None,
+    ) -> None:
+        self.replica, self.name, self.label = replica, name, label
+        self._own: Final[Metadata] = replica.__totora__
+        self.codec, self.keys, self.records_in = codec, keys, records_in
+        self.plain: Final = int if keys is None else keys.plain
         self.rows = Rows()
+        self.first_rows: Rows | None = None
         self.summed = Summed(Rows(), {})
-        self._added = self._removed = 0
-        """The numbers of changes of keys, by which an iteration notices them."""
+        self._set_up: SetUp | None = None
+        self.new_draft: type[Draft] = Draft
 
     def name_of(self, key: Any) -> str:
-        return self._label if self.keys is None else f"{self._label}[{reprlib.repr(key)}]"
+        return self.label if self.keys is None else f"{self.label}[{reprlib.repr(key)}]"
 
     def encode(self, key: Any, value: Any) -> bytes:
         """The row for a value. Raises InvalidRequest."""
@@ -81,160 +96,134 @@ class Store:
             path, why = refused.difference
             raise InvalidRequest(f"{self.name_of(key)}{path} cannot be stored: {why}") from refused.__cause__
         if self.keys is None and len(row) > LARGE_ATTRIBUTE_BYTES and (running := running_here()) is not None:
-            running.large_attribute(self._label)
+            running.large_attribute(self.label)
         return row
 
-    def mutable_objects(self, value: Any) -> Iterator[object]:
-        return self.codec.mutable_objects(value)
-
-    def content_of(self, value: Any) -> bytes | None:
-        return self.codec.content_of(value)
+    def checked(self, key: Any) -> Any:
+        """The key as the table has it. Raises TypeError, although a dictionary would take it."""
+        return key if self.keys is None else _accepted(self.keys.checked, key)
 
     def reset(self, rows: Rows) -> None:
         """Begin again with these rows, and free the former ones."""
-        self.replace_rows(rows)
+        self.rows, self.new_draft = rows, Draft
         self.summed = Summed(Rows(), {})
+        self._set_up = None
 
-    def replace_rows(self, rows: Rows) -> None:
-        self.rows = rows
-        self._removed += 1
+    def settled(self) -> Rows:
+        """The rows, with the changes in place of the set-up. Raises InvalidRequest if one cannot be stored."""
+        if self._set_up is not None:
+            self._set_up.store()
+        return self.rows
 
-    def act_as_dict(self, is_wanted: bool) -> None:
-        """Begin or end to behave like the dictionary that members with the plain class have: see `Rows.order`."""
-        if not is_wanted:
-            self.rows.order = None
-        elif self.keys is not None:
-            self.rows.record_order()
+    def end_set_up(self) -> None:
+        """From now on, a value that is read outside of a call is only a copy."""
+        self.settled()
+        self._set_up = None
+        if self.first_rows is None:
+            self.first_rows = self.rows.copy()
 
-    # -- reading
+    # -- the current transaction
 
-    def _reading(self) -> Transaction | None:
-        """The current transaction. Raises ConfigurationError where a change of a decoded copy would be lost unnoticed."""
-        transaction = current()
-        if transaction is None:
-            if RUNNING and (running := running_here()) is not None and running.moment is not None:
+    def draft(self) -> Draft:
+        """This attribute as the current call sees it. Raises ConfigurationError where a change of a value would be lost."""
+        transaction = CURRENT.get()
+        if transaction is None or not transaction.is_running:
+            return self._outside()
+        return transaction.drafts.get(self) or self._first_draft(transaction)
+
+    def _first_draft(self, transaction: Transaction) -> Draft:
+        is_foreign = transaction.group is not self._own.group
+        if is_foreign or transaction.group is None:
+            if (here := object_here(self.replica)) is not self.replica:
+                return stores_of(here)[self.name].draft()
+            if is_foreign:
                 raise ConfigurationError(
-                    f"{self._label} belongs to a transactional object, and is used by a command of a plain one: "
+                    f"{self.label} belongs to an object that this node does not have: add that object to objects="
+                )
+        if self._set_up is not None or self.first_rows is None:
+            self.settled()
+            if running_here() is not None:
+                self.end_set_up()
+        version = ROWS_READ.get()
+        draft = transaction.drafts[self] = self.new_draft(
+            self,
+            self.rows if version is None else version[self],
+            transaction.rules >= Rule.OWN_VIEWS,
+            transaction.lent,
+        )
+        return draft
+
+    def _outside(self) -> Draft:
+        if RUNNING and (running := running_here()) is not None:
+            if running.moment is not None:
+                raise ConfigurationError(
+                    f"{self.label} belongs to a transactional object, and is used by a command of a plain one: "
                     "call a method of that object with .direct(...)"
                 )
-        elif transaction.group is not self._own.group:
-            raise ConfigurationError(
-                f"{self._label} belongs to an object that this node does not have: add that object to objects="
-            )
-        return transaction
+        elif self._set_up is not None or (self.first_rows is None and not is_in_use(self._own)):
+            return self._set_up_draft()
+        return self.new_draft(self, self.rows, False, None)
 
-    def checked(self, key: Any) -> Any:
-        """The key of a row that is read or removed. Raises TypeError, or KeyError where a dictionary does."""
-        if self.rows.order is not None and key not in self.rows.order:
-            raise KeyError(key)
-        return key if self.keys is None else _accepted(self.keys.checked, key)
+    def _set_up_draft(self) -> Draft:
+        self._set_up = self._set_up or SetUp(self.new_draft(self, self.rows, True, None))
+        return self._set_up.draft()
+
+    @property
+    def is_only_read(self) -> bool:
+        """Whether nothing is stored that the caller changes, and no key changes meanwhile."""
+        transaction = current()
+        return (
+            self._set_up is None if transaction is None else not transaction.writes and not transaction.lent
+        )
 
     def get(self, key: Any) -> Any:
         """The value of a row. Raises KeyError, and TypeError for a key of another type."""
-        if type(key) is not self._plain:
-            key = self.checked(key)
+        draft = self.draft()
+        return draft.get(key if type(key) is self.plain else draft.checked(key))
+
+    def _for_change(self) -> Draft:
         transaction = CURRENT.get()
-        if transaction is None or not transaction.is_running or transaction.group is not self._own.group:
-            transaction = self._reading()
-        elif (value := transaction.loaded.get((self, key), _MISSING)) is not _MISSING:
-            return value
-        lender = None if transaction is None else transaction.lender
-        if lender is None or (value := lender.loaded.get((self, key), _MISSING)) is _MISSING:
-            row = self.rows.get(key)
-            if row is None:
-                raise KeyError(key)
-            value = self.codec.decode(row)
-        if transaction is not None and self.codec.may_change:
-            transaction.loaded[self, key] = value
-            if lender is not None:
-                lender.lend(self, key, value)
-        return value
-
-    def each_key(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[Any]:
-        """The keys in a range. Those that are removed meanwhile are left out.
-
-        Raises RuntimeError if one is added meanwhile, as a dictionary does, because the loop might never end.
-        """
-        added, rows = self._added, self.rows
-        for keys, _ in rows.spans(start, stop, reverse=reverse):
-            if self.rows is not rows:  # The table was cleared.
-                return
-            removed = self._removed
-            for key in keys:
-                if self._removed == removed or self.rows.get(key) is not None:
-                    yield key
-                    if self._added != added:
-                        raise RuntimeError(
-                            f"a key was added to {self._label} during an iteration: iterate over a list of the keys"
-                        )
-
-    def each_item(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[tuple[Any, Any]]:
-        """The same with the values."""
-        transaction = self._reading()
-        if transaction is None or transaction.writes or transaction.lender is not None:
-            return ((key, self.get(key)) for key in self.each_key(start, stop, reverse=reverse))
-        spans = self.rows.spans(start, stop, reverse=reverse)
-        return chain.from_iterable(self._scanned(*span, transaction.loaded) for span in spans)
-
-    def _scanned(
-        self, keys: list[Any], rows: list[bytes], loaded: Mapping[Any, Any]
-    ) -> Iterator[tuple[Any, Any]]:
-        """The items of a span for a query. They are not kept, so that a scan needs little memory."""
-        items = zip(keys, map(self.codec.decode, rows), strict=True)
-        return ((key, loaded.get((self, key), value)) for key, value in items) if loaded else items
-
-    # -- changing
-
-    def _writing(self) -> Transaction | None:
-        """The current transaction; None: the object is not in use, so the change may have one of its own."""
-        writing(f"an assignment to {self._label}")
-        transaction = self._reading()
-        if transaction is None and (running_here() is not None or is_in_use(self._own)):
-            raise ConfigurationError(f"only a command can change {self._label}: call a method with @command")
-        return transaction
+        if transaction is not None and transaction.is_running and transaction.writes:
+            return transaction.drafts.get(self) or self._first_draft(transaction)
+        writing(f"an assignment to {self.label}")
+        self._outside()  # The command of a plain object gets better advice there.
+        if running_here() is not None or is_in_use(self._own):
+            raise ConfigurationError(f"only a command can change {self.label}: call a method with @command")
+        return self._set_up_draft()
 
     def put(self, key: Any, value: Any) -> None:
         """Assign a row. Raises TypeError for a key of another type."""
-        if (transaction := self._writing()) is None:
-            Transaction(self._own.group).run(self.put, (key, value))
-            return
-        key = key if self.keys is None else _accepted(self.keys.checked, key)
-        if self.keys is not None and self.rows.get(key) is None:
-            self.rows.put(_accepted(self.keys.new, key), _NOT_STORED_YET)
-            self._added += 1
-            transaction.key_undo.append(partial(self.rows.remove, key))
-        transaction.loaded[self, key] = value
+        draft = self._for_change()
+        if type(key) is not self.plain:
+            key = self.checked(key)
+        is_new = self.keys is not None and not draft.has(key)
+        if is_new:
+            key = _accepted(cast(KeyType, self.keys).new, key)
+        if self._set_up is not None and current() is None:
+            self.encode(key, value)  # The error belongs to this line, not to the next call.
+        if is_new:
+            draft.add(key, value)
+        else:
+            draft.put(key, value)
 
     def remove(self, key: Any) -> None:
         """Delete a row. Raises KeyError, and TypeError for a key of another type."""
-        if (transaction := self._writing()) is None:
-            Transaction(self._own.group).run(self.remove, (key,))
-            return
-        row = self.rows.get(key := self.checked(key))
-        if row is None:
+        draft = self._for_change()
+        if not draft.has(key := draft.checked(key)):
             raise KeyError(key)
-        if self.rows.order is not None:
-            transaction.keep_position(self.rows, key, self.rows.order[key])
-        self.rows.remove(key)
-        self._removed += 1
-        transaction.key_undo.append(partial(self.rows.put, key, row))
-        transaction.loaded.pop((self, key), None)
+        draft.remove(key)
 
     def clear(self) -> None:
         """Delete all rows, without reading them."""
-        if (transaction := self._writing()) is not None:
-            transaction.key_undo.append(partial(self.replace_rows, self.rows))
-            for place in [each for each in transaction.loaded if each[0] is self]:
-                del transaction.loaded[place]
-        self.replace_rows(self.rows.cleared())
+        self._for_change().clear()
 
 
 def _accepted(check: Callable[[Any], Any], key: Any) -> Any:
-    """The key as the table has it. Raises TypeError, although a dictionary would take it."""
     try:
         return check(key)
     except TypeError as error:
-        note_refusal(error)
+        if (transaction := current()) is not None:
+            transaction.refused(error)
         raise
 
 

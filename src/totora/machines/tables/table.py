@@ -7,8 +7,12 @@ from itertools import islice
 from operator import itemgetter
 from typing import Any, ClassVar, Final, Self, TypeVar, cast
 
+from ...core.rules import Rule
 from ...errors import ConfigurationError
+from ..containers.rows import Span
+from ..drafts.draft import Draft
 from ..encoding.values import SHOWN_MAX
+from ..running import follows
 from .keys import KeyType
 from .store import Store
 
@@ -55,19 +59,22 @@ class TableView(Mapping[K, V]):
             self._stop is not None and not checked < self._stop
         ):
             return False
-        return self._store.rows.get(checked) is not None
+        return self._store.draft().has(checked)
 
     def __len__(self) -> int:
-        return sum(len(keys) for keys, _ in self._store.rows.spans(self._start, self._stop))
+        return sum(len(keys) for keys, _ in self._spans())
 
     def __bool__(self) -> bool:
-        return any(self._store.rows.spans(self._start, self._stop))
+        return any(self._spans())
+
+    def _spans(self) -> Iterator[Span]:
+        return self._store.draft().in_order().spans(self._start, self._stop)
 
     def __iter__(self) -> Iterator[K]:
-        return self._store.each_key(self._start, self._stop, reverse=False)
+        return self._store.draft().keys(self._start, self._stop, reverse=False)
 
     def __reversed__(self) -> Iterator[K]:
-        return self._store.each_key(self._start, self._stop, reverse=True)
+        return self._store.draft().keys(self._start, self._stop, reverse=True)
 
     def __repr__(self) -> str:
         count = len(self)
@@ -78,7 +85,20 @@ class TableView(Mapping[K, V]):
         return dict, (list(self.items()),)
 
     def _items(self, *, reverse: bool) -> Iterator[tuple[K, V]]:
-        return self._store.each_item(self._start, self._stop, reverse=reverse)
+        store = self._store
+        draft = store.draft()
+        if store.is_only_read:
+            return self._scan(draft, reverse=reverse)
+        return ((key, store.get(key)) for key in (reversed(self) if reverse else iter(self)))
+
+    def _scan(self, draft: Draft, *, reverse: bool) -> Iterator[tuple[K, V]]:
+        return draft.scan(self._start, self._stop, reverse=reverse)
+
+    def copy(self) -> dict[K, V]:
+        """A dictionary with the same keys and records. So a loop over it may add keys to the table."""
+        if not follows(Rule.OWN_VIEWS):
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute 'copy'")
+        return dict(self.items())
 
     def keys(self) -> _Keys[K]:
         """The keys, in their order."""
@@ -122,7 +142,7 @@ class TableView(Mapping[K, V]):
         last = None if after is None else self._keys.checked(after)
         keys = reversed(self._within(None, last)) if reverse else iter(self._within(last, None))
         following = (key for key in keys if key != last)
-        return {key: self._store.get(key) for key in islice(following, min(limit, self._store.rows.count))}
+        return {key: self._store.get(key) for key in islice(following, min(limit, self._store.draft().count))}
 
 
 class Table(TableView[K, V], MutableMapping[K, V]):
@@ -155,24 +175,22 @@ class Table(TableView[K, V], MutableMapping[K, V]):
         self._store.remove(key)
 
     def __len__(self) -> int:
-        return self._store.rows.count
+        return self._store.draft().count
+
+    def __bool__(self) -> bool:
+        return self._store.draft().count > 0
 
     def __contains__(self, key: object) -> bool:
-        order = self._store.rows.order
-        return super().__contains__(key) if order is None else key in order
+        return self._store.draft().contains(key)
 
     def __iter__(self) -> Iterator[K]:
-        order = self._store.rows.order
-        return super().__iter__() if order is None else iter(order)
+        return self._store.draft().all_keys(reverse=False)
 
     def __reversed__(self) -> Iterator[K]:
-        order = self._store.rows.order
-        return super().__reversed__() if order is None else reversed(order)
+        return self._store.draft().all_keys(reverse=True)
 
-    def _items(self, *, reverse: bool) -> Iterator[tuple[K, V]]:
-        if self._store.rows.order is None:
-            return super()._items(reverse=reverse)
-        return ((key, self[key]) for key in (reversed(self) if reverse else self))
+    def _scan(self, draft: Draft, *, reverse: bool) -> Iterator[tuple[K, V]]:
+        return draft.scan_all(reverse=reverse)
 
     def popitem(self) -> tuple[K, V]:
         """Delete the last row, and return its key and value. Raises KeyError, with the text that a dictionary has."""

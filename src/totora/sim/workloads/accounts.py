@@ -254,7 +254,7 @@ class _Machine(Objects):
         assert len(calls) - len(timers) == len(queue.jobs) - len(queue.ready), (
             "each delayed job has one timer"
         )
-        reading = Transaction(self, writes=False)
+        reading = Transaction(self.bank.__totora__, writes=False)
         return _State(
             reading.run(lambda: dict(self.bank.accounts.items())),
             reading.run(lambda: self.bank.reserve),

@@ -1,0 +1,294 @@
+"""Each way to change a transactional object works or is refused, and a global name means the object of the running group."""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple, TypedDict
+
+import msgspec
+import pydantic
+import pytest
+
+from tests.transactions.machines import Machine, Running, holder
+from totora import (
+    ConfigurationError,
+    Context,
+    Events,
+    InvalidRequest,
+    Replicated,
+    Service,
+    Table,
+    Transactional,
+    command,
+    query,
+)
+from totora.core.rules import Rule
+from totora.core.version_numbers import library_of
+from totora.objects import Queue
+
+EARLIER = Rule.OWN_VIEWS - 1
+
+
+@dataclass
+class Account:
+    cents: int = 0
+    notes: list[str] = field(default_factory=list)
+
+
+# -- the dictionary of the object
+
+ASSIGNMENTS = {
+    "vars": lambda self, name, value: vars(self).update({name: value}),
+    "__dict__": lambda self, name, value: self.__dict__.__setitem__(name, value),
+    "object": object.__setattr__,
+}
+
+
+@pytest.mark.parametrize("assign", ASSIGNMENTS.values(), ids=list(ASSIGNMENTS))
+def test_each_kind_of_assignment_is_part_of_the_transaction(assign):
+    machine = Running(holder(daily=int))
+    with pytest.raises(KeyError):
+        machine.change(lambda self: (assign(self, "daily", 5), {}[0]))
+    with pytest.raises(ConfigurationError, match="a query cannot"):
+        machine.ask(lambda self: assign(self, "daily", 5))
+    assert machine.ask(lambda self: (self.daily, vars(self)["daily"])) == (0, 0)
+    machine.change(lambda self: assign(self, "daily", 7))
+    assert Running(holder(daily=int)).restore(machine).replica.daily == 7
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda self: vars(self).update(cache=1),
+        lambda self: vars(self).update(rows={}),
+        lambda self: vars(self).pop("daily"),
+        lambda self: vars(self).clear(),
+        lambda self: self.forget(),
+    ],
+)
+def test_change_of_the_object_that_cannot_be_stored_is_refused(change):
+    machine = Running(holder(daily=int, rows=Table[str, int]))
+    machine.change(lambda self: self.rows.update(a=1))
+    before = machine.parts(), set(vars(machine.replica))
+    with pytest.raises(ConfigurationError):
+        machine.change(change)
+    assert (machine.parts(), set(vars(machine.replica))) == before
+
+
+def test_earlier_rules_keep_a_value_that_hides_its_row_until_the_rules_rise():
+    machine = Running(holder(daily=int), rules=EARLIER)
+    machine.change(lambda self: vars(self).update(daily=5))
+    assert machine.ask(lambda self: self.daily) == 5
+    machine.rules = Rule.OWN_VIEWS
+    assert machine.ask(lambda self: self.daily) == 0
+
+
+# -- before the object is in use
+
+
+class Ledger(Transactional):
+    accounts: Table[str, Account]
+    admins: list[str]
+    fee: int = 1
+
+    @command
+    def pay(self, name: str) -> None:
+        self.accounts[name].cents += 10
+
+    @query
+    def get_fee(self) -> int:
+        return self.fee
+
+    @query
+    def state(self) -> tuple[dict[str, int], list[str], int]:
+        return {name: each.cents for name, each in self.accounts.items()}, self.admins, self.fee
+
+
+def set_up():
+    ledger = Ledger()
+    ledger.accounts["ann"] = ann = Account(1)
+    ledger.accounts["bob"] = Account(2)
+    ann.cents = 100
+    ledger.admins.append("root")
+    vars(ledger).update(fee=3)
+    for account in ledger.accounts.values():
+        account.cents += ledger.get_fee.direct() + 0 * len(ledger.state.direct())
+    ledger.pay.direct("bob")
+    ledger.accounts["bob"].cents *= 2
+    return ledger
+
+
+SET_UP = ({"ann": 103, "bob": 30}, ["root"], 3)
+
+
+def test_changes_before_the_first_use_are_kept():
+    assert set_up().state.direct() == SET_UP
+    assert Machine(Ledger()).restore(Machine(set_up())).objects.objects["Ledger"].state.direct() == SET_UP
+    service = Service(ledger := set_up())
+    for _ in range(2):
+        with service.testing():
+            assert ledger.state.wait() == SET_UP
+            ledger.pay.wait("ann")
+
+
+def test_bad_change_before_the_first_use_is_reported_until_it_is_corrected():
+    ledger = set_up()
+    with pytest.raises(InvalidRequest, match=r"accounts\['new'\].*cents"):
+        ledger.accounts["new"] = Account("one")
+    ledger.admins.append(1)
+    for _ in range(2):
+        with pytest.raises(InvalidRequest, match="admins"):
+            ledger.state.direct()
+    ledger.admins.pop()
+    assert ledger.state.direct() == SET_UP
+
+
+def test_value_that_is_read_after_the_first_use_is_only_a_copy():
+    machine = Machine(ledger := set_up())
+    machine.call(ledger.state)
+    ledger.admins.append("guest")
+    assert machine.call(ledger.state) == SET_UP
+
+
+# -- options
+
+OPTIONS = {
+    "command": lambda self, jobs: self.other.using(key="k").direct(),
+    "query": lambda self, jobs: self.count.using(timeout_s=1).direct(),
+    "job": lambda self, jobs: jobs.put.using(key="k").direct("a"),
+    "timer": lambda self, jobs: Context(self).after(1, self.other.using(key="k")),
+}
+
+
+def with_options(name, base, rules):
+    def other(self) -> None:
+        pass
+
+    def count(self) -> int:
+        return 0
+
+    jobs = Queue(str)
+    machine = Running(holder(base, {"other": command(other), "count": query(count)}), jobs, rules=rules)
+    return machine, lambda: machine.change(lambda self: OPTIONS[name](self, jobs))
+
+
+@pytest.mark.parametrize("base", [Transactional, Replicated])
+@pytest.mark.parametrize("name", OPTIONS)
+def test_options_of_a_call_that_is_no_request_are_refused(name, base):
+    machine, run = with_options(name, base, Rule.OWN_VIEWS)
+    with pytest.raises(ConfigurationError, match="sends no request, so it cannot have"):
+        run()
+    assert library_of(machine.objects.needed_version()) == Rule.OWN_VIEWS
+    if (name, base) != ("job", Replicated):
+        with_options(name, base, EARLIER)[1]()
+
+
+def test_request_in_a_command_is_refused_with_the_advice_to_use_direct():
+    jobs = Queue(str)
+    with pytest.raises(ConfigurationError, match=r"put\.direct"):
+        Running(holder(), jobs).change(lambda self: jobs.put("a"))
+
+
+# -- one record in two rows
+
+
+class Model(pydantic.BaseModel):
+    cents: int = 0
+
+
+class Struct(msgspec.Struct):
+    cents: int = 0
+
+
+class Typed(TypedDict):
+    cents: int
+
+
+def containers(kind):
+    class Pair(NamedTuple):
+        first: kind
+
+    frozen = msgspec.defstruct("Frozen", [("inner", kind | None)], frozen=True)
+    return [
+        (kind, lambda record: record),
+        (list[kind], lambda record: [record]),
+        (dict[str, tuple[int, kind]], lambda record: {"a": (1, record)}),
+        (Pair, Pair),
+        (tuple[frozen, ...], lambda record: (frozen(None), frozen(record))),
+    ]
+
+
+@pytest.mark.parametrize("kind", [Account, Model, Struct, Typed])
+@pytest.mark.parametrize(("one", "other"), [(0, 0), (0, 1), (1, 2), (2, 3), (3, 4), (4, 0), (4, 4)])
+def test_one_record_in_two_rows_is_refused(kind, one, other):
+    (first, wrap_first), (second, wrap_second) = containers(kind)[one], containers(kind)[other]
+
+    def change(rules, is_shared):
+        def body(self):
+            self.first[1] = wrap_first(record := kind(cents=1))
+            self.second[2] = wrap_second(record if is_shared else kind(cents=1))
+
+        Running(holder(first=Table[int, first], second=Table[int, second]), rules=rules).change(body)
+
+    change(Rule.OWN_VIEWS, is_shared=False)
+    with pytest.raises(InvalidRequest, match=r"Holder\.second\[2\] cannot be stored: .* Holder\.first\[1\]"):
+        change(Rule.OWN_VIEWS, is_shared=True)
+    if one or other:
+        change(EARLIER, is_shared=True)
+
+
+def test_record_may_move_to_another_row_or_be_twice_in_one():
+    machine = Running(holder(rows=Table[int, list[Account]]))
+    machine.change(lambda self: self.rows.update({1: [Account(1)] * 2, 2: []}))
+    machine.change(lambda self: self.rows[2].append(self.rows[1].pop()))
+    with pytest.raises(InvalidRequest, match="shares a record"):
+        machine.change(lambda self: self.rows[2].extend(self.rows[1]))
+    assert dict(machine.replica.rows) == {1: [Account(1)], 2: [Account(1)]}
+
+
+# -- global names
+
+
+class Stock(Transactional):
+    taken: Table[str, int]
+    total: int
+    changes = Events(str)
+
+    @command
+    def take(self, name: str) -> None:
+        self.taken[name] = self.taken.get(name, 0) + 1
+
+
+class Orders(Transactional):
+    @command
+    def place(self) -> tuple[int, int, int, bool]:
+        stock.take.direct("pear")
+        stock.total += 1
+        position = stock.changes.emit("pear")
+        Context(stock).after(1, stock.take, "fig")
+        mails.put.direct("at once")
+        job = mails.put.direct("later", delay_s=60)
+        return stock.taken["pear"], stock.total, job, position == stock.changes.position
+
+
+stock, mails = Stock(), Queue(str, "mails")
+stock.total = 10
+SERVICE_ORDERS = Orders()
+SERVICE = Service(SERVICE_ORDERS, stock, mails)
+
+
+def test_global_name_means_the_object_of_the_running_group():
+    groups = [(Orders(), Stock(), Queue(str, "mails")) for _ in range(2)]
+    for orders, own_stock, own_mails in groups:
+        machine = Machine(orders, own_stock, own_mails)
+        assert [machine.call(orders.place) for _ in range(2)] == [(1, 1, 2, True), (2, 2, 4, True)]
+        assert (len(machine.objects.timers.calls), Stock.changes.events(own_stock)) == (4, ["pear"] * 2)
+    with pytest.raises(ConfigurationError, match="does not have"):
+        Machine(orders := Orders(), Stock(), rules=EARLIER).call(orders.place)
+
+
+def test_unit_test_leaves_nothing_in_the_objects_of_a_service():
+    for _ in range(2):
+        orders = Orders()
+        assert [orders.place.direct() for _ in range(2)] == [(1, 11, 2, True), (2, 12, 4, True)]
+        with SERVICE.testing():
+            assert (mails.count.wait().waiting, mails.count.wait().delayed) == (0, 0)
+            assert SERVICE_ORDERS.place.wait() == (1, 11, 2, True)
