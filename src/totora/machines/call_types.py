@@ -42,7 +42,7 @@ from .replicated import Method, Replicated
 from .running import running_here
 from .steps import Steps, advance, steps_of
 from .tables.results import as_dicts, encode_with_tables, with_table_as_dict
-from .transaction import CURRENT
+from .transaction import CURRENT, Transaction
 
 RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
 """A result may have the deepest row inside a few collections or records."""
@@ -125,10 +125,14 @@ def _first_step(steps: Callable[..., Steps[Any]]) -> Callable[..., Any]:
 def _in_transaction(function: Callable[..., Any], *, writes: bool) -> Callable[..., Any]:
     """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too."""
 
-    def run(*values: Any) -> Any:
-        return transaction_for(values[0], writes).run(function, values)
+    def run_command(*values: Any) -> Any:
+        return transaction_for(values[0], True).run(function, values)
 
-    return run
+    def run_query(*values: Any) -> Any:
+        """It is no entry, so the latest rules apply, and it has nothing to commit."""
+        return Transaction(values[0].__totora__, False).execute(function, values)
+
+    return run_command if writes else run_query
 
 
 def _checking_result(

@@ -31,8 +31,8 @@ def transaction_for(replica: Replicated, writes: bool) -> Transaction:
     own, running = replica.__totora__, running_here()
     if running is None:
         return Transaction(own, writes, RULES)
-    kind = _PlainCommand if writes and _is_plain(replica, running.rules) else Transaction
-    return kind(own, writes, running.rules)
+    rules = running.rules
+    return (_PlainCommand if writes and _is_plain(replica, rules) else Transaction)(own, writes, rules)
 
 
 def follow_conversion(replica: Replicated, version: int) -> None:

@@ -88,10 +88,14 @@ class Transaction:
                 f"{name}.direct raised {type(error).__name__}, and its caller continued. A part of a command cannot be undone, "
                 "so all of it fails: check before the call instead of catching the error"
             ) from error
-        drafts = self.drafts.values()
-        encoded = [(draft, draft.encoded()) for draft in drafts]
-        # A constructor also runs before old entries are replayed, so it gets no new refusal.
-        require_unshared(drafts, looks_inside=self.rules >= Rule.OWN_VIEWS and self.own is not None)
+        encoded: list[tuple[Draft, Encoded]] = []
+        count = 0
+        for draft in self.drafts.values():
+            encoded.append((draft, rows := draft.encoded()))
+            count += len(rows)
+        if count > 1:
+            # A constructor also runs before old entries are replayed, so it gets no new refusal.
+            require_unshared(encoded, looks_inside=self.rules >= Rule.OWN_VIEWS and self.own is not None)
         return encoded
 
     def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:

@@ -236,8 +236,10 @@ class Draft:
 
     def encoded(self) -> Encoded:
         """The rows to be stored. Raises InvalidRequest."""
-        encode = self.store.encode
-        return [(key, encode(key, value)) for key, value in self.written.items()]
+        encoded: Encoded = []
+        for key, value in self.written.items():
+            encoded.append((key, self.store.encode(key, value)))
+        return encoded
 
     def write(self, encoded: Encoded) -> None:
         """Move the changes so far into the draft's own rows, and free their values. The stored rows stay as they are."""

@@ -2,88 +2,99 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any
+from operator import methodcaller
+from typing import Any, NamedTuple, TypeAlias
 
 from ...errors import InvalidRequest
-from ..encoding.layout import Branch, Layout, Variant
-from .draft import Draft
+from ..encoding.layout import Access, Branch, Layout, Variant
+from .draft import Draft, Encoded
 
 
-def require_unshared(drafts: Collection[Draft], *, looks_inside: bool) -> None:
+def require_unshared(encoded: Sequence[tuple[Draft, Encoded]], *, looks_inside: bool) -> None:
     """Raises InvalidRequest. The values must have passed their check, so that they have their types and no cycles.
 
     looks_inside: False under earlier rules, which compare only whole rows.
     """
-    seen: set[int] = set()
-    for draft in drafts:
+    places: dict[int, tuple[Draft, Any]] = {}
+    for draft, _ in encoded:
         store = draft.store
         mutable, records_in = store.codec.mutable, store.records_in if looks_inside else None
-        for key, value in draft.written.items():
-            if records_in is not None and len(drafts) + len(draft.written) > 2:
-                ids = set(map(id, _objects(draft, value, looks_inside=True)))
-                if not seen.isdisjoint(ids):
-                    raise _refusal(drafts, draft, key, seen & ids, looks_inside=True)
-                seen |= ids
-            elif type(value) in mutable:
-                if id(value) in seen:
-                    raise _refusal(drafts, draft, key, {id(value)}, looks_inside=looks_inside)
-                seen.add(id(value))
+        for key, value in draft.written.items() if mutable or records_in else ():
+            place = draft, key
+            if type(value) in mutable and (first := places.setdefault(id(value), place)) is not place:
+                raise _refusal(first, place)
+            for record in records_in(value) if records_in else ():
+                if (first := places.setdefault(id(record), place)) is not place:
+                    raise _refusal(first, place)
 
 
-def _objects(draft: Draft, value: Any, *, looks_inside: bool) -> list[Any]:
-    """The objects of a row that no other row may have."""
-    store = draft.store
-    found = store.records_in(value) if looks_inside and store.records_in is not None else []
-    return [value, *found] if type(value) in store.codec.mutable else found
-
-
-def _refusal(
-    drafts: Collection[Draft], draft: Draft, key: Any, shared: set[int], *, looks_inside: bool
-) -> InvalidRequest:
-    other, other_value = next(
-        (each.store.name_of(place), value)
-        for each in drafts
-        for place, value in each.written.items()
-        if not shared.isdisjoint(map(id, _objects(each, value, looks_inside=looks_inside)))
-    )
-    how = "is the same object as" if other_value is draft.written[key] else "shares a record with"
+def _refusal(*places: tuple[Draft, Any]) -> InvalidRequest:
+    first, second = (draft.store.name_of(key) for draft, key in places)
+    one, other = (draft.written[key] for draft, key in places)
     return InvalidRequest(
-        f"{draft.store.name_of(key)} cannot be stored: it {how} {other}, and rows share no objects: "
-        "store the key of that row, or a copy"
+        f"{second} cannot be stored: it {'is the same object as' if one is other else 'shares a record with'} {first}, "
+        "and rows share no objects: store the key of that row, or a copy"
     )
+
+
+class _Way(NamedTuple):
+    """What to do with a value of one class. steps: each takes some values from it, and has their plan."""
+
+    is_record: bool
+    steps: list[tuple[Callable[[Any], Iterable[Any]], _Plan]]
+
+
+_Plan: TypeAlias = dict[type, _Way]
 
 
 def record_finder(layout: Layout) -> Callable[[Any], list[Any]] | None:
-    """The function that lists the mutable records inside a value of this layout; None: there cannot be any."""
-    ways = {
-        variant: branches
-        for variant in layout.within()
-        if (branches := [each for each in variant.branches if any(map(_is_record, each.layout.within()))])
-    }
-    return partial(_records_in, layout, ways) if ways else None
+    """The function that lists the mutable records in a value of this layout; None: there cannot be any inside it."""
+    plan = _plan_of(layout, {})
+    return partial(_records_in, plan) if any(way.steps for way in plan.values()) else None
+
+
+def _records_in(plan: _Plan, value: Any) -> list[Any]:
+    """This needs no recursion, because the room on the stack differs between replicas."""
+    found: list[Any] = []
+    waiting: list[tuple[_Plan, Iterable[Any]]] = [(plan, (value,))]
+    for ways, values in waiting:
+        for each in values:
+            if (way := ways.get(type(each))) is not None:
+                if way.is_record:
+                    found.append(each)
+                for take, inner in way.steps:
+                    waiting.append((inner, take(each)))
+    return found
+
+
+def _plan_of(layout: Layout, known: dict[int, _Plan]) -> _Plan:
+    if id(layout) not in known:
+        plan = known[id(layout)] = {}
+        for variant in layout.values():
+            branches = [each for each in variant.branches if any(map(_is_record, each.layout.within()))]
+            steps = [(_taker(each), _plan_of(each.layout, known)) for each in branches]
+            plan[variant.kind] = _Way(_is_record(variant), steps)
+        if list in plan:  # `Sequence` also allows a tuple.
+            plan.setdefault(tuple, plan[list])
+    return known[id(layout)]
 
 
 def _is_record(variant: Variant) -> bool:
     return variant.record is not None and variant.is_mutable
 
 
-def _records_in(layout: Layout, ways: dict[Variant, list[Branch]], value: Any) -> list[Any]:
-    """ways: the branches of each variant that can lead to a record."""
-    found: list[Any] = []
-    waiting = [(layout, [value])]
-    for level, (inner, values) in enumerate(waiting):
-        for variant in inner.values():
-            if matching := [each for each in values if _is_of(each, variant)]:
-                if level and _is_record(variant):
-                    found += matching
-                waiting += ((branch.layout, list(branch.take(matching))) for branch in ways.get(variant, ()))
-    return found
-
-
-def _is_of(value: Any, variant: Variant) -> bool:
-    """An annotation such as `Sequence` allows another class of collection than the one that is decoded."""
-    if variant.kind in (list, tuple):
-        return isinstance(value, list | tuple)
-    return isinstance(value, dict) if variant.kind is dict else type(value) is variant.kind
+def _taker(branch: Branch) -> Callable[[Any], Iterable[Any]]:
+    name = branch.name
+    match branch.access:
+        case Access.KEYS | Access.MEMBERS | Access.ITEMS:
+            return iter
+        case Access.VALUES:
+            return methodcaller("values")
+        case Access.ATTRIBUTE:
+            return lambda value: (getattr(value, name, None),)
+        case Access.INDEX:
+            return lambda value: (value[name],)
+        case Access.KEY:
+            return lambda value: (value.get(name),)

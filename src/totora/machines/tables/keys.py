@@ -53,6 +53,7 @@ class KeyType:
                 f"the keys of {label} are of type {self._name}: use str, int, UUID, or a tuple of them such as tuple[str, int]"
             ) from None
         self.plain: Final[type | None] = self._hint if self._hint in _CLASSES.values() else None
+        self._unconstrained: Final = hint if hint is self.plain else None
         self._decode_new: Final = msgspec.msgpack.Decoder(hint).decode
         self._decode: Final = msgspec.msgpack.Decoder(self._hint).decode
         items = getattr(self._hint, "__args__", ())
@@ -67,6 +68,8 @@ class KeyType:
 
     def new(self, key: Any) -> Any:
         """The same for a key that is stored, which must also have an encoding and meet the constraints of the annotation."""
+        if type(key) is self._unconstrained and _has_encoding(key):
+            return key
         return self._decoded(key, self._decode_new)
 
     def bound(self, key: Any) -> Any:
@@ -102,6 +105,13 @@ class KeyType:
         # The text of a huge integer would raise an error of its own.
         shown = "this integer" if type(key) is int and key.bit_length() > 256 else reprlib.repr(key)
         return f"{shown} is not a key of {self._label}, whose keys are {self._name}"
+
+
+def _has_encoding(key: str | int | UUID) -> bool:
+    """A quick test for the usual keys. False: only an attempt can tell."""
+    if isinstance(key, str):
+        return key.isascii()
+    return not isinstance(key, int) or key.bit_length() < 64
 
 
 def _without_limits(info: mi.Type) -> Any:

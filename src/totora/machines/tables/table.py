@@ -165,7 +165,8 @@ class Table(TableView[K, V], MutableMapping[K, V]):
     """The remedy if this type is used in a plain class."""
 
     def __getitem__(self, key: K) -> V:
-        value: V = self._store.get(key)
+        draft = (store := self._store).draft()
+        value: V = draft.get(key if type(key) is store.plain else draft.checked(key))
         return value
 
     def __setitem__(self, key: K, value: V) -> None:
