@@ -40,9 +40,11 @@ class Store(Replicated):
         return self.count
 
     @query
-    def reached(self, count: int) -> int:
+    def reached(self, count: int, is_harmful: bool = False) -> int:
         if self.count < count:
             raise NotYet
+        if is_harmful:
+            HOOKS["harm"](self)
         return self.count
 
 
@@ -237,6 +239,32 @@ def test_query_that_ends_its_node_leaves_a_majority(was_used, release, monkeypat
         assert sum(not host.up for host in site.world.hosts.values()) == (1 if release == "current" else 2)
 
     run(scenario, size=3 if release == "current" else 5)
+
+
+def test_waiting_query_that_ends_its_node_leaves_a_majority(release, monkeypatch):
+    async def scenario(site):
+        monkeypatch.setitem(HOOKS, "harm", lambda store: site.host_of(store).kill())
+        call = site.store.reached.using(timeout_s=30)(1, True)
+        await site.world.sleep(3.5)
+        with suppress(RaftError):
+            await site.store.add()
+        with pytest.raises(Unavailable, match="not sent to another node"):
+            await call
+        assert sum(not host.up for host in site.world.hosts.values()) == (1 if release == "current" else 2)
+
+    run(scenario, size=5)
+
+
+def test_queries_outlast_an_outage(release):
+    async def scenario(site):
+        await site.store.add()
+        site.world.network.partition(*([host.name] for host in site.world.hosts.values()))
+        calls = [site.store.get.using(timeout_s=30)() for _ in range(3)]
+        await site.world.sleep(10)
+        site.world.heal()
+        assert [await call for call in calls] == [b""] * 3
+
+    run(scenario)
 
 
 def test_query_that_blocks_its_node_runs_once(monkeypatch):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ PARKED_NS: Final = 10_000_000_000
 """The maximum time for which a node keeps a query that had no answer before."""
 
 LOSSES_MAX: Final = 2
-"""A query is sent to no further node when it was lost with this many that may have executed it without saying so."""
+"""A query is sent to no further node when it was lost with this many that may have executed it."""
 
 
 def time_for_node(left_ns: int) -> int:
@@ -33,13 +33,13 @@ class Loss(Struct, frozen=True):
 
     process: identifies that start of the node. why: a sentence about it.
     reports: whether the node says when it begins a query that is repeated.
-    was_left: the client has ended the stream, because the node was of no use.
+    cause: broken: the stream was closed. silent: the client has left a node that sent nothing. useless: one that still answered.
     """
 
     process: Hashable
     why: str
     reports: bool
-    was_left: bool
+    cause: Literal["broken", "silent", "useless"]
 
 
 class PendingRequest(Struct):
@@ -147,15 +147,19 @@ class RequestQueue:
             if not request.is_query or request_id in self._unsent:
                 continue
             is_running = request_id in self.running
-            if not is_running and request.refusal is None and not (loss.reports and request.losses):
+            if loss.cause == "useless":  # No query has harmed this node.
+                request.losses += is_running
+            elif is_running:
+                request.losses = LOSSES_MAX
+            elif not (loss.reports and request.losses):
                 request.losses += 1
-            if not is_running and request.losses < LOSSES_MAX:
+            if request.losses < LOSSES_MAX or (loss.cause == "useless" and not is_running):
                 continue
             text = f"{loss.why}; the query may be the cause, so it is not sent to another node"
-            if loss.was_left:
+            if loss.cause != "broken":
                 self.answered("", request_id, Unavailable(text))
             else:
-                request.losses, request.only_at, waits = max(1, request.losses), (loss.process, text), True
+                request.only_at, waits = (loss.process, text), True
         self.running.clear()
         self._unsent = OrderedDict(self.requests)
         return waits

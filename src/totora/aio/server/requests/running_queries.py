@@ -20,7 +20,7 @@ QUICK_NS: Final = 100_000_000
 
 NEW_ARGUMENTS_MAX: Final = 32
 WINDOW_NS: Final = 1_000_000_000
-"""Calls of routine methods with other arguments than the last time are reported too, but only this many in this time."""
+"""Routine methods are reported too if their arguments differ or a change wakes them, but only this often in this time."""
 
 
 class RunningQueries:
@@ -51,8 +51,8 @@ class RunningQueries:
             if query.client is client:
                 query.report()
 
-    def is_risky(self, kind: type, call_hash: int, now: int) -> bool:
-        """Whether to report a first attempt before it begins."""
+    def is_risky(self, kind: type, call_hash: int | None, now: int) -> bool:
+        """Whether to report a query before it begins. call_hash: None: a change has woken it."""
         last_hash = self.routine.get(kind)
         if last_hash is None or last_hash == call_hash:
             return last_hash is None
@@ -93,9 +93,10 @@ class ClientQuery:
             return
         queries.running[self] = None
         is_first, self._began_ns = self._began_ns is None, queries.clock.now_ns()
-        if self._is_safe or not is_first:
+        if self._is_safe:
             return
-        if self._is_repeated or queries.is_risky(self._kind, self._hash, self._began_ns):
+        call_hash = self._hash if is_first else None
+        if (is_first and self._is_repeated) or queries.is_risky(self._kind, call_hash, self._began_ns):
             self.report()
             self.client.flush()
 
