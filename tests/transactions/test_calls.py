@@ -22,7 +22,7 @@ from totora import (
     evolved,
     query,
 )
-from totora.core.rules import Rule
+from totora.core.rules import RULES, Rule
 from totora.objects import Dict, Queue
 
 
@@ -295,33 +295,42 @@ def test_queue_of_a_later_version_gets_no_job():
         machine.change(lambda self: jobs.put.direct("a"))
 
 
-def job_bytes(kind, value):
+def job_bytes(kind, value, rules):
     jobs = Queue(kind)
-    Running(holder(), jobs).change(lambda self: jobs.put.direct(value))
+    Running(holder(), jobs, rules=rules).change(lambda self: jobs.put.direct(value))
     return jobs.machine.jobs[1].value
 
 
-def test_equal_jobs_have_equal_bytes():
+ORDERED = pytest.mark.parametrize(
+    ("rules", "hint"), [(Rule.TRANSACTIONS, list[int]), (RULES, frozenset[int])]
+)
+"""Earlier rules also accept a set for a list."""
+
+
+@ORDERED
+def test_equal_jobs_have_equal_bytes(rules, hint):
     """Replicas compare them. The two sets of integers have different orders."""
-    fields = [("tags", set[int]), ("ids", list[int]), ("weight", float)]
+    fields = [("tags", frozenset[int]), ("ids", hint), ("weight", float)]
     first = dataclasses.make_dataclass("Job", fields)
     later = evolved(added={"note": 2})(dataclasses.make_dataclass("Job", [*fields, ("note", str, "")]))
-    one, other = set((0, 8, 16)), set((16, 8, 0))  # noqa: C405
+    one, other = frozenset((0, 8, 16)), frozenset((16, 8, 0))
     assert list(one) != list(other)
-    assert job_bytes(first, first(one, one, 1)) == job_bytes(later, later(other, other, 1.0))
+    assert job_bytes(first, first(one, one, 1), rules) == job_bytes(later, later(other, other, 1.0), rules)
 
     first = pydantic.create_model("Job", size=(int, 0))
     later = evolved(added={"note": 2})(pydantic.create_model("Job", size=(int, 0), note=(str, "")))
-    assert job_bytes(first, first()) == job_bytes(later, later())
+    assert job_bytes(first, first(), rules) == job_bytes(later, later(), rules)
+    assert job_bytes(first, first(size=1), rules) == job_bytes(later, later(size=1), rules)
 
 
-def test_set_in_a_timer_or_an_event_has_the_same_order_on_all_replicas():
-    def keep(self, items: list[int]) -> None:
+@ORDERED
+def test_set_in_a_timer_or_an_event_has_the_same_order_on_all_replicas(rules, hint):
+    def keep(self, items: hint) -> None:
         pass
 
     def parts(items):
-        machine = Running(holder(members={"changes": Events(list[int]), "keep": command(keep)}))
+        machine = Running(holder(members={"changes": Events(hint), "keep": command(keep)}), rules=rules)
         machine.change(lambda self: (self.changes.emit(items), Context(self).after(1, self.keep, items)))
         return machine.parts()
 
-    assert parts(set((0, 8, 16))) == parts(set((16, 8, 0)))  # noqa: C405
+    assert parts(frozenset((0, 8, 16))) == parts(frozenset((16, 8, 0)))

@@ -125,8 +125,7 @@ KEPT = {
     "enum in str": (str, Colour.RED, "red"),
     "NaN": (list[float], [NAN], [NAN]),
     "decimal NaN": (Decimal, Decimal("NaN"), Decimal("NaN")),
-    "frozenset in set": (set[int], frozenset([1]), {1}),
-    "defaultdict": (dict[str, int], defaultdict(int, a=1), {"a": 1}),
+    "defaultdict in Mapping": (Mapping[str, int], defaultdict(int, a=1), {"a": 1}),
     "UTC": (datetime, datetime(2000, 1, 1, tzinfo=UTC), datetime(2000, 1, 1, tzinfo=UTC)),
     "records in a dictionary": (dict[int, list[Base]], {1: [Base(2)]}, {1: [Base(2)]}),
     "named tuple": (Pair, Pair(1), Pair(1)),
@@ -134,6 +133,8 @@ KEPT = {
 }
 
 REFUSED = {
+    "frozenset in set": (set[int], frozenset([1])),
+    "defaultdict": (dict[str, int], defaultdict(int, a=1)),
     "set in list": (list[str], {"a"}),
     "set in Any": (Any, {"a", "b"}),
     "tuple in list": (list[int], (1,)),

@@ -21,6 +21,7 @@ from ..errors import ConfigurationError
 from ..schema.decoding import decoder_of
 from ..schema.depth import DEPTH_MAX, is_too_deep
 from ..schema.evolution import evolved
+from ..schema.generics import arguments, filled_in
 from ..schema.model_unions import with_unions
 from ..schema.models import encode, is_model
 from ..schema.schema import Schema
@@ -28,7 +29,6 @@ from ..schema.schema_reader import schema_of, unsupported
 from ..schema.translation import ToStored
 from ..schema.type_info import has_models, types_in
 from .conversion import transaction_for
-from .encoding.generics import arguments, filled_in
 from .encoding.unset_fields import (
     completed,
     has_added_fields,

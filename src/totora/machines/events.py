@@ -20,15 +20,17 @@ from ..errors import Compacted, EntryTooLarge, InvalidRequest
 from ..schema.depth import DEPTH_MAX
 from ..wire.entries import EntryCodec
 from .containers.pages import page_of
-from .encoding.canonical import encode_in_order
 from .encoding.state import Declaration, declarations_of
 from .names import object_here, object_to_change
 from .nesting import require_depth
 from .own import group_of
 from .replicated import Replicated, moment_of, query
 from .running import running_here
-from .transaction import at_commit, staged, writing
+from .transaction import Transaction, at_commit, staged, writing
 from .waiting import not_yet, wake
+from .written import before_rules_7
+from .written.check import Checks
+from .written.messages import MessageCodec
 
 EVENTS: Final = "(events)"
 """The name of the `EventReader`. No class can have it."""
@@ -116,6 +118,20 @@ class EventLog(Declaration):
     def codec(self) -> EntryCodec[Any]:
         return EntryCodec(self.event_type, name="the type of the events")
 
+    @cached_property
+    def _messages(self) -> MessageCodec:
+        return MessageCodec(self.codec)
+
+    def _encode(self, event: object, name: str, transaction: Transaction | None) -> bytes:
+        if transaction is not None and transaction.checks is not Checks.FORMER:
+            return self._messages.encode(event, name, "event")
+        try:
+            if transaction is None:
+                return self.codec.encode(event)
+            return before_rules_7.encode_in_order(self.codec, event)
+        except InvalidRequest as error:
+            raise InvalidRequest(f"{name}: {error}") from error
+
     def history(self, replica: Replicated) -> History:
         found: History = getattr(replica, self.attribute)[1]
         return found
@@ -136,10 +152,7 @@ class EventLog(Declaration):
         replica = object_to_change(replica, f"{self.name}.emit")
         moment, history = moment_of(replica, f"{self.name}.emit"), self.history(replica)
         transaction = writing(f"{self.name}.emit")
-        try:
-            encoded = self.codec.encode(event) if transaction is None else encode_in_order(self.codec, event)
-        except InvalidRequest as error:
-            raise InvalidRequest(f"{replica.__totora__.name}.{self.name}.emit: {error}") from error
+        encoded = self._encode(event, f"{replica.__totora__.name}.{self.name}.emit", transaction)
         if len(encoded) > EVENT_BYTES_MAX:
             raise EntryTooLarge(len(encoded), EVENT_BYTES_MAX, "an event")
         require_depth(replica.__totora__.group, "an event", encoded, DEPTH_MAX)

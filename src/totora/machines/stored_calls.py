@@ -13,7 +13,6 @@ from ..errors import CommandFailed, ConfigurationError, InvalidRequest, VersionT
 from ..schema.depth import CALL_DEPTH_MAX
 from ..wire.entries import EntryCodec, EntryReader
 from .call_types import CallType, result_schema
-from .encoding.canonical import encode_in_order
 from .fingerprints import Fingerprints
 from .idempotency import KEYS
 from .nesting import require_depth
@@ -23,6 +22,9 @@ from .running import require_moment, running_here
 from .steps import Steps, Unfinished
 from .timers import TIMERS
 from .transaction import current
+from .written import before_rules_7
+from .written.check import Checks
+from .written.messages import MessageCodec
 
 
 class StoredCalls:
@@ -42,6 +44,7 @@ class StoredCalls:
         self.version = version
         self.on_timer_error: Callable[[str, Exception], None] | None = None
         self._codecs: Final[dict[tuple[type, int], tuple[EntryCodec[Any], EntryReader[Any]]]] = {}
+        self._messages: Final[dict[EntryCodec[Any], MessageCodec]] = {}
         self._fingerprints: Final[dict[type, Fingerprints]] = {}
         self._result_types: Final[dict[CallType, bytes]] = {}
 
@@ -58,7 +61,14 @@ class StoredCalls:
             require_arguments(name, kind.method.function, replica, *args, **kwargs)
             raise
         codec = self._codec_of(kind.message)[0]
-        call = codec.encode(message) if current() is None else encode_in_order(codec, message, CALL_DEPTH_MAX)
+        if (transaction := current()) is None:
+            call = codec.encode(message)
+        elif transaction.checks is not Checks.FORMER:
+            if codec not in self._messages:
+                self._messages[codec] = MessageCodec(codec, program_of(self.version), CALL_DEPTH_MAX)
+            return self._messages[codec].encode(message, name)
+        else:
+            call = before_rules_7.encode_in_order(codec, message, CALL_DEPTH_MAX)
         require_depth(self._group, f"an argument of {name}", call, CALL_DEPTH_MAX)
         return call
 

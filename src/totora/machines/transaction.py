@@ -13,6 +13,7 @@ from ..errors import ConfigurationError
 from .drafts.draft import Draft, Encoded, Lent, RowStore
 from .drafts.sharing import require_unshared
 from .own import Metadata
+from .written.check import Checks, checks_of
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -59,6 +60,13 @@ class Transaction:
         self.lent: Lent | None = None
         self._failure: tuple[str, BaseException] | None = None
 
+    @property
+    def checks(self) -> Checks:
+        """While members have a class as a plain one, it gets no new refusals, because each of them would stop the node."""
+        if self.own is None:
+            return Checks.EITHER
+        return checks_of(self.rules) if self.is_atomic else Checks.FORMER
+
     def run(self, function: Callable[..., R], values: tuple[Any, ...] = ()) -> R:
         """Call the function, and commit if it is a command and has succeeded."""
         try:
@@ -91,7 +99,7 @@ class Transaction:
         encoded: list[tuple[Draft, Encoded]] = []
         count = 0
         for draft in self.drafts.values():
-            encoded.append((draft, rows := draft.encoded()))
+            encoded.append((draft, rows := draft.encoded(self.checks)))
             count += len(rows)
         if count > 1:
             # A constructor also runs before old entries are replayed, so it gets no new refusal.

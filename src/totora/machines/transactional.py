@@ -23,6 +23,7 @@ from .tables.attribute import RowAttribute, row_attributes
 from .tables.store import ONLY_KEY, STORES, is_in_use, stores_of
 from .tables.table import Table
 from .transaction import Transaction, current
+from .written.check import Checks
 
 R = TypeVar("R")
 
@@ -144,7 +145,7 @@ class Transactional(Replicated):
         follow_conversion(self, self.__totora__.version)
         for name, store in stores_of(self).items():
             for key, value in {ONLY_KEY: state[name]}.items() if store.keys is None else state[name].items():
-                store.rows.put(key, store.encode(key, value))
+                store.rows.put(key, store.encode(key, value, Checks.EITHER))
 
     def __dir__(self) -> list[str]:
         return list({*super().__dir__(), *dict_of(self)} - self.__totora__.guards.keys())

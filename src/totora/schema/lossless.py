@@ -14,10 +14,8 @@ import msgspec
 from msgspec import inspect as mi
 from msgspec import structs
 
+from .generics import VARIABLE
 from .type_info import class_of, fields_of, type_info, walk
-
-VARIABLE: Final = "type variable"
-"""The key in `msgspec.Meta.extra` for the name of a type variable that was replaced by `Any`."""
 
 
 class LossCheck:

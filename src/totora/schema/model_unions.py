@@ -8,6 +8,7 @@ from typing import Any, Literal, Union, get_args, get_origin
 
 from msgspec import inspect as mi
 
+from .annotations import require_safe
 from .evolution import evolution_of
 from .field_types import StandIn, rewritten, union_of
 from .models import is_model
@@ -26,7 +27,11 @@ class ModelUnion(StandIn):
 
 
 def with_unions(hint: Any) -> Any:
-    """An annotation with each `ModelUnion` in place. Raises TypeError if members cannot be distinguished."""
+    """An annotation as msgspec gets it, with each `ModelUnion` in place. Every type of a user passes here first.
+
+    Raises TypeError if members cannot be distinguished, or if msgspec would crash.
+    """
+    require_safe(hint)
     return rewritten(hint, _union) if "pydantic" in sys.modules else hint
 
 

@@ -17,6 +17,7 @@ import msgspec
 from ..core.version_numbers import PROGRAM_VERSION_MAX
 from ..errors import VersionTooNew
 from .defaults import are_equal
+from .models import UNSET_KEY
 from .schema import Compound, Field, Kind, Record, Schema, members_of
 from .wide_values import decode_wide
 
@@ -66,6 +67,10 @@ class Rewriter:
         """Check a value of a selected type that is neither a record nor a collection."""
         raise NotImplementedError
 
+    def _arranged(self, kind: Compound, items: Iterable[bytes]) -> Iterable[bytes]:
+        """The rewritten items of a list, tuple or set in their new order."""
+        return items
+
     def _is_affected(self, kind: Kind) -> bool:
         if isinstance(kind, int):
             return kind in self._records
@@ -92,7 +97,9 @@ class Rewriter:
         if isinstance(kind, Compound) and kind.of:
             if kind.kind == "dict":
                 return self._dictionary(kind, data) if is_map else None
-            return _array(map(self.rewrite, cycle(kind.of), map(bytes, _ITEMS(data)))) if is_array else None
+            if not is_array:
+                return None
+            return _array(self._arranged(kind, map(self.rewrite, cycle(kind.of), map(bytes, _ITEMS(data)))))
         if not is_array and not is_map:
             self._check(kind, decode_wide(data) or _DECODE(data))
         return None
@@ -179,7 +186,21 @@ class ToStored(_Translation):
                 self._too_new(key, field.since)
             may_omit = not record.in_order
             values[key] = self.rewrite(field.kind, values[key])
+        return self._renamed(record, values)
+
+    def _renamed(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         return _renamed(values, [(field.key, field.name) for field in record.fields if field.key])
+
+
+class ToCompared(ToStored):
+    """Like `ToStored`, with the same bytes as a program of `version`: a model does not list the fields that it leaves out."""
+
+    def _renamed(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        values = super()._renamed(record, values)
+        if UNSET_KEY in values:
+            unset = [name for name in _DECODE(values.pop(UNSET_KEY)) if name in values]
+            values |= {UNSET_KEY: _ENCODE(unset)} if unset else {}
+        return values
 
 
 class FromStored(_Translation):

@@ -41,8 +41,8 @@ BUGS: Final = (
         "No row is stored until all rows of the command are checked.",
         (
             Draft.encoded,
-            "(key, self.store.encode(key, value))",
-            "(key, (row := self.store.encode(key, value), self.store.rows.put(key, row))[0])",
+            "(key, self.store.encode(key, value, checks))",
+            "(key, (row := self.store.encode(key, value, checks), self.store.rows.put(key, row))[0])",
         ),
         _has("accounts", "reserve"),
     ),

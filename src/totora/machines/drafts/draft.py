@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from ...errors import ConfigurationError
 from ..containers.rows import Rows
+from ..written.check import Checks
 
 SCAN_KEPT_MAX: Final = 10_000
 SCAN_KEPT_BYTES_MAX: Final = 16 << 20
@@ -55,7 +56,7 @@ class RowStore(Protocol):
 
     def name_of(self, key: Any) -> str: ...
 
-    def encode(self, key: Any, value: Any) -> bytes: ...
+    def encode(self, key: Any, value: Any, checks: Checks) -> bytes: ...
 
     def checked(self, key: Any) -> Any: ...
 
@@ -234,11 +235,11 @@ class Draft:
 
     # -- the end
 
-    def encoded(self) -> Encoded:
+    def encoded(self, checks: Checks) -> Encoded:
         """The rows to be stored. Raises InvalidRequest."""
         encoded: Encoded = []
         for key, value in self.written.items():
-            encoded.append((key, self.store.encode(key, value)))
+            encoded.append((key, self.store.encode(key, value, checks)))
         return encoded
 
     def write(self, encoded: Encoded) -> None:

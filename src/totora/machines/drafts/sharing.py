@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from ...errors import InvalidRequest
 from ..encoding.layout import Access, Branch, Layout, Variant
+from ..written.comparison import decoded_class
 from .draft import Draft, Encoded
 
 
@@ -61,7 +62,7 @@ def _records_in(plan: _Plan, value: Any) -> list[Any]:
     waiting: list[tuple[_Plan, Iterable[Any]]] = [(plan, (value,))]
     for ways, values in waiting:
         for each in values:
-            if (way := ways.get(type(each))) is not None:
+            if (way := ways.get(type(each)) or ways.get(decoded_class(each))) is not None:
                 if way.is_record:
                     found.append(each)
                 for take, inner in way.steps:
@@ -76,8 +77,6 @@ def _plan_of(layout: Layout, known: dict[int, _Plan]) -> _Plan:
             branches = [each for each in variant.branches if any(map(_is_record, each.layout.within()))]
             steps = [(_taker(each), _plan_of(each.layout, known)) for each in branches]
             plan[variant.kind] = _Way(_is_record(variant), steps)
-        if list in plan:  # `Sequence` also allows a tuple.
-            plan.setdefault(tuple, plan[list])
     return known[id(layout)]
 
 

@@ -17,6 +17,7 @@ import msgspec
 from ...errors import ConfigurationError, SnapshotFailed
 from ...schema.decoding import decoder_of
 from ...schema.defaults import encode_default
+from ...schema.generics import arguments, filled_in
 from ...schema.models import encode
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
@@ -24,7 +25,6 @@ from ...schema.type_info import has_models
 from ...schema.wide_values import WIDE_ERRORS, encode_wide, wide_pieces
 from ..containers.buckets import Buckets
 from .builder import Builder, has_wide
-from .generics import arguments, filled_in
 from .large_dicts import large_part, model_pieces
 from .layout import layout_of
 from .pieces import LARGE_BYTES, join, split

@@ -41,6 +41,13 @@ def set_added_fields(value: object) -> None:
         _set(record, _added_defaults(record.__class__))
 
 
+def set_all_fields(value: object) -> None:
+    """Set each unset field to what decoding makes of its default, at every depth."""
+    for record in incomplete_records(value):
+        kind = record.__class__
+        _set(record, {name: decoded_default(kind, name) for name in class_defaults(kind)})
+
+
 def may_be_incomplete(hint: Any) -> bool:
     """Whether values of this type may contain a record with unset fields."""
     try:

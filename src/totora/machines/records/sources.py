@@ -23,12 +23,15 @@ from ...schema.translation import FromStored, ToStored
 from ...wire.entries import EntryCodec
 from ..builtin.dictionary import Dictionary
 from ..builtin.plain import Counter, Members
-from ..encoding.canonical import encode_canonical
 from ..encoding.state import state_of
+from ..encoding.unset_fields import completed
+from ..encoding.values import in_order
 from ..replicated import Replicated
+from ..running import running_here
 from ..steps import Steps, collect, drain
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import ONLY_KEY, Store, stores_of
+from ..written.check import Checks, checks_of
 
 Record: TypeAlias = tuple[bytes, bytes, int]
 """The key, the value, and the nanoseconds until it expires; 0: never."""
@@ -173,7 +176,10 @@ class RowSource(Source):
         return self._attribute.codec.decode(value)
 
     def encode(self, key: bytes, value: Any, version: int) -> bytes:
-        row, translate = self._store.encode(self.decode_key(key), value), self._strict(version)
+        row, translate = (
+            self._store.encode(self.decode_key(key), value, Checks.AS_WRITTEN),
+            self._strict(version),
+        )
         return translate(encode(value)) if translate.is_needed else row
 
     def expectation(self, value: bytes, version: int) -> bytes:
@@ -214,7 +220,11 @@ class RowSource(Source):
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
         store, key = self._store, self.decode_key(record[0])
-        return partial(store.rows.put, key, store.encode(key, self._decode_at(_shallow(record[1]), version)))
+        running = running_here()
+        checks = Checks.AS_WRITTEN if running is None else checks_of(running.rules)
+        return partial(
+            store.rows.put, key, store.encode(key, self._decode_at(_shallow(record[1]), version), checks)
+        )
 
 
 def _shallow(value: bytes) -> bytes:
@@ -278,7 +288,10 @@ class SetSource(_ValueSource):
 
     def encode(self, key: bytes, value: Any, version: int) -> bytes:
         encoded = super().encode(key, value, version)
-        return encoded if isinstance(self.schema.kind, str) else encode_canonical(self._codec, value)
+        if isinstance(self.schema.kind, str):
+            return encoded
+        # Equal members need equal bytes, whichever fields are unset, and whether a float is 1 or 1.0.
+        return self._codec.encode(in_order(completed(self._codec.decode(encoded))))
 
     def count(self) -> int:
         return len(self._machine.members)

@@ -19,8 +19,9 @@ from ..drafts.sharing import record_finder
 from ..encoding.builder import Builder, has_wide
 from ..encoding.layout import layout_of
 from ..encoding.state import Attribute
+from ..written.check import Checks
+from ..written.comparison import Comparison
 from .codec import RowCodec
-from .comparison import Comparison
 from .keys import KeyType
 from .store import ONLY_KEY, Store, stores_of
 from .table import Table
@@ -74,7 +75,7 @@ class RowAttribute(Attribute):
         rows = Rows()
         if self.keys is None:
             try:
-                rows.put(ONLY_KEY, store.encode(ONLY_KEY, self.begin()))
+                rows.put(ONLY_KEY, store.encode(ONLY_KEY, self.begin(), Checks.EITHER))
             except InvalidRequest as error:
                 raise ConfigurationError(f"the initial value of {error}") from error
         store.reset(rows)
@@ -82,9 +83,13 @@ class RowAttribute(Attribute):
     def is_at_beginning(self, value: Any) -> bool:
         if self.keys is not None:
             return not value
-        initial = self.codec.decode(self.codec.encode(self._default))
         # Equal values may have different bytes, as 0 and 0.0 do, or two sets.
-        return Comparison(self.layout).difference(initial, value, self.layout) is None
+        return self.codec.is_same(value, self.codec.encode(self._default, Checks.EITHER))
+
+    def _problem(self, hint: Any, restored: Any) -> str | None:
+        """An initial value may have any class that the annotation allows, such as a tuple for a `Sequence`."""
+        is_same = Comparison(hint).difference(self._default, restored) is None
+        return super()._problem(hint, self._default if is_same else restored)
 
     def _decode(self, data: Any, tree: Builder | None) -> Any:
         """Unlike a plain attribute, this one has no record that its own class rejects."""

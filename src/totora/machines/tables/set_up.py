@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from ..drafts.draft import Draft
+from ..written.check import Checks
 
 KEPT_MAX: Final = 64
 """This many of the latest values of an attribute still belong to their rows after a call. Each call encodes them again."""
@@ -32,7 +33,7 @@ class SetUp:
     def store(self) -> None:
         """Raises InvalidRequest if a value cannot be stored. It then stays in the draft, so that it can be corrected."""
         draft = self.draft()
-        draft.commit(encoded := draft.encoded())
+        draft.commit(encoded := draft.encoded(Checks.EITHER))
         self._stored = dict(encoded[-KEPT_MAX:]) if draft.written is draft.values else {}
         kept = {key: draft.values[key] for key in self._stored}
         draft.written.clear()

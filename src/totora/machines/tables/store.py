@@ -15,7 +15,8 @@ from ..names import object_here
 from ..own import Metadata
 from ..running import RUNNING, running_here
 from ..transaction import CURRENT, Transaction, current, writing
-from .codec import RowCodec, Unstorable
+from ..written.check import Checks, Unstorable
+from .codec import RowCodec
 from .keys import KeyType
 from .set_up import SetUp
 
@@ -88,11 +89,14 @@ class Store:
     def name_of(self, key: Any) -> str:
         return self.label if self.keys is None else f"{self.label}[{reprlib.repr(key)}]"
 
-    def encode(self, key: Any, value: Any) -> bytes:
+    def encode(self, key: Any, value: Any, checks: Checks) -> bytes:
         """The row for a value. Raises InvalidRequest."""
         try:
-            row = self.codec.encode(value)
+            row = self.codec.encode(value, checks)
         except Unstorable as refused:
+            stored = self.rows.get(key) if checks is Checks.AS_WRITTEN else None
+            if stored and self.codec.is_same(value, stored):
+                return stored
             path, why = refused.difference
             raise InvalidRequest(f"{self.name_of(key)}{path} cannot be stored: {why}") from refused.__cause__
         if self.keys is None and len(row) > LARGE_ATTRIBUTE_BYTES and (running := running_here()) is not None:
@@ -200,7 +204,7 @@ class Store:
         if is_new:
             key = _accepted(cast(KeyType, self.keys).new, key)
         if self._set_up is not None and current() is None:
-            self.encode(key, value)  # The error belongs to this line, not to the next call.
+            self.encode(key, value, Checks.EITHER)  # The error belongs to this line, not to the next call.
         if is_new:
             draft.add(key, value)
         else:

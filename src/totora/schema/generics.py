@@ -1,4 +1,4 @@
-"""Replaces the type variables of generic replicated objects by the types that a class uses for them.
+"""Replaces the type variables of generic classes by the types that a class uses for them.
 
 class Stack(Replicated, Generic[T]): ...        # `push(self, item: T)`
 class Animals(Stack[Animal]): ...               # here T is Animal
@@ -7,16 +7,18 @@ class Animals(Stack[Animal]): ...               # here T is Animal
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Generic, TypeVar, get_args, get_origin
+from typing import Annotated, Any, Final, Generic, TypeVar, get_args, get_origin
 
 import msgspec
 
-from ...schema.lossless import VARIABLE
+VARIABLE: Final = "type variable"
+"""The key in `msgspec.Meta.extra` for the name of a type variable that was replaced by `Any`."""
 
 
-def arguments(kind: type, owner: type) -> Mapping[Any, Any]:
-    """The types that `kind` uses for the type variables of its base class `owner`."""
-    scopes: dict[type, dict[Any, Any]] = {kind: {}}
+def arguments(hint: Any, owner: type) -> Mapping[Any, Any]:
+    """The types that a class, which may have type arguments, uses for the type variables of its base class `owner`."""
+    kind = get_origin(hint) or hint
+    scopes = {kind: dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))}
     for derived in kind.__mro__:
         scope = scopes.setdefault(derived, {})
         for base in getattr(derived, "__orig_bases__", ()) if "__orig_bases__" in vars(derived) else ():

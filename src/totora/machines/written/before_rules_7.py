@@ -1,4 +1,7 @@
-"""`Comparison`: finds where a decoded row differs from the value that was encoded."""
+"""How entries with rules before `Rule.STORED_AS_WRITTEN` check and encode values. Nothing here may change its effect.
+
+Rows are compared with `==` inside sets, keys and `Any`. Jobs, events and timers are not compared, but rewritten.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +14,42 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET
 
+from ...errors import InvalidRequest
+from ...schema.depth import DEPTH_MAX, is_too_deep
 from ...schema.lossless import check_zone
+from ...schema.models import encode
+from ...wire.entries import EntryCodec
 from ..encoding.layout import Access, Branch, Layout, Variant
+from ..encoding.unset_fields import completed
+from ..encoding.values import in_order
+from .check import Check
+from .comparison import Difference, changed
 
 _UNTYPED: Final = Layout()
 
 
-class Difference(NamedTuple):
-    """path: such as `.owner.tags[0]`; "": the values themselves differ."""
+def encode_in_order(codec: EntryCodec[Any], value: Any, depth_max: int = DEPTH_MAX) -> bytes:
+    """An event or the call of a timer, with sorted lists in place of sets. Raises InvalidRequest."""
+    encoded = codec.encode(value)
+    if isinstance(value, str | bytes):
+        return encoded
+    # Whether `in_order` has enough stack would depend on the version of Python.
+    if is_too_deep(encoded, depth_max):
+        raise InvalidRequest(
+            f"the value has more than {DEPTH_MAX} levels: refer to other records by their keys"
+        )
+    return codec.encode(in_order(value))
 
-    path: str
-    why: str
 
-    def within(self, step: str) -> Difference:
-        return Difference(step + self.path, self.why)
+def job_encoder(hint: Any) -> Callable[[Any], bytes]:
+    """The function that encodes a job with all its fields set. It raises InvalidRequest."""
+    codec: EntryCodec[Any] = EntryCodec(hint, are_members=True, name="value type")
+    return lambda job: codec.encode(in_order(completed(codec.decode(encode_in_order(codec, job)))))
+
+
+def row_check(layout: Layout, check: Check) -> Check:
+    """The check for rows, from that of later rules."""
+    return check._replace(difference=_RowComparison(layout).of_row, encode=encode)
 
 
 class _Record(NamedTuple):
@@ -34,7 +59,7 @@ class _Record(NamedTuple):
     others: tuple[Branch, ...]
 
 
-class Comparison:
+class _RowComparison:
     """Compares values of one type.
 
     Records are compared by their classes and fields. Their own `==` would not do: it may ignore fields or compare identities, and
@@ -78,7 +103,7 @@ class Comparison:
         variant = layout.get(type(read))
         if variant is not None and (record := self._records.get(variant)) is not None:
             if type(written) is not type(read):
-                return _changed(written, read)
+                return changed(written, read)
             try:
                 is_equal = record.plain_fields(written) == record.plain_fields(read)
             except AttributeError:
@@ -95,7 +120,7 @@ class Comparison:
         if not isinstance(read, dict | list | tuple):
             return _difference_of_single(written, read)
         if not _has_same_items(written, read):
-            return _changed(written, read)
+            return changed(written, read)
         for key, inner in _items(read, variant):
             if found := self.difference(written[key], read[key], inner):
                 return found.within(f"[{reprlib.repr(key)}]")
@@ -135,14 +160,4 @@ def _difference_of_single(written: Any, read: Any) -> Difference | None:
         except ValueError as error:
             return Difference("", str(error))
     is_nan = type(written) is type(read) and written != written and read != read
-    return None if is_nan or written == read else _changed(written, read)
-
-
-def _changed(written: Any, read: Any) -> Difference:
-    if type(written) is type(read):
-        return Difference("", "it would be read back as another value")
-    return Difference(
-        "",
-        f"it is of type {type(written).__name__}, and would be read back as {type(read).__name__}: "
-        "convert it, or correct the annotation",
-    )
+    return None if is_nan or written == read else changed(written, read)

@@ -1,0 +1,1 @@
+"""What "stored as written" means for the rows, jobs, events and timers of transactional commands."""

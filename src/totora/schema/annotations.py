@@ -1,0 +1,131 @@
+"""Reads annotations without msgspec, for what `msgspec.inspect` does not report or does not survive."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+from collections.abc import Iterator
+from contextlib import suppress
+from types import BuiltinMethodType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    ClassVar,
+    Final,
+    Literal,
+    NamedTuple,
+    NotRequired,
+    Required,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+import msgspec
+
+from .generics import arguments, filled_in
+from .models import is_model, model_hints
+
+_LIMITS: Final = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length")
+
+
+class Member(NamedTuple):
+    """One alternative of an annotation.
+
+    kind: its class, without type arguments.
+    is_limited: `msgspec.Meta` limits its value or its length.
+    """
+
+    hint: Any
+    kind: Any
+    is_limited: bool
+
+
+def members_of(hint: Any, *, is_limited: bool = False) -> Iterator[Member]:
+    """The alternatives of an annotation, without the aliases and qualifiers around them."""
+    kind, inner = get_origin(hint) or hint, get_args(hint)
+    if kind is Annotated:
+        limits = (getattr(each, name) for each in inner if isinstance(each, msgspec.Meta) for name in _LIMITS)
+        is_limited, inner = is_limited or any(each is not None for each in limits), inner[:1]
+    elif isinstance(hint, TypeVar):
+        inner = (hint.__bound__ or Any,)
+    elif type(kind).__name__ == "NewType":
+        inner = (kind.__supertype__,)
+    elif type(kind).__name__ == "TypeAliasType":
+        inner = (filled_in(kind.__value__, dict(zip(kind.__type_params__, inner, strict=False))),)
+    elif kind not in (Union, UnionType, Final, Required, NotRequired) and not _is_read_only(kind):
+        yield Member(hint, kind, is_limited)
+        return
+    for each in inner:
+        yield from members_of(each, is_limited=is_limited)
+
+
+def _is_read_only(kind: Any) -> bool:
+    """Python 3.11 has this qualifier only in `typing_extensions`."""
+    return not isinstance(kind, type) and getattr(kind, "__name__", "") == "ReadOnly"
+
+
+def field_hints(record: Any) -> dict[str, Any]:
+    """The annotations of a record class with its type arguments. Empty if they are invalid, which msgspec reports."""
+    kind = get_origin(record) or record
+    try:
+        if is_model(kind):
+            return model_hints(kind)
+        owners = {name: base for base in reversed(kind.__mro__) for name in inspect.get_annotations(base)}
+        hints = get_type_hints(kind, include_extras=True).items()
+        return {name: filled_in(hint, arguments(record, owners.get(name, kind))) for name, hint in hints}
+    except (NameError, TypeError, AttributeError, SyntaxError):
+        return {}
+
+
+def require_safe(hint: Any) -> None:
+    """Raises TypeError if msgspec would corrupt memory for this annotation. The fields of models are checked separately."""
+    _require_safe(hint, [])
+
+
+def _require_safe(hint: Any, seen: list[Any]) -> None:
+    members: list[Member] = []
+    with suppress(NameError):  # The value of an alias is evaluated only now, and msgspec reports the name.
+        members += members_of(hint)
+    if any(map(_is_fixed_tuple, members)) and any(
+        each.is_limited for each in members if each.kind is not tuple
+    ):
+        raise TypeError(
+            f"msgspec crashes on the union {hint}, which has a tuple of fixed length and a type with limits: "
+            "use a NamedTuple, or check the limits in your code"
+        )
+    for each, kind, _ in members:
+        is_record = _is_record(kind)
+        if kind in (Literal, ClassVar) or not (is_record or get_args(each)) or each in seen:
+            continue
+        seen.append(each)
+        if is_record and (base := _builtin_base(kind)):
+            raise TypeError(
+                f"msgspec cannot create {kind.__name__}, because it has fields and derives from {base.__name__}: "
+                f"remove that base class, and keep the {base.__name__} in a field"
+            )
+        for inner in field_hints(each).values() if is_record else get_args(each):
+            _require_safe(inner, seen)
+
+
+def _is_fixed_tuple(member: Member) -> bool:
+    return member.kind is tuple and ... not in getattr(member.hint, "__args__", (...,))
+
+
+def _is_record(kind: Any) -> bool:
+    if not isinstance(kind, type) or is_model(kind):
+        return False
+    is_named = hasattr(kind, "_fields") or hasattr(kind, "__total__")
+    return is_named or issubclass(kind, msgspec.Struct) or _has_attributes(kind)
+
+
+def _has_attributes(kind: type) -> bool:
+    return dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
+
+
+def _builtin_base(kind: type) -> type | None:
+    """msgspec creates a dataclass without `__new__`, so the memory of a base class that is written in C stays invalid."""
+    bases = kind.__mro__[:-1] if _has_attributes(kind) and not issubclass(kind, msgspec.Struct) else ()
+    return next((base for base in bases if isinstance(vars(base).get("__new__"), BuiltinMethodType)), None)
