@@ -36,27 +36,27 @@ class Limits:
 
     def __init__(self, addresses: Iterable[Address]) -> None:
         self._addresses = tuple(addresses)
-        self._grown: dict[Address, tuple[int, int]] = {}
+        self.grown: dict[Address, tuple[int, int]] = {}
         """How often the limit has doubled, and when that was last needed."""
         self._failed: dict[Address, int] = {}
         self._failures = 0
 
     def doublings(self, address: Address) -> int:
-        return self._grown[address][0] if address in self._grown else 0
+        return self.grown[address][0] if address in self.grown else 0
 
     def limit_ns(self, address: Address) -> int:
         return ATTEMPT_NS << self.doublings(address)
 
     def late(self, address: Address, now: int) -> None:
-        self._grown[address] = min(self.doublings(address) + 1, DOUBLINGS_MAX), now
+        self.grown[address] = min(self.doublings(address) + 1, DOUBLINGS_MAX), now
 
     def answered(self, address: Address, took_ns: int, now: int) -> None:
-        if (grown := self._grown.get(address)) is None:
+        if (grown := self.grown.get(address)) is None:
             return
         if took_ns > ATTEMPT_NS // 2:
-            self._grown[address] = grown[0], now
+            self.grown[address] = grown[0], now
         elif now - grown[1] > CALM_NS:
-            del self._grown[address]
+            del self.grown[address]
 
     def failed(self, address: Address) -> None:
         """The connection has ended, for any reason."""
@@ -133,14 +133,15 @@ class Progress:
 
         is_served: the answer is no error.
         """
-        for lane in self._lanes.values():
-            if request_id in lane.owed:
-                break
-        else:
-            return None
+        lane = self._reads
+        if request_id not in lane.owed:
+            lane = self._commands if request_id in self._commands.owed else self._waits
+            if request_id not in lane.owed:
+                return None
         sent_ns = lane.owed[request_id][0]
-        for each in self._lanes.values():
-            if each.owed and sent_ns <= each.sent_ns:  # Its messages may have waited behind this one.
+        for each in self._commands, self._reads, self._waits:
+            # Messages that were sent later may have waited behind this one.
+            if each.owed and sent_ns <= next(iter(each.owed.values()))[0]:
                 each.moved_ns = now
         if lane is self._commands:  # Earlier attempts were rejected, or nobody waits for them.
             lane.moved_ns, self._awaited_index = now, None
@@ -148,7 +149,7 @@ class Progress:
                 pass
         else:
             del lane.owed[request_id]
-        if is_served and lane is not self._waits:
+        if is_served and self._limits.grown and lane is not self._waits:
             self._limits.answered(self._address, now - sent_ns, now)
         return now - sent_ns
 

@@ -34,6 +34,7 @@ class RunningQueries:
         self.clock: Final = clock
         self.running: Final[dict[ClientQuery, None]] = {}
         self.routine: Final[dict[type, int]] = {}
+        self._is_safe: dict[type, bool] = {}
         self._window_ns = self._reported = 0
 
     def caller(
@@ -42,8 +43,10 @@ class RunningQueries:
         """None: the client runs an earlier release."""
         if not message.timeout_ns:
             return None
-        is_safe = isinstance(machine, Objects) and machine.is_own_query(query)
-        return ClientQuery(self, client, message, type(query), is_safe)
+        kind = type(query)
+        if (is_safe := self._is_safe.get(kind)) is None:
+            is_safe = self._is_safe[kind] = isinstance(machine, Objects) and machine.is_own_query(query)
+        return ClientQuery(self, client, message, kind, is_safe)
 
     def report(self, client: Client) -> None:
         """A client asks for the status, because it misses an answer."""
