@@ -308,6 +308,17 @@ def test_bytes_do_not_depend_on_the_order_of_sets(place, hint, build):
     assert len({place.stored(build(members)) and place.encoded for members in (one, other)}) == 1
 
 
+def test_order_of_a_set_does_not_depend_on_an_added_field():
+    def encoded(kind):
+        place = Job(frozenset[kind])
+        place.stored(frozenset({kind(size=1), kind(size=2, name="")}))
+        return place.encoded
+
+    fields = {"__config__": {"frozen": True}, "size": (int, 0), "name": (str, "")}
+    later = evolved(added={"note": 2})(pydantic.create_model("Part", **fields, note=(str, "")))
+    assert encoded(pydantic.create_model("Part", **fields)) == encoded(later)
+
+
 def test_bytes_of_a_job_do_not_depend_on_unset_fields():
     kind = dataclasses.make_dataclass("Job", [("weight", float, 0), ("size", int, 1)])
     place, unset = Job(kind), kind()

@@ -6,6 +6,7 @@ import reprlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from enum import Enum, auto
+from functools import lru_cache
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -33,6 +34,8 @@ _OTHER_FRAMES: Final = 50
 _TOO_DEEP: Final = (
     f"it has more than {DEPTH_MAX} levels, or contains itself: refer to other records by their keys"
 )
+
+_decoder_of: Final = lru_cache(maxsize=1_024)(decoder_of)
 
 
 class Checks(Enum):
@@ -138,7 +141,7 @@ class Check(NamedTuple):
                 return step + path
         if not level or not fields_of(type(value)):
             return None
-        return "" if type(failure_of(lambda: decoder_of(type(value))(self.encode(value)))) is kind else None
+        return "" if type(failure_of(lambda: _decoder_of(type(value))(self.encode(value)))) is kind else None
 
 
 def is_no_refusal(error: BaseException) -> bool:

@@ -10,7 +10,7 @@ import msgspec
 from ...errors import InvalidRequest
 from ...schema.decoding import decoder_of
 from ...schema.depth import DEPTH_MAX
-from ...schema.schema import Compound, Record
+from ...schema.schema import Compound, Record, Schema
 from ...schema.translation import Rewriter, ToCompared
 from ...wire.entries import EntryCodec
 from ..encoding.unset_fields import may_be_incomplete, set_all_fields
@@ -32,8 +32,11 @@ class MessageCodec:
             decoder_of(hint), Comparison(hint).difference, self._finish, depth_max=depth_max
         )
         self._may_be_incomplete: Final = may_be_incomplete(hint)
-        self._to_stored: Final = ToCompared(codec.schema, version or 1, is_strict=version > 0)
-        self._sort: Final = _SortedSets(codec.schema)
+        to_stored = ToCompared(codec.schema, version or 1, is_strict=version > 0)
+        steps: list[Rewriter] = [_SortedSets(codec.schema, is_stored=False)]
+        if to_stored.is_needed:
+            steps += to_stored, _SortedSets(codec.schema, is_stored=True)
+        self._steps: Final = [step for step in steps if step.is_needed]
 
     def encode(self, value: Any, name: str, whole: str = "") -> bytes:
         """Raises InvalidRequest, and VersionTooNew for an addition that is not in force.
@@ -61,13 +64,21 @@ class MessageCodec:
         return encode_written(read)
 
     def _stored_form(self, encoded: bytes) -> bytes:
-        if self._sort.is_needed:  # First, because whether a field is left out must not depend on the order.
-            encoded = self._sort(encoded)
-        return self._to_stored(encoded) if self._to_stored.is_needed else encoded
+        """Sets are sorted twice: their order decides whether a field has its default, and depends on the fields that remain."""
+        for step in self._steps:
+            encoded = step(encoded)
+        return encoded
 
 
 class _SortedSets(Rewriter):
-    """Sorts the members of all sets by their bytes, also within keys and other sets. It changes nothing else."""
+    """Sorts the members of all sets by their bytes, also within keys and other sets. It changes nothing else.
+
+    is_stored: renamed fields have their first names.
+    """
+
+    def __init__(self, schema: Schema, *, is_stored: bool) -> None:
+        super().__init__(schema)
+        self._is_stored: Final = is_stored
 
     def _selects(self, kind: Record | Compound | str) -> bool:
         return isinstance(kind, Compound) and kind.kind == "set"
@@ -80,6 +91,8 @@ class _SortedSets(Rewriter):
 
     def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
         for field in record.fields:
-            if (key := field.name if record.in_order else field.key or field.name) in values:
+            if (
+                key := field.name if record.in_order or self._is_stored else field.key or field.name
+            ) in values:
                 values[key] = self.rewrite(field.kind, values[key])
         return values
