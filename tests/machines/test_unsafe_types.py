@@ -13,7 +13,7 @@ from msgspec import Meta
 from typing_extensions import TypeAliasType, TypedDict
 
 from tests.transactions.machines import Machine, holder, with_table
-from totora import ConfigurationError, Events, Replicated, Table, command
+from totora import ConfigurationError, Events, Replicated, Table, command, query
 from totora.objects import Dict, Queue
 from totora.schema.decoding import decoder_of
 from totora.wire.entries import EntryCodec
@@ -66,10 +66,10 @@ def test_unsafe_type_is_found_at_every_depth(hint):
             decoder_of(around(hint))
 
 
-def with_command(argument, result):
+def with_method(mark, argument, result):
     def call(self, value: argument) -> result: ...
 
-    return holder(members={"call": command(call)})
+    return holder(members={"call": mark(call)})
 
 
 def in_model(hint):
@@ -83,8 +83,10 @@ USES = {
     "key": lambda hint: Machine(holder(rows=Table[hint, int])),
     "attribute": lambda hint: Machine(holder(items=list[hint])),
     "plain attribute": lambda hint: Machine(holder(Replicated, items=list[hint])),
-    "argument": lambda hint: Machine(with_command(hint, None)),
-    "result": lambda hint: Machine(with_command(int, hint)),
+    "argument": lambda hint: Machine(with_method(command, hint, None)),
+    "result": lambda hint: Machine(with_method(command, int, hint)),
+    "argument of a query": lambda hint: Machine(with_method(query, hint, None)),
+    "result of a query": lambda hint: Machine(with_method(query, int, hint)),
     "event": lambda hint: Machine(holder(members={"changes": Events(hint)})),
     "model": lambda hint: Queue(in_model(hint)),
     "job": Queue,

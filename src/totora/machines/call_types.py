@@ -18,6 +18,7 @@ import msgspec
 from ..core.rules import Rule
 from ..core.version_numbers import joined
 from ..errors import ConfigurationError
+from ..schema.annotations import require_safe
 from ..schema.decoding import decoder_of
 from ..schema.depth import DEPTH_MAX, is_too_deep
 from ..schema.evolution import evolved
@@ -82,6 +83,8 @@ class CallType:
         hints = {name: filled_in(hint, scope, mark=name != "return") for name, hint in hints.items()}
         if method.changes:
             _require_encodable(f"{kind.__name__}.{method.name}", hints)
+        else:
+            _require_safe(f"{kind.__name__}.{method.name}", hints)
         steps = steps_of(method.function)
         self.returns = hints.get("return", Any) if steps is None else get_args(hints["return"])[-1]
         if replica.__totora_transactional__:
@@ -273,6 +276,15 @@ def _require_encodable(name: str, hints: Mapping[str, Any]) -> None:
             raise ConfigurationError(
                 f"{name}: {parameter!r} {refused(wrong, 'which cannot be sent to other nodes')}"
             )
+
+
+def _require_safe(name: str, hints: Mapping[str, Any]) -> None:
+    """A query may have any type, unless msgspec would crash on it. Raises ConfigurationError."""
+    try:
+        for hint in hints.values():
+            require_safe(hint)
+    except TypeError as error:
+        raise ConfigurationError(f"{name}: {error}") from error
 
 
 def _with_names(function: Callable[..., Any], names: Sequence[str]) -> Callable[..., Any]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 
@@ -18,6 +17,9 @@ from ..encoding.values import in_order
 from ..written import before_rules_7
 from ..written.check import Check, Checks, Unstorable, encode_written, failure_of
 from ..written.comparison import Comparison
+
+_AS_WRITTEN: Final = Checks.AS_WRITTEN
+"""Reading a member from its enum would take a tenth of the time for a small row."""
 
 
 class RowCodec:
@@ -61,11 +63,14 @@ class RowCodec:
 
     def encode(self, value: Any, checks: Checks = Checks.AS_WRITTEN) -> bytes:
         """The row for a value. Raises Unstorable."""
-        if checks is Checks.EITHER:
-            with suppress(Unstorable):
-                return self.encode(value, Checks.FORMER)
         try:
-            return (self._former_check if checks is Checks.FORMER else self._check).stored(value)
+            if checks is not _AS_WRITTEN:
+                try:
+                    return self._former_check.stored(value)
+                except Unstorable:
+                    if checks is Checks.FORMER:
+                        raise
+            return self._check.stored(value)
         except RecursionError as error:  # The depth is allowed, so other replicas may have enough room.
             raise LocalFailure("the stack is too small for a row: raise sys.setrecursionlimit") from error
 

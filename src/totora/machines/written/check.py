@@ -35,7 +35,7 @@ _TOO_DEEP: Final = (
     f"it has more than {DEPTH_MAX} levels, or contains itself: refer to other records by their keys"
 )
 
-_decoder_of: Final = lru_cache(maxsize=1_024)(decoder_of)
+_decoder_of: Final[Callable[[Any], Callable[[bytes], Any]]] = lru_cache(maxsize=1_024)(decoder_of)
 
 
 class Checks(Enum):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import reprlib
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from datetime import datetime, time
 from enum import Enum
@@ -19,10 +19,10 @@ from ...schema.defaults import is_constant
 from ...schema.lossless import check_zone
 from ...schema.model_unions import ModelUnion
 from ...schema.type_info import fields_of
-from ..encoding.layout import Access, Layout, Variant, layout_of
+from ..encoding.layout import Branch, Layout, Variant, layout_of
 
 _SIMPLE: Final = frozenset((NoneType, bool, int, float, str))
-_UNTYPED_SCALARS: Final = _SIMPLE | {bytes}
+_JSON_SCALARS: Final = _SIMPLE | {bytes}
 _NO_VALUE_HASH: Final[tuple[object, ...]] = (None, object.__hash__)
 _INTERFACES: Final[dict[type, type]] = {list: Sequence, set: AbstractSet, dict: Mapping}
 """The classes that decoding gives for an interface, each with the values that keep their meaning in it."""
@@ -44,6 +44,8 @@ class _Place:
     interfaces: the abstract classes in the annotation, such as `Sequence`.
     inner: for each class, the places of its fields by their names, or those of its items by their positions in the annotation.
     is_simple: `==` is enough. is_shallow: `==` and the outermost class are. is_plain: `==` and all classes are.
+    is_json: it is `Any`, or a list or dictionary of it.
+    unsure: for each class, the branches in which `==` is not enough.
     flat: for the records whose fields are all shallow, a function whose results `==` can compare.
     """
 
@@ -53,6 +55,7 @@ class _Place:
         self.inner: Final[dict[type, dict[Any, _Place]]] = {}
         self.records: Final[dict[type, _Record]] = {}
         self.flat: Final[dict[type, Callable[[Any], object]]] = {}
+        self.unsure: Final[dict[type, list[tuple[Branch, _Place]]]] = {}
         self.is_simple: Final = _is_simple(layout)
         self.is_plain: Final = not any(
             _is_record(each) or each.kind in (datetime, time) for each in layout.within()
@@ -60,6 +63,7 @@ class _Place:
         self.is_shallow: Final = self.is_plain and all(
             _is_simple(branch.layout) for each in layout.values() for branch in each.branches
         )
+        self.is_json: Final = _is_json(layout)
 
 
 class _Record(NamedTuple):
@@ -106,6 +110,8 @@ class Comparison:
                 name: self._place(each.layout, hints.get(name, Any))
                 for name, each in zip(names, variant.branches, strict=True)
             }
+            pairs = zip(variant.branches, inner.values(), strict=True)
+            place.unsure[kind] = [(branch, each) for branch, each in pairs if not each.is_simple]
             if _is_record(variant):
                 record = place.records[kind] = _record_of(inner)
                 if not record.deep:
@@ -123,7 +129,13 @@ class Comparison:
             if is_equal and not record.deep:
                 return None
             return self._of_fields(written, read, place, record.deep if is_equal else fields_of(kind))
-        if place.is_plain and (place.is_simple or _has_classes([written], place)) and written == read:
+        if place.is_shallow:
+            has_classes = type(written) is kind or place.is_simple
+        else:
+            has_classes = place.is_plain and (
+                _are_json([written]) if place.is_json else _has_classes(written, place)
+            )
+        if has_classes and written == read:
             return None
         if type(written) is not kind and not _may_become(written, kind, place):
             return changed(written, read)
@@ -201,6 +213,14 @@ def _is_simple(layout: Layout) -> bool:
     return not layout.is_untyped and layout.keys() <= _SIMPLE
 
 
+def _is_json(layout: Layout) -> bool:
+    if layout.is_untyped:
+        return dict in layout
+    items = [branch.layout for each in layout.values() for branch in each.branches]
+    is_collection = layout.keys() <= {list, dict, NoneType} and any(each.is_untyped for each in items)
+    return is_collection and all(each.is_untyped or _is_simple(each) for each in items)
+
+
 def _is_interface(kind: Any) -> bool:
     return isinstance(kind, type) and kind.__module__ == "collections.abc"
 
@@ -225,37 +245,30 @@ def _record_of(fields: Mapping[str, _Place]) -> _Record:
     return _Record(attrgetter("__class__", *classes, *shallow), deep)
 
 
-def _has_classes(values: Collection[Any], place: _Place) -> bool:
-    """Whether these values and all inside them have the classes that decoding gives. This runs mostly in C."""
-    waiting = [(values, place)]
-    while waiting:
-        values, place = waiting.pop()
-        if place.layout.is_untyped and dict in place.layout:
-            if not _are_untyped(list(values)):
+def _has_classes(value: Any, place: _Place) -> bool:
+    """Whether a value and all inside it have the classes that decoding gives. This runs mostly in C."""
+    waiting = [([value], place)]
+    for values, each in waiting:
+        if each.is_json:
+            if not _are_json(values):
                 return False
             continue
-        kinds = set(map(type, values))
-        if not kinds <= place.inner.keys():
-            return False
-        for kind in kinds - _SIMPLE:
-            group: Any = values if len(kinds) == 1 else [each for each in values if type(each) is kind]
-            variant = place.layout[kind]
-            if not variant.fits(group):
+        for kind in (kinds := set(map(type, values))):
+            if (branches := each.unsure.get(kind)) is None:
                 return False
-            for branch, inner in zip(variant.branches, place.inner[kind].values(), strict=True):
-                if not inner.is_simple:
-                    items = list(branch.take(group))
-                    is_optional = branch.access is Access.KEY and not branch.is_required
-                    waiting.append(
-                        ([each for each in items if each is not UNSET] if is_optional else items, inner)
-                    )
+            for branch, inner in branches:
+                group = values if len(kinds) == 1 else [one for one in values if type(one) is kind]
+                items = list(branch.take(group))
+                waiting.append(
+                    (items if branch.is_required else [one for one in items if one is not UNSET], inner)
+                )
     return True
 
 
-def _are_untyped(values: list[Any]) -> bool:
+def _are_json(values: list[Any]) -> bool:
     """The same for `Any`, whose values are usually too small and too irregular for that."""
     for value in values:
-        if (kind := type(value)) in _UNTYPED_SCALARS:
+        if (kind := type(value)) in _JSON_SCALARS:
             continue
         if kind is dict:
             values.extend(value.values())
