@@ -60,6 +60,11 @@ class Ledger(Replicated):
         return int(sum(account.cents for account in self.accounts.values()))
 
     @query
+    def count_kept(self) -> int:
+        """A scan that keeps all records at once, as one that sorts them does."""
+        return len(list(self.accounts.values()))
+
+    @query
     def size(self) -> int:
         return len(self.accounts)
 
