@@ -52,6 +52,7 @@ CASES: Final = {
         "--pending 200000 --writes 300",
         "--pending 2000 --listeners 10 --due 1000 --writes 300 --rounds 3",
     ),
+    "slow_queries": Plan(25, "--rounds 1", "--rows 2000 --queries 50 --rounds 1"),
     "records": Plan(170, "", "--records 2000"),
     "transactions": Plan(280, "", "--rows 2000 --transfers 400 --rounds 1"),
 }

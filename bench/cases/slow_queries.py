@@ -99,7 +99,9 @@ async def _term(client: Client[Any]) -> int:
     return max(each.term for each in (await client.statuses()).values() if isinstance(each, NodeStatus))
 
 
-async def _beside(client: Client[Any], ledger: Ledger, name: str, work: Callable[[], Awaitable[object]]) -> None:
+async def _beside(
+    client: Client[Any], ledger: Ledger, name: str, work: Callable[[], Awaitable[object]]
+) -> None:
     """One caller writes, one call after the other, at the node that does this work."""
 
     async def repeat() -> None:
@@ -156,7 +158,10 @@ def main(arguments: list[str] | None = None) -> int:
         return 0
     for source in options.sources * options.rounds if "short" in options.parts else ():
         command = [sys.executable, "-m", "bench.slow_queries", f"--round-of={source}"]
-        command += [f"--queries={options.queries}", *([f"--folder={options.folder}"] if options.folder else [])]
+        command += [
+            f"--queries={options.queries}",
+            *([f"--folder={options.folder}"] if options.folder else []),
+        ]
         subprocess.run(command, cwd=ROOT, env=os.environ | {"PYTHONPATH": str(ROOT / source)}, check=True)
     if "scan" in options.parts:
         with reporting_failure("the scan"), scratch(options.folder) as folder:

@@ -11,6 +11,7 @@ from totora.config import Settings
 from totora.core import versions
 from totora.core.messages import HealthReport
 from totora.sim import Cluster
+from totora.sim.env.gate import Gate
 from totora.sim.world import World
 
 
@@ -190,3 +191,27 @@ def test_leader_that_blocks_with_pauses_hands_over(pause_s):
         assert "slow event loop" in leader.running.status().why
 
     World(1).run(scenario)
+
+
+def test_only_a_single_long_call_is_named_while_it_runs():
+    class Machine:
+        def apply(self, command: float) -> None:
+            Gate.inside().on_command()
+
+        def query(self, query: str) -> None:
+            self.apply(0)
+
+    with Cluster(1, machine=Machine) as cluster:
+        cluster.start().settle()
+        cluster.host(1).command_ns = 1_500_000_000
+        cluster.call(lambda node: asyncio.gather(*(node.apply(0.0, timeout_s=60) for _ in range(4))))
+        assert not logged(cluster.world, "still_running")
+        cluster.host(1).command_ns = 40_000_000_000
+        cluster.call(lambda node: node.apply(0.0, timeout_s=60))
+        index = cluster.status(1).applied_index
+        cluster.call(lambda node: node.query("", timeout_s=60))
+        named = [fields for _, _, event, fields in cluster.world.log if event == "still_running"]
+        assert [(each["call"], each["duration_s"]) for each in named] == [
+            (call, duration_s) for call in ("float", "str") for duration_s in (2, 32)
+        ]
+        assert 0 <= index - named[0]["index"] <= 1  # The leader may have appended a note.

@@ -1,7 +1,10 @@
-"""Calls wait while the leader tries a migration, so the operator must see why."""
+"""Calls wait while the leader tries a migration, so the operator must see why, and the attempt has a limit."""
+
+from dataclasses import replace
 
 import pytest
 
+from tests.upgrades.deployment import SETTINGS
 from tests.upgrades.releases import AFTER, CORRECTED, run
 from totora.aio.server.replica.trial import Trial
 
@@ -26,3 +29,22 @@ def test_status_says_that_calls_wait_for_migrations():
         assert [each.why for each in site.statuses()] == [None] * 3
 
     run(scenario)
+
+
+def test_migration_that_exceeds_its_time_fails_on_all_members():
+    slow = CORRECTED.replace("self.migrations += 1", "self.migrations += 1; spend_command_time()").replace(
+        "from totora.objects", "from totora.sim.env.gate import spend_command_time\nfrom totora.objects"
+    )
+
+    async def scenario(site):
+        users = site.objects[1][0]
+        for _ in range(300):  # More than one step.
+            await users.add("c@C")
+        before = await site.view(1)
+        for host in site.hosts.values():
+            host.command_ns = 1_200_000_000
+        await site.roll(slow)
+        await site.expect(before)
+        assert all("did not end within 1 s" in each.failed_migration for each in site.upgrades())
+
+    run(scenario, settings=replace(SETTINGS, migration_timeout_s=1))

@@ -12,6 +12,7 @@ from collections.abc import Hashable
 
 from ..errors import NotYet
 from .names import object_here
+from .query_view import VIEW
 from .replicated import Replicated
 from .waiters import Topic
 
@@ -49,4 +50,5 @@ def wake(replica: Replicated, key: Hashable = None) -> None:
             self.stock[sku] = self.stock.get(sku, 0) + count
             wake(self, sku)
     """
-    object_here(replica).__totora__.waiters.wake(key)
+    if VIEW.get() is None:  # A query changes nothing, and its thread must not touch the waiting ones.
+        object_here(replica).__totora__.waiters.wake(key)

@@ -5,7 +5,9 @@ A message names classes, but only those that the receiver has imported are used.
 
 from __future__ import annotations
 
+import os
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
 from enum import Enum
 from traceback import walk_tb
@@ -25,6 +27,7 @@ ANY_EXCEPTION: Final = "*"
 
 FRAMES_MAX: Final = 8
 
+_STANDARD_LIBRARY: Final = os.path.dirname(os.__file__)
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _PLAIN: Final = (str, int, float, bool, bytes, type(None))
 _CONTAINERS: Final[dict[str, type]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, dict)}
@@ -136,15 +139,35 @@ def frames_of(error: Exception) -> str:
     if isinstance(error.__cause__, RemoteTraceback):  # A node sends a stored result again.
         return str(error.__cause__.args[0])
     frames = [each for each in walk_tb(error.__traceback__) if not _module_of(each[0]).startswith("totora.")]
-    return "\n".join(
-        f'  File "{_file_of(frame)}", line {line}, in {frame.f_code.co_name}'
-        for frame, line in frames[-FRAMES_MAX:]
-    )
+    return "\n".join(f"  {_describe(frame, line)}" for frame, line in frames[-FRAMES_MAX:])
 
 
 def place_of(error: Exception) -> str:
     """The innermost line of the user's code in the traceback."""
     return frames_of(error).rpartition("\n")[2].strip() or "totora"
+
+
+def place_in(stack: Iterable[tuple[FrameType, int]]) -> str:
+    """The innermost line of the user's code in a stack that begins with the innermost frame.
+
+    A line of an installed package counts only if the user has none within the same call of totora.
+    """
+    found: list[tuple[FrameType, int]] = []
+    for frame, line in stack:
+        module = _module_of(frame)
+        if module.startswith("totora.aio.server."):  # The frames beyond it belong to the event loop.
+            break
+        is_standard = module.partition(".")[0] in sys.stdlib_module_names and (
+            frame.f_code.co_filename.startswith((_STANDARD_LIBRARY, "<"))
+        )
+        if not is_standard and not module.startswith("totora."):
+            found.append((frame, line))
+    own = [each for each in found if "-packages" not in each[0].f_code.co_filename]
+    return _describe(*(own or found)[0]) if found else "totora"
+
+
+def _describe(frame: FrameType, line: int) -> str:
+    return f'File "{_file_of(frame)}", line {line}, in {frame.f_code.co_name}'
 
 
 def _module_of(frame: FrameType) -> str:

@@ -7,6 +7,7 @@ import logging
 import random
 import ssl
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from os import PathLike, fspath
 from typing import Any, Final, cast
 
@@ -39,6 +40,7 @@ class _Held:
         self.loop = loop
         self._network = cast(AsyncioNetwork, ports.network)
         self._disk = cast("RealDisk | None", ports.disk)
+        self._calls = ports.calls
         self._workers = [cast(ThreadWorker, worker) for worker in (ports.writer, ports.reader, ports.keeper)]
 
     @property
@@ -47,6 +49,8 @@ class _Held:
 
     def release(self) -> None:
         """Release it without the event loop. The workers end first, because they may still write to the directory."""
+        if self._calls is not None:
+            self._calls.close()
         for worker in self._workers:
             worker.finish()
         self._network.close_ports()
@@ -81,8 +85,12 @@ def node_ports(
 ) -> Ports:
     """The ports of a node, see `real_ports`. They are released if the event loop is closed."""
     release_abandoned()
+    from .call_threads import RealCallThreads  # Clients do not need it.
+
+    loop = asyncio.get_running_loop()
     ports = real_ports(data_dir, tls, other_addresses=other_addresses, hidden=hidden)
-    _held.append(_Held(asyncio.get_running_loop(), ports))
+    ports = replace(ports, calls=RealCallThreads(loop))
+    _held.append(_Held(loop, ports))
     return ports
 
 

@@ -28,6 +28,7 @@ from ...machines.containers.buckets import Buckets
 from ...machines.encoding.state import Attribute, state_of
 from ...machines.objects import Handle, Objects
 from ...machines.own import is_ready_made
+from ...machines.query_view import VIEW
 from ...machines.replicated import Call, Replicated
 from ...machines.snapshots.cycles import SpanningTree, has_cycle
 from ...machines.snapshots.unsaved import observe
@@ -128,13 +129,14 @@ class _Checks:
         def checked(*values: Any) -> Any:
             if next(calls) > FIRST_CALLS and not self._has_budget():
                 return run(*values)
-            self._budget_s += time.thread_time()
+            began_s = time.thread_time()
             try:
                 return check(kind, run, values)
             finally:
-                self._budget_s -= time.thread_time()
-                while self._found:
-                    self._report(self._found.pop(0))
+                self._budget_s -= time.thread_time() - began_s
+                with suppress(IndexError):  # A slow query runs in another thread.
+                    while self._found:
+                        self._report(self._found.pop(0))
 
         return checked
 
@@ -153,7 +155,8 @@ class _Checks:
         try:
             return run(*values)
         finally:
-            if changed := self._changed_since(before):
+            changed, view = self._changed_since(before), VIEW.get()
+            if changed and not (view is not None and view.is_outdated):  # Commands ran meanwhile.
                 self._note(_mistake_in(kind, _changing_query(kind.message.__name__, changed)))
 
     def _run_command(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:

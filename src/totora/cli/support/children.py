@@ -19,6 +19,7 @@ import click
 
 from ...aio.system.native_threads import new_queue, start_thread, unpatched
 from . import ctrl_c, supervisor
+from .blocked_loop import count_signal
 from .exits import Failed, Interrupted
 from .inherited import inherited
 
@@ -288,8 +289,12 @@ async def run_server(command: Sequence[str], variables: Mapping[str, str], grace
 def handling_signals(numbers: Iterable[int], handle: Callable[[int], None]) -> Generator[None]:
     """Unlike `loop.add_signal_handler`, this restores the former handlers, and does not wait until the loop is free."""
 
+    loop = asyncio.get_running_loop()
+
     def on_signal(number: int, _: object) -> None:
         ctrl_c.received.add(number)
+        if number in (signal.SIGINT, signal.SIGTERM):
+            count_signal(loop, number)
         handle(number)
 
     before = {each: signal.signal(each, on_signal) for each in numbers}

@@ -53,6 +53,7 @@ class NodeOptions:
     etcd_name: str | None = None
     etcd_token_ttl: float | None = None
     hold: bool = False
+    migration_timeout: float | None = None
 
     def members(self) -> tuple[NodeId, dict[NodeId, Address] | Discovery]:
         """The ID of this node, and how it finds the others. Raises UsageError."""
@@ -77,6 +78,7 @@ class NodeOptions:
             defaults,
             skip_entries=skipped,
             hold=defaults.hold or self.hold,
+            migration_timeout_s=self.migration_timeout or defaults.migration_timeout_s,
             **{name: getattr(self, name) for name in names},
         )
 
@@ -140,6 +142,14 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 envvar=variable_of("--hold"),
                 show_envvar=True,
                 help="Keep the previous release in force until totora finalize, so that every node can go back.",
+            ),
+            click.option(
+                "--migration-timeout",
+                type=Seconds(),
+                metavar="SECONDS",
+                envvar=variable_of("--migration-timeout"),
+                show_envvar=True,
+                help="Time for the migrations of a version, after which the previous one stays in force. Default: 50.",
             ),
             click.option(
                 "--join",

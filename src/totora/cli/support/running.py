@@ -17,6 +17,7 @@ from ...aio.system.loops import new_event_loop
 from ...config import Settings
 from ...errors import NotLeader, OutcomeUnknown, RaftError, Unavailable
 from . import ctrl_c
+from .blocked_loop import count_signal
 from .cluster_options import ClusterOptions
 from .exits import Failed, Interrupted, leave
 
@@ -26,7 +27,8 @@ StopMode: TypeAlias = Literal["at once", "in order", "uninterrupted"]
 """How a signal ends a command.
 
 at once: the process ends immediately, because the command has nothing to clean up.
-in order: the command is cancelled. A second signal also cancels its clean-up.
+in order: the command is cancelled. A second signal also cancels its clean-up, or ends the process if the event loop
+    is blocked.
 uninterrupted: the command is cancelled, and its clean-up finishes within a bounded time. Further signals are ignored.
 """
 
@@ -67,6 +69,8 @@ class _Signals:
         task = self._task
         if task is None or self._stop_mode == "at once":
             leave(number)
+        if self._stop_mode == "in order":
+            count_signal(task.get_loop(), number)
         if task.done() or (self.heard is not None and self._stop_mode == "uninterrupted"):
             return
         self.heard = self.heard or number

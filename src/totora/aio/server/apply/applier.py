@@ -48,6 +48,7 @@ from ...api.execution import Execution
 from ...system.rate_limit import RateLimiter
 from .calls import Calls
 from .local_machine import LocalMachine
+from .long_calls import DECODING, LongCalls
 from .migration import Migrator
 from .notes import Digests
 from .parked import Caller
@@ -184,8 +185,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._run = Execution(self._warn, around.may_have_older_members)
         self._turn = partial(around.guard, self._slice)
         self.calls = Calls(lambda name: self._warn("wake_missed", object=name))
+        self.long_calls: Final = LongCalls(local, self._clock, lambda: self.applied_index)
         self.queries: Final = QueryScheduler(
-            local, self.calls, self._clock, self._slice_steps, SLICE_NS, self._report_if_slow
+            local, self.calls, self._clock, self._slice_steps, SLICE_NS, self._report_if_slow, self.long_calls
         )
         self.migrator: Final = Migrator(local, around.log, self._report_replay)
         self.digests = Digests()
@@ -288,7 +290,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.former_index = max(self.former_index, self.applied_index)
         self.calls.state_replaced(self.former_index)
         self.upcoming.clear()
-        self._unfinished = self.queries.runner.unfinished = None
+        self._unfinished = self.queries.runner.unfinished = self.long_calls.command = None
         self._payloads = iter(())
 
     def restored(self, index: LogIndex) -> None:
@@ -333,7 +335,12 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         # After an exception it stays scheduled forever, so a started entry is neither skipped nor executed twice.
         if not self._has_queries:
             self.queries.runner.drop()
-        is_idle = self._execute_entries()
+        self.long_calls.turns += 1
+        self.long_calls.is_applying = True
+        try:
+            is_idle = self._execute_entries()
+        finally:
+            self.long_calls.is_applying = False
         if self._has_queries and self._unfinished is None:
             self.queries.answer()
         self._scheduled = False
@@ -483,7 +490,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self.is_unusable:
             apply = _leave_out
         awake_ns, until_ns = self._clock.awake_ns, self._until_ns
-        done, outer = self._outcomes.append, sys.exception()
+        done, outer, long_calls = self._outcomes.append, sys.exception(), self.long_calls
         run = self._run if self.signature.has_objects else None
         has_limit = run is not None and run.rules >= Rule.DEPTH_LIMIT
         shallow_bytes = CALL_DEPTH_MAX if has_limit else sys.maxsize
@@ -496,7 +503,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                     if len(payload) > shallow_bytes and is_too_deep(payload, CALL_DEPTH_MAX):
                         done(self._too_deep())
                     else:
-                        done(apply(read(payload)))
+                        long_calls.command = DECODING
+                        long_calls.command = command = read(payload)
+                        done(apply(command))
                 except Unfinished as unfinished:
                     self._unfinished = self._finish_command(payload, unfinished.steps, outer)
                     return
@@ -507,6 +516,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
                         self._around.on_slow(self.name_of(payload), duration_ns)
                     return
         finally:
+            if self._unfinished is None:
+                long_calls.command = None
             if run is not None:
                 del RUNNING[run]
 
@@ -523,6 +534,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         except Exception as error:
             outcome = self._failed(payload, error, outer)
         self._outcomes.append(outcome)
+        self.long_calls.command = None
         self._report_if_slow(self.name_of(payload), began_ns)
 
     def _report_if_slow(self, name: str, began_ns: int) -> None:

@@ -69,7 +69,7 @@ class Migrator:
             tried, self.tried = self.tried, None
             assert tried in (None, batch), "a migrated state is kept only for the entry of its version"
             self._objects.failed_migration = None
-            if tried is not None or (yield from self._migrations(batch, before)):
+            if tried is not None or (yield from self._migrations(batch, before, Execution())):
                 self.migrated_index = batch.first_index
                 self._on_migrated(batch)
         self._log("info", "machine_version", version=version, index=batch.first_index)
@@ -79,18 +79,19 @@ class Migrator:
     def _objects(self) -> Objects:
         return cast("Objects", self._local.machine)
 
-    def _migrations(self, batch: Batch, before: int, *, is_trial: bool = False) -> Steps[bool]:
-        run = Execution()
+    def _migrations(
+        self, batch: Batch, before: int, run: Execution, *, is_trial: bool = False
+    ) -> Steps[bool]:
         run.rules, run.moment = batch.rules, Moment(batch, self._time.age_at(batch), draws=MIGRATION_DRAWS)
         now = joined(before, batch.machine_version)
         return marked_steps(run, self._objects.migrate_in_steps(before, now, is_trial=is_trial))
 
-    def try_migrations(self, batch: Batch) -> Steps[None]:
+    def try_migrations(self, batch: Batch, run: Execution) -> Steps[None]:
         """Run the migrations as at this batch, but tell nobody that its version is in force. Raises MigrationFailed.
 
-        All steps must run in one thread.
+        All steps must run in the thread of `run`.
         """
-        yield from self._migrations(batch, self._time.version, is_trial=True)
+        yield from self._migrations(batch, self._time.version, run, is_trial=True)
 
     def noted(self, batch: Batch) -> None:
         """The state includes this entry of a leader, which may record a failed attempt."""

@@ -10,6 +10,7 @@ from ....machines.signature import Signature
 from ....machines.steps import Steps, Unfinished, advance
 from ....ports import Clock, StateMachine
 from ...api.execution import Execution
+from .long_calls import LongCalls
 
 
 class QueryRunner:
@@ -25,11 +26,12 @@ class QueryRunner:
         signature: Signature,
         clock: Clock,
         on_end: Callable[[str, int], None],
+        long_calls: LongCalls,
     ) -> None:
         self._has_objects: Final = signature.has_objects
         objects = machine if signature.has_objects else None
         self._start: Final[Callable[[Any], object]] = getattr(objects, "start_query", machine.query)
-        self._clock, self._on_end = clock, on_end
+        self._clock, self._on_end, self._long_calls = clock, on_end, long_calls
         self._run: Final = Execution()
         self.unfinished: tuple[object, Steps[object], int] | None = None
 
@@ -41,12 +43,16 @@ class QueryRunner:
         self.unfinished = None
         if self._has_objects:
             RUNNING[self._run] = None
+        long_calls = self._long_calls
+        long_calls.turns += 1
+        long_calls.query = query
         try:
             return self._start(query) if steps is None else advance(steps)
         except Unfinished as unfinished:
             self.unfinished = query, unfinished.steps, began_ns
             raise
         finally:
+            long_calls.query = None
             RUNNING.pop(self._run, None)
             if self.unfinished is None:
                 self._on_end(type(query).__name__, began_ns)

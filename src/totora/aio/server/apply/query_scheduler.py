@@ -12,6 +12,7 @@ from ....types import LogIndex
 from ....wire.entries import EntryCodec
 from .calls import Calls
 from .local_machine import AnyLocalMachine
+from .long_calls import LongCalls
 from .parked import Caller, Query
 from .query_runner import QueryRunner
 
@@ -30,10 +31,11 @@ class QueryScheduler:
         slice_steps: int,
         slice_ns: int,
         on_end: Callable[[str, int], None],
+        long_calls: LongCalls,
     ) -> None:
         self._calls, self._clock = calls, clock
         self._slice_steps, self._slice_ns = slice_steps, slice_ns
-        self.runner: Final = QueryRunner(local.machine, local.signature, clock, on_end)
+        self.runner: Final = QueryRunner(local.machine, local.signature, clock, on_end, long_calls)
         self._query_type = local.signature.query
         self._codec: EntryCodec[Any] | None = None
         # The time that queries have taken outside a slice since the last one ended.

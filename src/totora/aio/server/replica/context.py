@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from ....config import Settings
 from ....core.raft import Raft
-from ....ports import Clock, Worker
+from ....ports import CallThreads, Clock, Worker
 from ....session.engine import Engine
 from ..apply.applier import AnyApplier
 from .saver import StateSaver
@@ -32,6 +32,7 @@ class Context:
     guard: Callable[..., None]
     fail: Callable[[BaseException], None]
     log: Callable[..., None]
+    threads: CallThreads | None = None
 
     @property
     def raft(self) -> Raft:

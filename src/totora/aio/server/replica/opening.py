@@ -111,6 +111,8 @@ def close_workers(ports: Ports) -> None:
     ports.writer.close()
     ports.reader.close()
     ports.keeper.close()
+    if ports.calls is not None:
+        ports.calls.close()
 
 
 def open_store(

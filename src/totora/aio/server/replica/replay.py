@@ -44,7 +44,7 @@ async def replay(
     with suppress(Exception):  # The checkpoint replaces whatever a failed attempt has left.
         if plan.read_base is not None:
             await on_worker(ports.keeper, partial(temporary.state.restore, plan.read_base()))
-        await _execute(plan, temporary, opened, ports, settings)
+        await _execute(plan, temporary, opened, ports, settings, log)
         replayed = await _parts(temporary, ports)
     saved = await on_worker(ports.keeper, lambda: list(local.state.restore_head(plan.read_checkpoint())))
     local.state.size_bytes = sum(map(len, saved))
@@ -75,7 +75,12 @@ async def _restore(
 
 
 async def _execute(
-    plan: Replay, local: AnyLocalMachine, opened: Opened, ports: Ports, settings: Settings
+    plan: Replay,
+    local: AnyLocalMachine,
+    opened: Opened,
+    ports: Ports,
+    settings: Settings,
+    log: Callable[..., None],
 ) -> None:
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -96,11 +101,13 @@ async def _execute(
 
     reader = LogReader(RaftLog(opened.recovered), opened.store, ports.reader, ports.clock, fail, _ignore)
     applier = Applier(local, Surroundings(reader, ports.clock, guard, on_applied=on_applied), settings)
+    applier.long_calls.start(ports.calls, log)
     applier.start(plan.base_index)
     applier.committed(plan.last_index)
     try:
         await done
     finally:
+        applier.long_calls.stop()
         await reader.finish()
 
 

@@ -5,8 +5,8 @@
 The applier lends its state machine for all that time. So no caller and no file gets a state that is not the result of
 a prefix of the log, and a crash leaves nothing behind.
 
-The migrations run on the worker. On the event loop, a long one would cost the leadership, and so would the attempt of each next
-leader.
+The migrations run in a thread (`trial_run`). On the event loop, a long one would cost the leadership, and so would the attempt
+of each next leader.
 """
 
 from __future__ import annotations
@@ -19,19 +19,16 @@ from ....core.batch import Batch
 from ....core.summary import Snapshot
 from ....errors import SnapshotFailed
 from ....machines.migrations import MigrationFailed
-from ....machines.steps import Steps
 from ....storage.memory import MemoryDisk
 from ....storage.snapshots import SnapshotFiles
 from ...api.execution import marked
 from ..apply.parts import StateParts, parts_of
 from .context import Context
 from .saver import SaveJob
+from .trial_run import TrialRun
 
 if TYPE_CHECKING:
     from ....machines.objects import Objects
-
-SLICE_NS: Final = 50_000_000
-"""After this time and the current step, the worker does its other jobs, and an attempt that is no longer wanted ends."""
 
 
 class Trial:
@@ -86,32 +83,18 @@ class Trial:
             self._decide(None, job.failure or self._context.saver.loss or "the state cannot be saved")
             self._end_unchanged()
         else:
-            self._migrate(job.snapshot, self._applier.migrator.try_migrations(self._batch))
+            migrated = partial(self._soon, self._migrated, job.snapshot)
+            TrialRun(self._context, self._batch, self._is_still_wanted, self._timed_out, migrated).start()
 
-    def _migrate(self, checkpoint: Snapshot, steps: Steps[None]) -> None:
-        """Run the migrations for one slice."""
-        clock = self._context.clock
+    def _is_still_wanted(self) -> bool:
+        return not self.is_over and self._is_wanted()
 
-        def has_more() -> bool:
-            until_ns = clock.awake_ns() + SLICE_NS
-            return any(clock.awake_ns() >= until_ns for _ in steps)
+    def _timed_out(self, failure: MigrationFailed) -> None:
+        """The other members can go on at once, even if the migration does not end here."""
+        self._decide(failure, None)
 
-        def done(is_unfinished: bool | None, error: BaseException | None) -> None:
-            if error is not None and not isinstance(error, MigrationFailed):
-                self._context.fail(error)
-            else:
-                self._soon(proceed, is_unfinished, error)
-
-        def proceed(is_unfinished: bool, failure: MigrationFailed | None) -> None:
-            if is_unfinished and self._is_wanted():
-                self._migrate(checkpoint, steps)
-            else:
-                self._migrated(checkpoint, failure)
-
-        self._context.keeper.submit(has_more, done)
-
-    def _migrated(self, checkpoint: Snapshot, failure: MigrationFailed | None) -> None:
-        if self._is_wanted() and self._decide(failure, None):
+    def _migrated(self, checkpoint: Snapshot, is_complete: bool, failure: MigrationFailed | None) -> None:
+        if is_complete and self._is_wanted() and self._decide(failure, None):
             self._appended_after = checkpoint
         else:
             self._restore(checkpoint)

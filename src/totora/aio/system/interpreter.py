@@ -1,0 +1,82 @@
+"""What a node asks of the interpreter while code of the user runs beside its event loop (docs/design/slow-calls.md)."""
+
+from __future__ import annotations
+
+import gc
+import os
+import sys
+import time
+from typing import Final
+
+from .native_threads import new_lock
+
+SWITCH_S: Final = 0.0002
+"""After each system call, the event loop waits this long for a thread that computes. The default is 5 ms, and a write
+makes more than ten such calls."""
+
+POSTPONED_S_MAX: Final = 60.0
+"""Calls that overlap without a pause postpone full collections for this time, and the calls that run then."""
+
+_NEVER: Final = 1 << 30
+
+
+def raise_in_thread(thread: int, kind: type[BaseException]) -> None:
+    """Raise an exception in another thread, as soon as that executes Python code."""
+    try:
+        import ctypes  # Imported here because it takes long to load.
+    except ImportError:  # This Python was built without it. Its calls end only by themselves.
+        return
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(kind))
+
+
+class _Sharing:
+    """Keeps the event loops of this process responsive while calls run beside them.
+
+    Threads take turns more often. And the oldest generation is not collected: a call that keeps a million records would
+    cause several such collections, each of which stops all threads. Afterwards both settings are as before, unless the
+    program has changed them meanwhile.
+    """
+
+    def __init__(self) -> None:
+        self._lock = new_lock()
+        self._calls: Final[set[object]] = set()
+        self._switch_s = self._own_switch_s = self._since_s = 0.0
+        self._threshold = 0
+
+    def add(self, call: object) -> None:
+        with self._lock:
+            if not self._calls:
+                self._switch_s, self._since_s = sys.getswitchinterval(), time.monotonic()
+                sys.setswitchinterval(min(self._switch_s, SWITCH_S))
+                self._own_switch_s = sys.getswitchinterval()
+                young, middle, self._threshold = gc.get_threshold()
+                gc.set_threshold(young, middle, _NEVER)
+            self._calls.add(call)
+
+    def remove(self, call: object) -> None:
+        with self._lock:
+            if call not in self._calls:
+                return
+            self._calls.remove(call)
+            if not self._calls or time.monotonic() - self._since_s > POSTPONED_S_MAX:
+                self._allow_collections()
+            if not self._calls and sys.getswitchinterval() == self._own_switch_s:
+                # The interpreter cuts the value to whole microseconds.
+                sys.setswitchinterval(self._switch_s + 1e-9)
+
+    def _allow_collections(self) -> None:
+        young, middle, old = gc.get_threshold()
+        if old == _NEVER:
+            gc.set_threshold(young, middle, self._threshold)
+
+    def after_fork(self) -> None:
+        """The child has none of the threads."""
+        self._lock = new_lock()
+        for call in list(self._calls):
+            self.remove(call)
+
+
+SHARING: Final = _Sharing()
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=SHARING.after_fork)

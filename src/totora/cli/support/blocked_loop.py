@@ -1,0 +1,41 @@
+"""Ends the process after a repeated signal, if code of the user blocks the event loop that should stop it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import Counter
+from contextlib import suppress
+from typing import Final
+
+from ...aio.system.native_threads import new_lock, unpatched
+
+BLOCKED_S: Final = 1.0
+"""A wrapper may forward a signal that the process has got itself, so a second one alone is no reason to skip the clean-up."""
+
+_MESSAGE: Final = b"totora: ends without clean-up after a second signal, because a call does not return\n"
+
+_heard: Final = Counter[asyncio.AbstractEventLoop]()
+
+
+def count_signal(loop: asyncio.AbstractEventLoop, number: int) -> None:
+    """Call this in the handler of SIGINT and SIGTERM. From the second one on, the process ends if the loop is blocked."""
+    _heard[loop] += 1
+    if _heard[loop] == 2:
+        with suppress(RuntimeError):  # The process ends already.
+            # `threading` takes locks, which the interrupted code may hold.
+            unpatched("_thread", "start_new_thread")(_leave_if_blocked, (loop, number))
+
+
+def _leave_if_blocked(loop: asyncio.AbstractEventLoop, number: int) -> None:
+    answer = new_lock()
+    answer.acquire()
+    with suppress(RuntimeError):  # The loop is closed.
+        while True:
+            loop.call_soon_threadsafe(answer.release)
+            if not answer.acquire(True, BLOCKED_S) and loop.is_running():
+                with suppress(OSError):
+                    if unpatched("select", "select")((), (2,), (), 0)[1]:  # Its reader may be stalled.
+                        os.write(2, _MESSAGE)
+                os._exit(128 + number)
+            unpatched("time", "sleep")(BLOCKED_S / 10)

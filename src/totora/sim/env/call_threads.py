@@ -1,0 +1,97 @@
+"""`VirtualCallThreads`: simulated threads for slow calls of the user. There are no real threads, so a seed replays them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextvars import copy_context
+from functools import partial
+from typing import Final
+
+from .clock import VirtualLoop, VirtualTimer
+from .gate import Gate
+
+CHECK_NS: Final = 500_000_000
+"""The interval of `watch`."""
+
+PLACE: Final = "a simulated line"
+
+
+class VirtualCallThreads:
+    """`ports.CallThreads` of one incarnation of a node.
+
+    duration_ns: returns how long the next job takes. A job that outlasts the wait of the event loop does its work at the
+        end of that time, when the state has changed most.
+    """
+
+    def __init__(self, loop: VirtualLoop, gate: Gate, duration_ns: Callable[[], int] = lambda: 0) -> None:
+        self._loop, self._gate, self._duration_ns = loop, gate, duration_ns
+        self._checks: Final[dict[_Watch, Callable[[], None]]] = {}
+
+    def new(self) -> _CallThread:
+        return _CallThread(self._loop, self._gate, self._duration_ns)
+
+    def watch(self, check: Callable[[Callable[[], str]], None]) -> _Watch:
+        watch = _Watch(self._checks)
+        self._checks[watch] = partial(check, lambda: PLACE)
+        return watch
+
+    def spend(self, duration_ns: int) -> None:
+        """Let the current call block the event loop for this time. Only then can a check find a call."""
+        while duration_ns >= CHECK_NS:
+            self._loop.spend(CHECK_NS)
+            duration_ns -= CHECK_NS
+            for check in list(self._checks.values()):
+                check()
+        self._loop.spend(duration_ns)
+
+    def close(self) -> None:
+        self._checks.clear()
+
+
+class _Watch:
+    def __init__(self, checks: dict[_Watch, Callable[[], None]]) -> None:
+        self._checks: Final = checks
+
+    def close(self) -> None:
+        self._checks.pop(self, None)
+
+
+class _CallThread:
+    def __init__(self, loop: VirtualLoop, gate: Gate, duration_ns: Callable[[], int]) -> None:
+        self._loop, self._gate, self._duration_ns = loop, gate, duration_ns
+        self._running: tuple[VirtualTimer, Callable[[], None]] | None = None
+        self._is_closed = False
+
+    def run(self, job: Callable[[], None], wait_ns: int, on_end: Callable[[], None]) -> bool:
+        if (duration_ns := self._duration_ns()) <= wait_ns:
+            copy_context().run(job)
+            return True
+        self._end_after(duration_ns, job, on_end)
+        return False
+
+    def _end_after(self, duration_ns: int, job: Callable[[], None], on_end: Callable[[], None]) -> None:
+        def end() -> None:
+            if self._running is not None and self._running[0] is timer:  # The node may have been paused.
+                self._running = None
+                copy_context().run(job)
+                on_end()
+
+        timer = self._loop.call_later_ns(duration_ns, partial(self._gate.enter, end))
+        self._running = timer, on_end
+
+    def call(self, job: Callable[[], None]) -> None:
+        if not self._is_closed:
+            copy_context().run(job)
+
+    def interrupt(self) -> None:
+        if self._running is not None:
+            self._running[0].cancel()
+            self._end_after(0, lambda: None, self._running[1])
+
+    def place(self) -> str:
+        return PLACE
+
+    def close(self) -> None:
+        if self._running is not None:
+            self._running[0].cancel()
+        self._running, self._is_closed = None, True

@@ -1,0 +1,119 @@
+"""The trial of a migration ends at its time limit, whatever the migration does."""
+
+import logging
+import threading
+import time
+
+import pytest
+
+from support.ports import free_addresses
+from support.waiting import HANG_S, eventually, run
+from totora import LocalFailure, Node, Settings, Table, Transactional, command, migration, query
+from totora.machines.running import RUNNING
+
+pytestmark = pytest.mark.ci
+
+
+class Ledger(Transactional):
+    accounts: Table[str, int]
+
+    @command
+    def open(self, name: str) -> None:
+        self.accounts[name] = 1
+
+    @query
+    def view(self) -> tuple[dict[str, int], int]:
+        return dict(self.accounts), self.program_version
+
+
+def later_ledger(wait):
+    class Later(Ledger):
+        @migration(2)
+        def convert(self) -> None:
+            self.accounts["ann"] = 2
+            wait()
+
+    return Later("Ledger")
+
+
+def spin():
+    while True:
+        pass
+
+
+def swallow_first():
+    try:
+        spin()
+    except BaseException:
+        spin()
+
+
+def swallow_and_return():
+    try:
+        spin()
+    except BaseException:
+        return
+
+
+def node_of(ledger, folder, nodes, limit_s=0.3):
+    settings = Settings(request_timeout_s=HANG_S, migration_timeout_s=limit_s)
+    return Node(1, nodes, objects=[ledger], data_dir=folder, settings=settings)
+
+
+async def filled(folder):
+    nodes = free_addresses(1)
+    async with node_of(ledger := Ledger(), folder, nodes):
+        await ledger.open("ann")
+    return nodes
+
+
+@pytest.mark.parametrize("wait", [spin, swallow_first, swallow_and_return])
+def test_previous_version_is_served_after_the_limit(tmp_path, wait):
+    async def scenario():
+        async with node_of(ledger := later_ledger(wait), tmp_path, await filled(tmp_path)) as node:
+            failure = await eventually("the failure", lambda: node.status().upgrade.failed_migration)
+            assert "the migration Ledger.convert to version 2 did not end within 0.3 s" in failure
+            assert "in spin" in failure
+            await ledger.open("bob")
+            assert await ledger.view() == ({"ann": 1, "bob": 1}, 1)
+        assert not RUNNING
+
+    run(scenario())
+
+
+def test_migration_is_named_and_does_not_keep_a_node_from_stopping(tmp_path, caplog):
+    async def scenario():
+        async with node_of(later_ledger(spin), tmp_path, await filled(tmp_path), 10 * HANG_S):
+            await eventually("its name", lambda: "executing the migration Ledger.convert" in caplog.text)
+
+    caplog.set_level(logging.WARNING, "totora")
+    run(scenario())
+    assert "in spin. Calls wait meanwhile" in caplog.text
+
+
+def test_node_stops_if_its_migration_cannot_be_interrupted(tmp_path, monkeypatch):
+    monkeypatch.setattr("totora.aio.server.replica.trial_run.STUCK_NS", 500_000_000)
+    released = threading.Event()
+
+    def ignore_interruptions():
+        while not released.is_set():
+            try:
+                while not released.is_set():
+                    time.sleep(0.01)
+            except BaseException:
+                continue
+
+    async def scenario():
+        nodes = await filled(tmp_path)
+        async with node_of(later_ledger(ignore_interruptions), tmp_path, nodes) as node:
+            cause = await node.stopped()
+        assert isinstance(cause, LocalFailure)
+        assert "Ledger.convert cannot be interrupted" in str(cause)
+        released.set()
+        async with node_of(ledger := later_ledger(spin), tmp_path, nodes):
+            assert await ledger.view() == ({"ann": 1}, 1)
+
+    try:
+        run(scenario())
+    finally:
+        released.set()
