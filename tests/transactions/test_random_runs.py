@@ -34,3 +34,19 @@ def test_single_node_has_the_effects_of_successful_commands() -> None:
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
 def test_transactions_hold_under_all_faults(seed: int) -> None:
     check(Plan(seed=seed, workload="accounts", seconds=30))
+
+
+def test_slow_queries_see_one_state_and_a_seed_replays_them() -> None:
+    plan = Plan(seed=0, workload="reports", seconds=8, rate_per_s=20, faults=(), size=1)
+    report = simulate(plan)
+    assert report.violation is None, f"at {report.at_s} s: {report.violation}"
+    assert report.operations["ok"]
+    assert report.operations["interrupted"]
+    assert simulate(plan) == report
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=3)))
+def test_slow_queries_hold_under_all_faults(seed: int) -> None:
+    report = simulate(Plan(seed=seed, workload="reports", seconds=30))
+    assert report.violation is None, f"at {report.at_s} s: {report.violation}"

@@ -293,6 +293,21 @@ class _Restorable(_Replica):
         return dict(self.machine.objects)
 
     @property
+    def listed(self) -> dict[str, Replicated]:
+        """Only read for replicated objects."""
+        return dict(self.machine.listed)
+
+    @property
+    def current_migration(self) -> str | None:
+        """Only read for replicated objects."""
+        name: str | None = self.machine.current_migration
+        return name
+
+    def transactional_query(self, message: type) -> Any:
+        """Only called for replicated objects."""
+        return self.machine.transactional_query(message)
+
+    @property
     def stored(self) -> Any:
         """Only read for replicated objects."""
         return self.machine.stored

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from ...aio.server.apply.parked import Query
+from ...aio.server.apply.query_runner import QueryRunner
+from ...aio.server.apply.threaded_queries import ThreadedQuery
 from ...aio.server.runtime import Runtime
 from ...errors import NotYet
 from ...machines.waiters import topic_of
@@ -15,15 +17,17 @@ def check_parked(runtime: Runtime) -> None:
     applier = runtime.applier
     if applier is not None and applier.is_between_batches and not applier._scheduled:
         for query in applier.calls.parked:
-            assert not _has_answer(query), f"{WOKEN}: it still waits with {query.refusal!r}"
+            assert not _has_answer(query, applier.queries.runner), (
+                f"{WOKEN}: it still waits with {query.refusal!r}"
+            )
 
 
-def _has_answer(query: Query) -> bool:
+def _has_answer(query: Query, runner: QueryRunner) -> bool:
     topic = query.refusal and topic_of(query.refusal)
     if topic and topic.reports_progress:
         return False  # A watch that is not woken loses the change, which its workload finds.
     try:
-        query.ask()
+        runner.ask(query.ask.message) if isinstance(query.ask, ThreadedQuery) else query.ask()
     except Exception as error:
         return not isinstance(error, NotYet)
     return True

@@ -3,7 +3,8 @@
     committed -> batches (from memory or storage) -> machine.apply -> results -> `calls`: their callers
 
 A batch is executed as a whole before its results are returned. An entry or a query of totora's own
-objects may continue over several slices (`machines.steps`). Nothing else uses the state machine meanwhile.
+objects may continue over several slices (`machines.steps`). Nothing else uses the state machine meanwhile,
+apart from slow queries on an earlier version of its rows (`threaded_queries`).
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from ....machines.running import RUNNING, Moment, marked_steps
 from ....machines.steps import Steps, Unfinished
 from ....machines.stored_calls import name_of_command
 from ....machines.timers import TIMERS, skip_timer
-from ....ports import AnswerT_co, Clock, QueryT_contra, ResultT_co, Timer
+from ....ports import AnswerT_co, CallThreads, Clock, QueryT_contra, ResultT_co, Timer
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ....types import FAR_NS, LogIndex
 from ....wire.results import encode_with_digests
@@ -54,6 +55,7 @@ from .notes import Digests
 from .parked import Caller
 from .query_scheduler import QueryScheduler
 from .reading import LogReader
+from .threaded_queries import Host
 
 if TYPE_CHECKING:
     from ....machines.objects import Objects
@@ -129,6 +131,7 @@ class Surroundings:
     must_decode: true if nothing has verified our entry type. An entry that does not decode may be our fault then, so
         it stops the node instead of being skipped.
     may_have_older_members: see `machines.running.Running`.
+    threads: None: all queries run on the event loop.
     """
 
     reader: LogReader
@@ -140,6 +143,7 @@ class Surroundings:
     log: Callable[..., None] = _ignore
     must_decode: Callable[[], bool] = lambda: False
     may_have_older_members: Callable[[], bool] = lambda: False
+    threads: CallThreads | None = None
 
 
 class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
@@ -186,9 +190,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._turn = partial(around.guard, self._slice)
         self.calls = Calls(lambda name: self._warn("wake_missed", object=name))
         self.long_calls: Final = LongCalls(local, self._clock, lambda: self.applied_index)
-        self.queries: Final = QueryScheduler(
-            local, self.calls, self._clock, self._slice_steps, SLICE_NS, self._report_if_slow, self.long_calls
+        host = Host(
+            self._clock, around.guard, around.log, self._readable_index, self.wake, self._report_if_slow
         )
+        self.queries: Final = QueryScheduler(
+            local, self.calls, around.threads, host, self._slice_steps, SLICE_NS, self.long_calls
+        )
+        self._threaded: Final = self.queries.threaded
         self.migrator: Final = Migrator(local, around.log, self._report_replay)
         self.digests = Digests()
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
@@ -248,6 +256,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """The last entry that the state machine has executed."""
         return self._first_index - 1 + len(self._outcomes)
 
+    def _readable_index(self) -> LogIndex:
+        return 0 if self._suspended else self.applied_index
+
     # -- snapshots
 
     def at(self, index: LogIndex, begin: Callable[[], None]) -> None:
@@ -288,6 +299,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             on_replaced()
         self._suspended += 1
         self.former_index = max(self.former_index, self.applied_index)
+        if self._threaded is not None:
+            self._threaded.state_replaced(self.former_index)
         self.calls.state_replaced(self.former_index)
         self.upcoming.clear()
         self._unfinished = self.queries.runner.unfinished = self.long_calls.command = None
@@ -356,6 +369,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _execute_entries(self) -> bool:
         """Execute entries for one slice. Returns whether there is nothing more to do."""
+        if self._threaded is not None and self._threaded.slow:
+            has_work = self._due or self._first_index <= self._commit_index
+            if not (has_work and self._threaded.may_change_state()):
+                return True
         self._until_ns = self._clock.awake_ns() + SLICE_NS
         left, continued = self._slice_steps, self._unfinished
         while done := self._step(left):
@@ -540,6 +557,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def _report_if_slow(self, name: str, began_ns: int) -> None:
         if (duration_ns := self._clock.now_ns() - began_ns) >= SLOW_NS:
             self._around.on_slow(name, duration_ns)
+            if self._threaded is not None:
+                self._threaded.took_long(name)
 
     def _apply_unless_skipped(self, command: T) -> object:
         if self.applied_index + 1 in self._skipped:
@@ -661,6 +680,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.refusal, self._is_held = refusal, is_held
         if refusal is not None:
             self.calls.refuse(refusal, lambda: Unavailable(refusal))
+            if self._threaded is not None:
+                self._threaded.refuse(lambda: Unavailable(refusal))
         if is_held:
             self.calls.hold()
         elif self.calls.is_held:
@@ -733,6 +754,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._portion is not None:
             self._portion.cancel()
         self.calls.stop(cause)
+        if self._threaded is not None:
+            self._threaded.stop(cause)
 
 
 AnyApplier: TypeAlias = Applier[Any, Any, Any, Any]

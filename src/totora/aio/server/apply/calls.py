@@ -118,6 +118,7 @@ class Calls:
 
     wake_missed: called with the name of an object that did not wake a query which has an answer.
     count: their number. parked: queries that later commands may answer. ready: queries for `ask_next`.
+    deferred: ready queries that wait for a thread.
     is_held: no call gets an answer until `release`.
     """
 
@@ -128,6 +129,7 @@ class Calls:
         self._queries: list[Query] = []
         self.parked = Parked(self._make_ready)
         self.ready: deque[Query] = deque()
+        self.deferred: list[Query] = []
         self._number = 0
         self._earliest_ns = FAR_NS
         """Of the calls that are not parked."""
@@ -176,9 +178,7 @@ class Calls:
         try:
             answer = query.ask()
         except Unfinished:
-            self.count += 1
-            self._next(query.deadline_ns)
-            self.ready.appendleft(query)
+            self.ask_first(query)
             return
         except NotYet as refusal:
             self._park(query, refusal.with_traceback(None))
@@ -188,6 +188,23 @@ class Calls:
         if unwoken is not None and not unwoken.reports_progress:
             self._wake_missed(unwoken.waiters.name)
         query.respond(answer)
+
+    def ask_first(self, query: Query) -> None:
+        """Put a query back at the front of `ready`."""
+        self._next(query.deadline_ns)
+        self.count += 1
+        self.ready.appendleft(query)
+
+    def ask_again(self, query: Query) -> None:
+        """Let a query that has left this object wait for its index again."""
+        self._next(query.deadline_ns)
+        self.count += 1
+        heappush(self._queries, query)
+
+    def undefer(self) -> None:
+        """A thread may be free."""
+        self.ready += self.deferred
+        self.deferred.clear()
 
     def _park(self, query: Query, refusal: NotYet) -> None:
         if query.is_late:
@@ -253,7 +270,7 @@ class Calls:
                 call.respond(Unavailable("the state machine was busy, and did not finish the query in time"))
             else:
                 call.respond(Unavailable(f"{behind}, and the query has to see {call.index}"))
-        waiting: list[_Range | Query] = [*self._ranges, *self._queries, *self.ready]
+        waiting: list[_Range | Query] = [*self._ranges, *self._queries, *self.ready, *self.deferred]
         self._earliest_ns = next_scan_ns([call.deadline_ns for call in waiting], now)
 
     def stop(self, cause: BaseException | None) -> None:
@@ -278,6 +295,7 @@ class Calls:
         The new state may be older. So all queries wait until it has reached `former_index`, the index of the old one.
         """
         self.parked.wake_all()
+        self.undefer()
         while self.ready:
             query = self.ready.popleft()
             query.index = max(query.index, former_index)
@@ -312,6 +330,6 @@ class Calls:
         self._ranges, self._queries = split(self._ranges), split(self._queries)
         heapify(self._ranges)
         heapify(self._queries)
-        self.ready = deque(split(self.ready))
+        self.ready, self.deferred = deque(split(self.ready)), split(self.deferred)
         self.count -= sum((call.count or 1) if isinstance(call, _Range) else 1 for call in taken)
         return taken

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from ....errors import InvalidRequest
-from ....ports import Clock
+from ....ports import CallThreads
 from ....types import LogIndex
 from ....wire.entries import EntryCodec
 from .calls import Calls
@@ -15,27 +15,35 @@ from .local_machine import AnyLocalMachine
 from .long_calls import LongCalls
 from .parked import Caller, Query
 from .query_runner import QueryRunner
+from .threaded_queries import Host, ThreadedQueries, ThreadedQuery
+
+if TYPE_CHECKING:
+    from ....machines.objects import Objects
 
 
 class QueryScheduler:
     """Gives queries as much time between two slices of commands as one such slice has.
 
-    slice_steps, slice_ns: the limits of a slice. on_end: see `QueryRunner`.
+    slice_steps, slice_ns: the limits of a slice.
+    threaded: runs the queries that may be slow; None: there are no threads, or no objects.
     """
 
     def __init__(
         self,
         local: AnyLocalMachine,
         calls: Calls,
-        clock: Clock,
+        threads: CallThreads | None,
+        host: Host,
         slice_steps: int,
         slice_ns: int,
-        on_end: Callable[[str, int], None],
         long_calls: LongCalls,
     ) -> None:
-        self._calls, self._clock = calls, clock
+        self._calls, self._clock = calls, host.clock
         self._slice_steps, self._slice_ns = slice_steps, slice_ns
-        self.runner: Final = QueryRunner(local.machine, local.signature, clock, on_end, long_calls)
+        self.runner: Final = QueryRunner(local.machine, local.signature, host.clock, host.on_end, long_calls)
+        self.threaded: ThreadedQueries | None = None
+        if threads is not None and local.signature.has_objects:
+            self.threaded = ThreadedQueries(cast("Objects", local.machine), calls, threads, host)
         self._query_type = local.signature.query
         self._codec: EntryCodec[Any] | None = None
         # The time that queries have taken outside a slice since the last one ended.
@@ -63,7 +71,11 @@ class QueryScheduler:
         caller: Caller | None,
     ) -> None:
         """Ask once the entries up to `index` are executed."""
-        self._calls.await_index(index, deadline_ns, partial(self.runner.ask, query), respond, caller)
+        self._calls.await_index(index, deadline_ns, self._prepare(query), respond, caller)
+
+    def _prepare(self, query: object) -> Callable[[], object]:
+        threaded = None if self.threaded is None else self.threaded.prepare(query)
+        return partial(self.runner.ask, query) if threaded is None else threaded
 
     def ask_soon(
         self,
@@ -74,21 +86,27 @@ class QueryScheduler:
         caller: Caller | None,
         is_busy: bool,
     ) -> None:
-        """Ask at once, unless a command is unfinished (`is_busy`), or queries have used the time of a slice."""
-        calls = self._calls
-        if calls.ready or is_busy or self._asked_ns >= self._slice_ns:
-            self.ask_later(index, query, deadline_ns, respond, caller)
+        """Ask at once, unless a command is unfinished (`is_busy`), or queries have used the time of a slice.
+
+        Queries that need a thread wait for the next slice too, where they share one handover.
+        """
+        calls, ask = self._calls, self._prepare(query)
+        if calls.ready or is_busy or self._asked_ns >= self._slice_ns or type(ask) is ThreadedQuery:
+            calls.await_index(index, deadline_ns, ask, respond, caller)
             calls.reached(index)
         else:
             began_ns = self._clock.now_ns()
-            calls.ask(Query(index, 0, deadline_ns, partial(self.runner.ask, query), respond, caller))
+            calls.ask(Query(index, 0, deadline_ns, ask, respond, caller))
             self._asked_ns += self._clock.now_ns() - began_ns
 
     def answer(self) -> None:
         """Answer ready queries for one slice."""
         until_ns, continued = self._clock.now_ns() + self._slice_ns, self.runner.unfinished
         for _ in range(self._slice_steps):
-            self._calls.ask_next()
+            if self.threaded is None or type(self._calls.ready[0].ask) is not ThreadedQuery:
+                self._calls.ask_next()
+            elif not self.threaded.ask_next():
+                return
             if not self.has_ready or self._clock.now_ns() >= until_ns:
                 return
             if continued and self.runner.unfinished is None:  # Commands go before the next long query.

@@ -1,0 +1,401 @@
+"""`ThreadedQueries`: runs the queries of transactional objects that may be slow, on a version of the state.
+
+    a group of ready queries -> a thread, while the event loop waits -> answers
+                                          `-> one takes long: it keeps the thread, and the event loop goes on
+
+See docs/design/slow-calls.md.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Hashable
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING, Final, cast
+
+from ....errors import NodeStopped, NotYet, RaftError, Unavailable
+from ....machines.query_view import VIEW, QueryView
+from ....machines.running import RUNNING
+from ....machines.state_version import StateVersion, reading
+from ....ports import CallInterrupted, CallThread, CallThreads, Clock, Timer
+from ....types import LogIndex
+from ....wire.results import EncodedAnswer, encode_answer
+from ...api.execution import Execution
+from ...system.rate_limit import RateLimiter
+from ...user_code.query_code import is_short, may_use_plain_objects
+from .calls import Calls
+from .long_calls import REPEAT_NS, Activity, Naming
+from .parked import Query
+
+if TYPE_CHECKING:
+    from ....machines.objects import Objects
+
+THREADS_MAX: Final = 16
+THREADS_PER_METHOD_MAX: Final = 4
+"""The slow queries that run at a node. Further ones wait. So the calls of one method leave threads for the others."""
+
+IDLE_THREADS_MAX: Final = 2
+
+GROUP_MAX: Final = 256
+"""The queries that a thread gets at once."""
+
+WAIT_NS: Final = 5_000_000
+"""The event loop waits this long for a group. The thread begins no query after half of that time."""
+
+TICK_NS: Final = 500_000_000
+"""A query that goes on after its interruption is interrupted again at this interval."""
+
+
+@dataclass(slots=True)
+class Method:
+    """What is known about a query method of a transactional class.
+
+    is_short: it runs on the event loop. is_pinned: see `QueryView`. running: its slow calls.
+    """
+
+    name: str
+    is_short: bool
+    is_pinned: bool
+    running: int = 0
+
+
+class ThreadedQuery:
+    """The function `Query.ask` of a query that needs a thread. It returns or raises the outcome that the thread has left.
+
+    waits_until_ns: its `Query.deadline_ns`, which is the caller's timeout while it has begun; None: it has not.
+    """
+
+    __slots__ = ("answer", "error", "message", "method", "view", "waits_until_ns")
+
+    def __init__(self, message: object, method: Method) -> None:
+        self.message, self.method = message, method
+        self.view: QueryView
+        self.answer: object = None
+        self.error: Exception | None = None
+        self.waits_until_ns: int | None = None
+
+    def __call__(self) -> object:
+        answer, error, self.answer, self.error = self.answer, self.error, None, None
+        if error is not None:
+            raise error
+        return answer
+
+
+def _threaded(query: Query) -> ThreadedQuery:
+    return cast(ThreadedQuery, query.ask)
+
+
+class _Group:
+    """The job of a thread. It takes queries from the left of `rest`, and the event loop takes them back from the right."""
+
+    def __init__(self, objects: Objects, queries: list[Query], clock: Clock) -> None:
+        self._objects, self._clock = objects, clock
+        self._version: Final = StateVersion.of(objects)
+        for query in queries:
+            threaded = _threaded(query)
+            threaded.view = QueryView(is_pinned=threaded.method.is_pinned or self._version is None)
+        self._first: Final = queries[0]
+        self.rest: Final = deque(queries[1:])
+        self.execution: Execution | None = None
+
+    def __call__(self) -> None:
+        until_ns, query = self._clock.awake_ns() + WAIT_NS // 2, self._first
+        self.execution = execution = Execution()
+        RUNNING[execution] = None
+        try:
+            with nullcontext() if self._version is None else reading(self._version):
+                while True:
+                    self._execute(query)
+                    if not self.rest or self._clock.awake_ns() >= until_ns:
+                        return
+                    query = self.rest.popleft()
+        except IndexError:  # The event loop was faster.
+            pass
+        finally:
+            self.unmark()
+
+    def unmark(self) -> None:
+        """An interruption may have kept the thread from this."""
+        if self.execution is not None:
+            RUNNING.pop(self.execution, None)
+
+    def _execute(self, query: Query) -> None:
+        threaded = _threaded(query)
+        VIEW.set(threaded.view)
+        try:
+            answer = self._objects.query(threaded.message)
+            threaded.answer = answer if query.caller is None else EncodedAnswer(encode_answer(answer))
+        except Exception as error:
+            threaded.error = error
+        except BaseException as error:  # A query has no effect, so it need not end the process.
+            is_ours = isinstance(error, CallInterrupted)
+            threaded.error = RuntimeError(f"{threaded.method.name} raised {type(error).__name__}")
+            threaded.error.__cause__ = None if is_ours else error
+
+
+@dataclass(slots=True, eq=False)
+class _Slow:
+    """A query that has kept its thread. is_abandoned: its outcome is not needed, but it has not ended yet."""
+
+    query: Query
+    view: QueryView
+    thread: CallThread
+    activity: Activity
+    naming: Naming
+    began_ns: int
+    timer: Timer | None = None
+    is_abandoned: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """What the queries need from their applier.
+
+    readable_index: the entry after which the state is; 0: another thread uses the state machine.
+    wake: runs a slice soon. on_end: gets the name of each slow query, and when it began.
+    """
+
+    clock: Clock
+    guard: Callable[[Callable[[], None]], None]
+    log: Callable[..., None]
+    readable_index: Callable[[], LogIndex]
+    wake: Callable[[], None]
+    on_end: Callable[[str, int], None]
+
+
+class ThreadedQueries:
+    """Each query gets exactly one outcome: from its thread, at its timeout, or when the node refuses all calls.
+
+    A query begins again only if it was not executed on one state: its state was replaced because it was in doubt, or it
+    used a plain object in a way that its code does not show.
+
+    slow: the queries that run beside the event loop. They are not in `calls` meanwhile.
+    """
+
+    def __init__(self, objects: Objects, calls: Calls, threads: CallThreads, host: Host) -> None:
+        self._objects, self._calls, self._threads, self._host = objects, calls, threads, host
+        self._clock: Final = host.clock
+        self._methods: Final[dict[type, Method | None]] = {}
+        self._idle: Final[list[CallThread]] = []
+        self.slow: Final[dict[CallThread, _Slow]] = {}
+        self._do_commands_wait = False
+        self._former_index: LogIndex = 0
+        self._logged: Final = RateLimiter(REPEAT_NS)
+
+    def prepare(self, message: object) -> ThreadedQuery | None:
+        """None: the query runs on the event loop."""
+        try:
+            method = self._methods[type(message)]
+        except KeyError:
+            method = self._methods[type(message)] = self._analyze(type(message))
+        return None if method is None or method.is_short else ThreadedQuery(message, method)
+
+    def _analyze(self, message: type) -> Method | None:
+        if (kind := self._objects.transactional_query(message)) is None:
+            return None
+        has_plain = not all(each.__totora_transactional__ for each in self._objects.listed.values())
+        return Method(message.__name__, is_short(kind), has_plain and may_use_plain_objects(kind))
+
+    def took_long(self, name: str) -> None:
+        """A call was slow. If it is a query that looked short, the next ones get a thread."""
+        for method in self._methods.values():
+            if method is not None and method.name == name:
+                method.is_short = False
+
+    # -- running
+
+    def ask_next(self) -> bool:
+        """Run the queries at the front of `Calls.ready`. Returns False if the event loop has waited its whole time."""
+        queries = self._take()
+        if not queries:
+            return True
+        thread = self._idle.pop() if self._idle else self._threads.new()
+        group, began_ns = _Group(self._objects, queries, self._clock), self._clock.now_ns()
+        has_ended = thread.run(group, WAIT_NS, partial(self._thread_ended, thread, group))
+        with suppress(IndexError):
+            while group.rest:
+                self._calls.ask_first(group.rest.pop())
+                queries.pop()
+        if has_ended:
+            self._keep(thread)
+        else:
+            self._detach(queries.pop(), thread, began_ns)
+        for query in queries:
+            self._answer(query)
+        return has_ended
+
+    def _take(self) -> list[Query]:
+        calls, queries = self._calls, list[Query]()
+        for _ in range(GROUP_MAX):
+            if not calls.ready or type(calls.ready[0].ask) is not ThreadedQuery:
+                break
+            query = calls.ready.popleft()
+            threaded, method = _threaded(query), _threaded(query).method
+            if threaded.waits_until_ns is None:
+                threaded.waits_until_ns, query.deadline_ns = query.deadline_ns, query.ends_ns
+                if query.caller is not None:
+                    query.caller.started()
+            if self._has_room(method):
+                calls.count -= 1
+                queries.append(query)
+            else:
+                calls.deferred.append(query)
+        return queries
+
+    def _has_room(self, method: Method) -> bool:
+        """Pinned queries that overlap must not keep commands waiting for ever."""
+        return not self.slow or (
+            len(self.slow) < THREADS_MAX
+            and method.running < THREADS_PER_METHOD_MAX
+            and not (self._do_commands_wait and (method.is_pinned or StateVersion.of(self._objects) is None))
+        )
+
+    def _keep(self, thread: CallThread) -> None:
+        if len(self._idle) < IDLE_THREADS_MAX:
+            self._idle.append(thread)
+        else:
+            thread.close()
+
+    def _answer(self, query: Query) -> None:
+        """Pass the outcome on, as if the query had just run on the event loop."""
+        self._end_attempt(query)
+        self._calls.ask(query)
+
+    def _end_attempt(self, query: Query) -> None:
+        threaded = _threaded(query)
+        if threaded.waits_until_ns is not None:
+            query.deadline_ns, threaded.waits_until_ns = threaded.waits_until_ns, None
+
+    # -- slow queries
+
+    def _detach(self, query: Query, thread: CallThread, began_ns: int) -> None:
+        threaded = _threaded(query)
+        threaded.view.numbers = _numbers_of(self._objects)
+        threaded.method.running += 1
+        activity = Activity("query in a thread", threaded.method.name, self._host.readable_index())
+        naming = Naming(self._clock, self._host.log)
+        self.slow[thread] = slow = _Slow(query, threaded.view, thread, activity, naming, began_ns)
+        self._arm(slow)
+
+    def _arm(self, slow: _Slow) -> None:
+        when_ns = self._clock.now_ns() + TICK_NS
+        when_ns = when_ns if slow.is_abandoned else min(when_ns, slow.query.deadline_ns)
+        slow.timer = self._clock.call_at(when_ns, partial(self._host.guard, partial(self._tick, slow)))
+
+    def _tick(self, slow: _Slow) -> None:
+        if slow.is_abandoned:
+            slow.thread.interrupt()
+        elif self._clock.now_ns() >= slow.query.deadline_ns:
+            self._time_out(slow)
+        if slow.naming.is_due:
+            slow.naming.report(slow.activity, slow.thread.place())
+        self._arm(slow)
+
+    def _time_out(self, slow: _Slow) -> None:
+        query, name, place, now_ns = slow.query, slow.activity.name, slow.thread.place(), self._clock.now_ns()
+        self._abandon(slow)
+        # The last attempt of a waiting query has only a moment.
+        if not query.is_late and self._logged.allows((name, place), now_ns):
+            duration_s = (now_ns - slow.began_ns) / 1e9
+            self._host.log("warning", "query_interrupted", call=name, duration_s=duration_s, place=place)
+        self._calls.parked.unsubscribe(query.number)
+        query.respond(query.refusal or Unavailable(f"{name} did not end within its timeout: {place}"))
+
+    def _abandon(self, slow: _Slow) -> None:
+        slow.is_abandoned = True
+        slow.thread.interrupt()
+        self._make_room()
+
+    def _make_room(self) -> None:
+        self._do_commands_wait = False
+        self._calls.undefer()
+        self._host.wake()
+
+    def _thread_ended(self, thread: CallThread, group: _Group) -> None:
+        group.unmark()
+        self._host.guard(partial(self._ended, thread))
+
+    def _ended(self, thread: CallThread) -> None:
+        slow = self.slow.pop(thread)
+        query, view, threaded = slow.query, slow.view, _threaded(slow.query)
+        if slow.timer is not None:
+            slow.timer.cancel()
+        threaded.method.running -= 1
+        threaded.method.is_pinned |= not view.is_consistent and not slow.is_abandoned
+        self._keep(thread)
+        self._make_room()
+        self._host.on_end(threaded.method.name, slow.began_ns)
+        if slow.is_abandoned:
+            return
+        if self._calls.is_held or not view.is_consistent:
+            self._repeat(query)
+        elif not isinstance(threaded.error, NotYet):
+            self._answer(query)
+        else:
+            self._wait_for_change(query, threaded.error, view)
+
+    def _wait_for_change(self, query: Query, refusal: NotYet, view: QueryView) -> None:
+        """A command may have woken the key of the query while it ran. Then it must not be parked."""
+        self._end_attempt(query)
+        query.is_late = query.is_late or self._clock.now_ns() >= query.deadline_ns
+        if query.is_late or not view.is_outdated:
+            self._answer(query)
+            return
+        query.refusal = refusal.with_traceback(None)
+        if query.caller is not None:
+            query.caller.parked()
+        self._repeat(query)
+
+    def _repeat(self, query: Query) -> None:
+        """The former thread may still write to the old `ThreadedQuery`, so this makes a new query."""
+        old = _threaded(query)
+        new = ThreadedQuery(old.message, old.method)
+        new.waits_until_ns = old.waits_until_ns
+        index = max(query.index, self._former_index)
+        self._calls.ask_again(replace(query, ask=new, index=index))
+        self._calls.reached(self._host.readable_index())
+        self._host.wake()
+
+    # -- events of the applier
+
+    def may_change_state(self) -> bool:
+        """Whether the applier may go on. If so, the slow queries see an earlier state from now on."""
+        views = [slow.view for slow in self.slow.values() if not slow.is_abandoned]
+        self._do_commands_wait = any(view.is_pinned and not view.is_outdated for view in views)
+        for view in () if self._do_commands_wait else views:
+            view.is_outdated = True
+        return not self._do_commands_wait
+
+    def state_replaced(self, former_index: LogIndex) -> None:
+        """Another thread is about to restore the state. A version of rows stays valid, unless it was in doubt."""
+        self._former_index = former_index
+        for slow in self.slow.values():
+            slow.view.is_outdated = True
+            if not slow.is_abandoned and (self._calls.is_held or slow.view.is_pinned):
+                self._abandon(slow)
+                self._repeat(slow.query)
+
+    def refuse(self, error: Callable[[], RaftError]) -> None:
+        """End all slow queries with an error."""
+        for slow in list(self.slow.values()):
+            if not slow.is_abandoned:
+                self._abandon(slow)
+                slow.query.respond(error())
+
+    def stop(self, cause: BaseException | None) -> None:
+        """The node stops, and closes the threads."""
+        self.refuse(lambda: NodeStopped(cause))
+        for slow in self.slow.values():
+            if slow.timer is not None:
+                slow.timer.cancel()
+
+
+def _numbers_of(objects: Objects) -> dict[Hashable, int]:
+    """See `QueryView.numbers`."""
+    numbers: dict[Hashable, int] = {}
+    for replica in objects.listed.values():
+        own = replica.__totora__
+        numbers[own, "version"], numbers[own, "log_age_ns"] = own.version, own.log_age_ns
+    return numbers

@@ -1,0 +1,302 @@
+"""Reads the code of a transactional query, to find out where it can run (docs/design/slow-calls.md). Nothing is executed."""
+
+from __future__ import annotations
+
+import ast
+import builtins
+import inspect
+import textwrap
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from datetime import date, timedelta
+from decimal import Decimal
+from functools import cache, partial
+from itertools import islice
+from types import FunctionType, MethodType, ModuleType, NoneType
+from typing import Any, Final
+
+from ...errors import NotYet
+from ...machines.call_types import CallType
+from ...machines.encoding.state import declarations_of, state_of
+from ...machines.replicated import Call, Replicated
+from ...machines.tables.store import stores_of
+from ...machines.waiting import not_yet
+from ...schema.models import is_model
+from ...schema.type_info import classes_in, fields_of
+from .program import Walk, is_library, is_of_user, is_reserved, names_in, wrapped_by
+
+METHODS_MAX: Final = 8
+"""A short query calls at most this many methods of its object."""
+
+VALUES_MAX: Final = 20_000
+"""A query that refers to more values is assumed to use plain objects."""
+
+ITEMS_MAX: Final = 256
+"""The items of a container that are searched for objects."""
+
+_CONSTANTS: Final = (NoneType, bool, int, float, str, bytes, Decimal, date, timedelta)
+_FUNCTIONS: Final = (
+    *(abs, all, any, bool, dict, divmod, float, frozenset, int, isinstance, len, list, max, min),
+    *(round, set, sorted, str, sum, tuple, Decimal, NotYet),
+)
+_STATEMENTS: Final = (
+    ast.Return,
+    ast.If,
+    ast.Raise,
+    ast.Assign,
+    ast.AugAssign,
+    ast.Expr,
+    ast.Assert,
+    ast.Pass,
+)
+_EXPRESSIONS: Final = (
+    *(ast.BinOp, ast.BoolOp, ast.UnaryOp, ast.IfExp, ast.NamedExpr, ast.Compare, ast.Call, ast.keyword),
+    *(ast.Constant, ast.JoinedStr, ast.FormattedValue, ast.Tuple, ast.List, ast.Set, ast.Dict),
+    *(ast.Subscript, ast.Slice, ast.Attribute, ast.Try, ast.ExceptHandler),
+    *(ast.expr_context, ast.operator, ast.boolop, ast.unaryop, ast.cmpop),
+)
+
+
+# -- short queries
+
+
+def is_short(kind: CallType) -> bool:
+    """Whether the query only looks up single rows, and runs no code that could loop or wait. False if in doubt.
+
+    It may still spend time in built-in functions on those rows. They hold the interpreter's lock, so a thread would not help.
+    """
+    code = _ShortCode(kind.replica)
+    try:
+        code.add_types(kind.message, kind.returns)
+        code.add_function(kind.method.function)
+        code.require_passive_classes()
+    except _MayBeSlow:
+        return False
+    return True
+
+
+class _MayBeSlow(Exception):
+    pass
+
+
+def _require(holds: object) -> None:
+    if not holds:
+        raise _MayBeSlow
+
+
+class _ShortCode:
+    """Accepts a small part of Python: no loops, no functions as values, and no table as a value.
+
+    So all values are data from rows, arguments and constants. Their classes must not bring in code of the user.
+    """
+
+    def __init__(self, replica: Replicated) -> None:
+        self._replica: Final = replica
+        self._functions = 0
+        self._classes: Final[set[type]] = set()
+        self._attributes: Final[set[str]] = set()
+        """The names that the code looks up in values."""
+
+    def add_types(self, *hints: Any) -> None:
+        self._classes.update(each for hint in hints for each in classes_in(hint))
+
+    def add_function(self, function: object) -> None:
+        self._functions += 1
+        if type(function) is not FunctionType or self._functions > METHODS_MAX:
+            raise _MayBeSlow
+        try:
+            definition = ast.parse(textwrap.dedent(inspect.getsource(function.__code__))).body[0]
+        except (OSError, SyntaxError, ValueError, IndexError):
+            raise _MayBeSlow from None
+        if not isinstance(definition, ast.FunctionDef) or definition.name != function.__code__.co_name:
+            raise _MayBeSlow
+        defaults = (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
+        _require(function.__code__.co_argcount and all(map(self._is_data, defaults)))
+        for statement in definition.body:
+            self._visit(statement, function)
+
+    def _visit(self, node: ast.AST, function: FunctionType) -> None:
+        for child in self._children(node, function):
+            self._visit(child, function)
+
+    def _children(self, node: ast.AST, function: FunctionType) -> Iterable[ast.AST]:
+        """Check a node. Returns the parts of it that are still to be checked."""
+        own, table = function.__code__.co_varnames[0], partial(self._is_table, function)
+        match node:
+            case ast.Subscript(value, key, ast.Load()) if table(value):
+                return (key,)
+            case ast.Compare(key, [ast.In() | ast.NotIn()], [value]) if table(value):
+                return (key,)
+            case ast.Call(ast.Attribute(value, "get"), arguments, []) if table(value):
+                return arguments
+            case ast.Call(ast.Name("len" as name), [value], []) if table(value):
+                _require(_global(function, name) is len)
+            case ast.Call(ast.Attribute(ast.Name(name), method), arguments, keywords) if name == own:
+                self.add_function(inspect.getattr_static(self._replica, method, None))
+                return (*arguments, *keywords)
+            case ast.Attribute(ast.Attribute(ast.Name(name), events), "position") if name == own and (
+                events in declarations_of(type(self._replica))
+            ):
+                pass
+            case ast.Attribute(ast.Name(name), attribute, ast.Load()) if name == own:
+                self._add_attribute(attribute)
+            case ast.Call(ast.Name(name), arguments, keywords):
+                if (called := _global(function, name)) is not_yet:
+                    return (*arguments[1:], *keywords)
+                _require(any(called is each for each in _FUNCTIONS) or self._is_data(called))
+                return (*arguments, *keywords)
+            case ast.Call(called) if not isinstance(called, ast.Attribute):
+                raise _MayBeSlow
+            case ast.Name(name):
+                is_local = name in function.__code__.co_varnames
+                _require(name != own and (is_local or self._is_data(_global(function, name))))
+            case ast.AnnAssign(target, _, value):
+                return (target,) if value is None else (target, value)
+            case _:
+                _require(isinstance(node, _STATEMENTS + _EXPRESSIONS))
+                if isinstance(node, ast.Attribute):
+                    self._attributes.add(node.attr)
+                return ast.iter_child_nodes(node)
+        return ()
+
+    def _is_table(self, function: FunctionType, node: ast.AST) -> bool:
+        match node:
+            case ast.Attribute(ast.Name(name), attribute) if name == function.__code__.co_varnames[0]:
+                store = stores_of(self._replica).get(attribute)
+                if store is not None and store.keys is not None:
+                    self.add_types(state_of(type(self._replica)).attributes[attribute].hint)
+                    return True
+            case _:
+                pass
+        return False
+
+    def _add_attribute(self, name: str) -> None:
+        if (store := stores_of(self._replica).get(name)) is not None:
+            _require(store.keys is None)
+            self.add_types(state_of(type(self._replica)).attributes[name].hint)
+        elif name not in ("program_version", "log_age_ns"):
+            _require(self._is_data(inspect.getattr_static(self._replica, name, self)))
+
+    def _is_data(self, value: object) -> bool:
+        """Whether this is a constant, or the class of an error, a record or an enum."""
+        if isinstance(value, type) and (
+            issubclass(value, Exception) or fields_of(value) or classes_in(value)
+        ):
+            self._classes.add(value)
+            self.add_types(*(() if issubclass(value, Exception) else (value,)))
+            return True
+        return type(value) in _CONSTANTS
+
+    def require_passive_classes(self) -> None:
+        """Python and the decoder call special methods and validators by themselves. Other code runs if the query names it."""
+        for kind in self._classes:
+            _require(not (is_model(kind) and Walk([kind]).functions))
+            for base in (each for each in kind.__mro__ if not is_library(each.__module__)):
+                for name, member in vars(base).items():
+                    if name in self._attributes or is_reserved(name):
+                        _require(not _is_code_of_user(member))
+
+
+def _is_code_of_user(member: object) -> bool:
+    if type(member) is not FunctionType:
+        return any(map(_is_code_of_user, wrapped_by(member)))
+    is_generated = member.__code__.co_filename.startswith("<") or member.__name__ == "__annotate__"
+    package = str(member.__globals__.get("__name__")).partition(".")[0]
+    return not (is_generated or is_library(package) or package == "pydantic")
+
+
+def _global(function: FunctionType, name: str) -> object:
+    """The value of a name that is no local variable."""
+    _require(name not in function.__code__.co_varnames)
+    value = _variables(function).get(name, function.__globals__.get(name, getattr(builtins, name, function)))
+    _require(value is not function)
+    return value
+
+
+def _variables(function: FunctionType) -> dict[str, object]:
+    """The variables of a closure."""
+    found: dict[str, object] = {}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with suppress(ValueError):  # The cell is empty.
+            found[name] = cell.cell_contents
+    return found
+
+
+# -- queries that use objects without rows
+
+
+def may_use_plain_objects(kind: CallType) -> bool:
+    """Whether the query refers to a plain or ready-made object, through any of the names in the code that it refers to."""
+    is_own = cache(
+        partial(
+            is_of_user, packages={each.__module__.partition(".")[0] for each in type(kind.replica).__mro__}
+        )
+    )
+    names: set[str] = set()
+    owners: dict[int, object] = {}
+    seen: dict[int, object] = {}
+    waiting: list[object] = [kind.replica, kind.method.function]
+    while waiting:
+        while waiting:
+            value = waiting.pop()
+            if type(value) in _CONSTANTS or id(value) in seen:
+                continue
+            seen[id(value)] = value
+            if len(seen) > VALUES_MAX or _is_plain(value):
+                return True
+            if type(value) is FunctionType:
+                waiting += _used_by(value, names, is_own)
+            else:
+                waiting += _parts_of(value)
+                owners[id(value)] = value
+        members = (each for owner in owners.values() for each in _members(owner, names, is_own))
+        waiting = [each for each in members if type(each) not in _CONSTANTS and id(each) not in seen]
+    return False
+
+
+def _is_plain(value: Any) -> bool:
+    """`isinstance` would make a lazy proxy load its target."""
+    kind: type = type(value)
+    if issubclass(kind, Replicated):
+        return not kind.__totora_transactional__
+    return kind.__module__.startswith("totora.objects.") and hasattr(kind, "replicated")
+
+
+def _used_by(function: FunctionType, names: set[str], is_own: Callable[[str], bool]) -> Iterator[object]:
+    yield from _variables(function).values()
+    if is_own(str(function.__globals__.get("__name__"))):
+        names.update(used := list(names_in(function.__code__)))
+        yield from map(function.__globals__.get, used)
+        yield from (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
+
+
+def _parts_of(value: Any) -> Iterable[object]:
+    kind: type = type(value)
+    if issubclass(kind, dict | list | tuple | set | frozenset):
+        return list(islice(dict.values(value) if issubclass(kind, dict) else value, ITEMS_MAX))
+    if issubclass(kind, Call):
+        return value._owner, value._method.function
+    if kind is MethodType:
+        return value.__self__, value.__func__
+    if kind is partial:
+        return value.func, value.args, value.keywords
+    return list(wrapped_by(value))
+
+
+def _members(owner: Any, names: set[str], is_own: Callable[[str], bool]) -> Iterator[object]:
+    """The attributes with these names, and the special methods that Python may call."""
+    kind: type = owner if issubclass(type(owner), type) else type(owner)
+    scopes: list[Mapping[str, object]] = [vars(each) for each in kind.__mro__ if is_own(str(each.__module__))]
+    if not issubclass(kind, Replicated):
+        yield from (each for scope in scopes for name, each in scope.items() if _is_special(name, each))
+    if kind is not owner and (kind is not ModuleType or is_own(owner.__name__)):
+        with suppress(AttributeError):
+            scopes.append(object.__getattribute__(owner, "__dict__"))
+        for name in names.intersection(getattr(kind, "__slots__", ())):
+            with suppress(AttributeError):
+                yield object.__getattribute__(owner, name)
+    yield from (scope[name] for scope in scopes for name in names if name in scope)
+
+
+def _is_special(name: str, member: object) -> bool:
+    return is_reserved(name) and type(member) is FunctionType

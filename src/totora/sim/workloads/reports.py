@@ -1,0 +1,172 @@
+"""A simulated workload for slow queries: reports that take seconds, or outlast their timeout, while commands continue.
+
+Each answer combines rows, the position of an event, and sometimes a plain object. They must all belong to one state.
+"""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any, Final, cast
+
+from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, Unavailable
+from ...machines.objects import Objects
+from ...machines.replicated import Replicated, command, query
+from ...machines.tables.table import Table
+from ...machines.transactional import Transactional
+from ...machines.waiting import not_yet, wake
+from ...objects.events import Events
+from ...trace.history.operations import Operation
+from ...types import Entry, NodeId
+from ..env.clock import MS, S
+from ..env.gate import Gate, spend_command_time
+from ..env.sampling import pick
+from ..world import Host, World
+from .load import run_inside
+
+PAGES: Final = 8
+POLL_S: Final = 0.05
+TIMEOUT_S: Final = 3.0
+DURATIONS_NS: Final = (0, 0, 0, 10 * MS, 200 * MS, 1 * S, 2500 * MS, 3_600 * S)
+"""How long a query takes. The last one stands for a query that never ends."""
+
+
+class Journal(Transactional):
+    """ran: gets the number of each report that is executed."""
+
+    __totora_like_user__ = True
+
+    pages: Table[int, int]
+    lines: int
+    last_position: int
+    written = Events(int, history=PAGES)
+
+    def __init__(self, ran: Callable[[int], None]) -> None:
+        self._ran = ran
+        self.clerk: Clerk
+        super().__init__()
+
+    @command
+    def write(self) -> int:
+        self.lines += 1
+        self.pages[self.lines % PAGES] = self.pages.get(self.lines % PAGES, 0) + 1
+        self.last_position = self.written.emit(self.lines)
+        wake(self, "lines")
+        return self.lines
+
+    def _checked_lines(self) -> int:
+        assert sum(self.pages.values()) == self.lines, "a query sees the rows of one state"
+        assert self.written.position == self.last_position, "a query sees the events of the state of its rows"
+        return self.lines
+
+    @query
+    def report(self, number: int) -> int:
+        self._ran(number)
+        return self._checked_lines()
+
+    @query
+    def audit(self) -> int:
+        assert self.clerk.count.direct() == self.lines, "a query sees plain objects in the state of its rows"
+        return self._checked_lines()
+
+    @query
+    def reached(self, lines: int) -> int:
+        if self._checked_lines() < lines:
+            raise not_yet(self, "there are fewer lines", key="lines")
+        return self.lines
+
+
+class Clerk(Replicated):
+    """A plain object through which all lines are written."""
+
+    lines: int
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal = journal
+        super().__init__()
+
+    @command
+    def write(self) -> int:
+        spend_command_time()
+        self.lines += 1
+        return self._journal.write.direct()
+
+    @query
+    def count(self) -> int:
+        return self.lines
+
+
+class _Machine(Objects):
+    def __init__(self, ran: Callable[[int], None]) -> None:
+        self.journal = Journal(ran)
+        self.journal.clerk = self.clerk = Clerk(self.journal)
+        super().__init__([self.journal, self.clerk])
+
+
+class ReportsWorkload:
+    """Clients that together send about `rate_per_s` commands and queries per second, if none is slow."""
+
+    patience_s: float = TIMEOUT_S
+    history: Sequence[Operation] = ()
+
+    def __init__(self, world: World, *, clients: int = 12, rate_per_s: float = 5.0) -> None:
+        self.world = world
+        self.counts: Counter[str] = Counter()
+        self._clients, self._pause_s = clients, clients / rate_per_s
+        self._handles: dict[Gate, _Machine] = {}
+        self._runs: Counter[int] = Counter()
+        self._acknowledged = self._last_number = self._until_ns = 0
+        self.entry_type: Any = self.machine().signature.command
+        for host in world.hosts.values():
+            host.query_ns = partial(pick, world.fork(), DURATIONS_NS)
+
+    def machine(self) -> _Machine:
+        return _Machine(self.world.abort_on_error(self._ran))
+
+    def _ran(self, number: int) -> None:
+        self._runs[number] += 1
+        assert self._runs[number] == 1, f"a slow query runs once: report {number}"
+
+    def begin(self, seconds: float) -> None:
+        self._until_ns = self.world.loop.now_ns + round(seconds * S)
+        self._tasks = [self.world.task(self._client(self.world.fork())) for _ in range(self._clients)]
+
+    async def _client(self, rng: random.Random) -> None:
+        while self.world.loop.now_ns < self._until_ns:
+            if (host := self.world.any_member(rng)) is not None:
+                if host.gate not in self._handles:
+                    self._handles[host.gate] = _Machine(lambda _: None)
+                    self._handles[host.gate].bind(host.running)
+                await run_inside(
+                    host, partial(self._call, self._choose(rng, self._handles[host.gate])), POLL_S
+                )
+            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+
+    def _choose(self, rng: random.Random, handle: _Machine) -> Callable[[], Awaitable[int]]:
+        self._last_number += 1
+        journal, write = handle.journal, handle.clerk.write.using(timeout_s=TIMEOUT_S)
+        report = partial(journal.report.using(timeout_s=TIMEOUT_S), self._last_number)
+        reached = partial(journal.reached.using(timeout_s=TIMEOUT_S), self._acknowledged + 2)
+        calls: Sequence[Callable[[], Awaitable[int]]] = (*[write] * 4, report, report, reached, reached)
+        return journal.audit.using(timeout_s=TIMEOUT_S) if rng.random() < 0.05 else pick(rng, calls)
+
+    async def _call(self, call: Callable[[], Awaitable[int]]) -> None:
+        before = self._acknowledged
+        try:
+            lines = await call()
+        except (NotAppended, OutcomeUnknown, NodeStopped, NotYet, Unavailable) as error:
+            self.counts["interrupted" if "within its timeout" in str(error) else type(error).__name__] += 1
+            return
+        assert lines >= before, f"a call sees all acknowledged lines: {lines} instead of {before}"
+        self._acknowledged = max(self._acknowledged, lines)
+        self.counts["ok"] += 1
+
+    def farewell(self, id: NodeId) -> Any:
+        return Clerk.write.messages["Clerk.write"]()
+
+    def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
+        found = {cast(_Machine, host.machine).clerk.lines for host in hosts}
+        assert len(found) <= 1, f"all replicas have the same lines: {sorted(found)}"
+        assert all(lines >= self._acknowledged for lines in found), "acknowledged lines are kept"

@@ -1,0 +1,167 @@
+"""Only a query whose code cannot loop or wait runs on the event loop, and commands wait only for one that uses plain objects."""
+
+import importlib.util
+import sys
+
+import pytest
+
+from totora.aio.user_code.query_code import is_short, may_use_plain_objects
+from totora.machines import Objects
+
+PROGRAM = """
+import time
+from dataclasses import dataclass, field
+from enum import Enum
+from functools import cache, partial
+from typing import Any
+import msgspec, pydantic
+from totora import Events, Replicated, Table, Transactional, command, not_yet, query
+from totora.objects import Dict, Queue
+
+LIMIT = 5
+class Missing(KeyError): pass
+class Loud(Exception):
+    def __init__(self): time.sleep(1)
+class Tier(Enum):
+    GOLD = 1
+
+@dataclass
+class Row:
+    cents: int
+    tags: list[str] = field(default_factory=list)
+    @property
+    def slow(self): time.sleep(1)
+    def compute(self): time.sleep(1)
+
+@dataclass
+class Hooked:
+    cents: int
+    def __post_init__(self): time.sleep(1)
+class Outer(msgspec.Struct):
+    inner: list[Hooked]
+class Model(pydantic.BaseModel):
+    cents: int
+class Validated(pydantic.BaseModel):
+    cents: int
+    @pydantic.field_validator("cents")
+    @classmethod
+    def check(cls, value): time.sleep(1)
+
+class Prices(Replicated):
+    cents: int
+    @query
+    def get(self) -> int: return self.cents
+prices, flags, jobs = Prices(), Dict(str, "flags"), Queue(int, "jobs")
+REGISTRY, ASK = {"prices": [prices]}, prices.get
+def helper(): return prices.cents
+@cache
+def cached(): return prices.cents
+class Rates:
+    def __getitem__(self, key): return prices.cents
+RATES, BOUND = Rates(), partial(helper)
+
+class Other(Transactional):
+    count: int
+    @query
+    def own(self) -> int: return self.count
+    @query
+    def foreign(self) -> int: return prices.get.direct()
+other = Other()
+
+class Shop(Transactional):
+    rows: Table[str, Row]
+    hooked: Table[str, Outer]
+    models: Table[str, Model]
+    validated: Table[str, Validated]
+    stock: dict[str, int]
+    sold = Events(int)
+
+    def __init__(self):
+        self.held = prices
+        super().__init__()
+    @command
+    def sell(self) -> None: jobs.put.direct(1)
+    def _row(self, key):
+        if key not in self.rows:
+            raise Missing(key)
+        return self.rows[key]
+    def _recurse(self): return self._recurse()
+    def _plain(self): return self.held.cents
+    @property
+    def everything(self): return list(self.rows)
+    @query
+    def ask(self, key: str) -> Any:
+        BODY
+
+objects = [Shop(), other, prices, flags, jobs]
+"""
+
+SHORT = [
+    "return self.rows[key]",
+    "return self.rows[key].cents + LIMIT",
+    "return self.rows.get(key)",
+    "return key in self.rows",
+    "return len(self.rows), self.sold.position, self.program_version",
+    "return self.stock.get(key.lower(), 0)",
+    "return self._row(key).tags[:2]",
+    "return self.models[key].cents",
+    "return Row(1), Tier.GOLD",
+    "row: Row = self.rows[key]; return f'{row.cents}'",
+    "if not self.stock: raise not_yet(self, 'empty', key=key)",
+]
+NOT_SHORT = [
+    "return self.rows",
+    "return sum(self.rows.values())",
+    "return self.rows.page(10)",
+    "return [*self.rows]",
+    "return self.rows == {}",
+    "return 1 in self.rows.values()",
+    "rows = self.rows; return len(rows)",
+    "return [each for each in self.stock]",
+    "while key: pass",
+    "time.sleep(1)",
+    "import os",
+    "with key: pass",
+    "return open(key)",
+    "return repr(self)",
+    "return f'{self}'",
+    "return self.everything",
+    "return self._recurse()",
+    "return self.rows[key].slow",
+    "return self.rows[key].compute()",
+    "return self.hooked[key]",
+    "return self.validated[key]",
+    "return Hooked(1)",
+    "raise Loud",
+    "return key()",
+    "len = key; return len(self.rows)",
+    "return sorted(self.stock, key=lambda each: each)",
+    "return other.own.direct()",
+    "return undefined",
+]
+PLAIN = [
+    "return prices.cents",
+    "return prices.get.direct()",
+    "return flags",
+    "return jobs",
+    "return self.held",
+    "return self._plain()",
+    "return helper()",
+    "return cached()",
+    "return BOUND()",
+    "return ASK.direct()",
+    "return RATES[key]",
+    "return REGISTRY[key]",
+    "return other.foreign.direct()",
+    "return [prices.cents for _ in key]",
+]
+
+
+@pytest.mark.parametrize("body", [*SHORT, *NOT_SHORT, *PLAIN])
+def test_query_is_classified(body, tmp_path, monkeypatch):
+    (file := tmp_path / "classified.py").write_text(PROGRAM.replace("BODY", body))
+    spec = importlib.util.spec_from_file_location("classified", file)
+    monkeypatch.setitem(sys.modules, "classified", module := importlib.util.module_from_spec(spec))
+    spec.loader.exec_module(module)
+    kind = Objects(module.objects).transactional_query(module.Shop.ask.messages["Shop.ask"])
+    assert (is_short(kind), may_use_plain_objects(kind)) == (body in SHORT, body in PLAIN)
