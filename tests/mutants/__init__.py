@@ -19,6 +19,7 @@ from .bugs import (
     leases,
     machine_versions,
     members,
+    progress,
     reads,
     repairs,
     replication,
@@ -48,6 +49,7 @@ AREAS: Final = {
     "holding": holding.BUGS,
     "timers": timers.BUGS,
     "transactions": transactions.BUGS,
+    "progress": progress.BUGS,
 }
 
 BUGS: Final = {bug.name: bug for bugs in AREAS.values() for bug in bugs}

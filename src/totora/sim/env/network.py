@@ -8,15 +8,18 @@ delivers nothing until it is released, and then all data, regardless of its age.
 from __future__ import annotations
 
 import errno
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import product
 from typing import Any, Final, TypeAlias
 
+from ...errors import ProtocolError
 from ...ports import Datagrams, Listener, Random, Stream, StreamHandler
 from ...types import Address
+from ...wire.frames import HANDSHAKE_BYTES_MAX, FrameReader
+from ...wire.handshake import decode_hello
 from .clock import VirtualLoop
 from .gate import Gate
 from .sampling import between
@@ -82,10 +85,17 @@ class _End:
         self._in_flight: deque[_Item] = deque()
         self._arrives_ns = 0
         self._blocked = 0
+        self._first_write: bytes | None = None
+        self._delivered_bytes = 0
 
     @property
     def peer_names(self) -> frozenset[str] | None:
         return None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether its process has used this end, and has not closed it."""
+        return self._first_write is not None and not self.closed
 
     # -- ports.Stream, called by the node
 
@@ -94,6 +104,8 @@ class _End:
             data = b"".join(parts)
             if self._network.tap is not None:
                 self._network.tap(self, data)
+            if self._first_write is None:
+                self._first_write = data
             self.buffered_bytes += len(data)
             self._push(data)
 
@@ -136,13 +148,24 @@ class _End:
         if not self._in_flight:
             return
         link = self._network.link(self.host, self.peer_host)
-        if link.cut or link.held:
+        if link.cut or link.held or (self._network.stalls[self.peer_host] and self._is_bulk()):
             self._blocked += 1
             return
         item = self._in_flight.popleft()
         if isinstance(item, bytes):
             self.buffered_bytes -= len(item)
+            self._delivered_bytes += len(item)
         self.other.take(item)
+
+    def _is_bulk(self) -> bool:
+        """Whether this end has opened a node's stream for entries and snapshots, and its handshake has arrived."""
+        if self._first_write is None or self._delivered_bytes < len(self._first_write):
+            return False
+        try:
+            frames = FrameReader(HANDSHAKE_BYTES_MAX).feed(self._first_write)
+            return any(decode_hello(header).role == "bulk" for header, _ in frames)
+        except ProtocolError:
+            return False
 
     def healed(self) -> None:
         """Send the data again that the link did not let pass."""
@@ -281,6 +304,7 @@ class VirtualNetwork:
 
     tap: a function that receives all bytes that nodes write to streams, and the end to which they are written. Default: none.
     silent: addresses that do not even refuse a connection if nothing listens there.
+    stalls: for each host, the number of `stall_bulk` calls that have not ended.
     cuts_changed: whether a link was cut, healed, held or released. The reader of `cuts` resets it.
     """
 
@@ -296,6 +320,7 @@ class VirtualNetwork:
         self.tap: Callable[[Stream, bytes], None] | None = None
         self.cuts_changed = True
         self.silent: set[Address] = set()
+        self.stalls: Counter[str] = Counter()
         self._last_number = 50_000
 
     def port(self, host: str, gate: Gate) -> NetworkPort:
@@ -378,6 +403,32 @@ class VirtualNetwork:
     def reset(self, one: str, other: str) -> None:
         """Break every stream between two hosts."""
         self._fail_streams(one, other, errno.ECONNRESET, "reset")
+
+    def reset_one(self, random: Random, *, is_noticed: bool) -> bool:
+        """Break one open stream. Returns False if there is none.
+
+        is_noticed: whether its other end notices that at once, or only after a timeout.
+        """
+        ends = [end for end in self._ends if end.is_open and end.other.is_open]
+        if not ends:
+            return False
+        end = ends[int(random.random() * len(ends))]
+        end.fail(errno.ECONNRESET, "reset")
+        delay_ns = 0 if is_noticed else STREAM_TIMEOUT_NS
+        self.loop.call_later_ns(delay_ns, partial(end.other.fail, errno.ECONNRESET, "reset"))
+        return True
+
+    def stall_bulk(self, host: str) -> Callable[[], None]:
+        """Hold the entries and snapshots that nodes send to a host over streams, and return a function that ends this."""
+        self.stalls[host] += 1
+
+        def resume() -> None:
+            self.stalls[host] -= 1
+            for end in list(self._ends):
+                if end.peer_host == host:
+                    end.healed()
+
+        return resume
 
     def _fail_streams(self, one: str, other: str, code: int, text: str) -> None:
         for end in list(self._ends):

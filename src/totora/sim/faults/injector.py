@@ -24,6 +24,7 @@ from ..checks.new_cluster import DataCopy
 from ..env.clock import MS, S
 from ..env.sampling import pick
 from ..world import Host, World
+from .callers import Caller
 
 Undo: TypeAlias = Callable[[], object]
 """A function that ends a fault."""
@@ -79,6 +80,7 @@ class Injector:
     copies: the latest data directory that each of the faults `restore` and `recover` has made. None: nothing
         would check them, so these faults do not happen.
     divergences: None: the workload expects equal replicas, so the fault `diverge` does not happen.
+    callers: the clients that the fault `short-timeouts` has started. None: nothing would stop them, so it does not happen.
     may_age_log: whether the time in the log may jump ahead. Keys and leases of a state machine would expire early.
     """
 
@@ -89,6 +91,7 @@ class Injector:
         self.copies: dict[str, DataCopy] | None = None
         self.stopped = self.may_age_log = False
         self.divergences: Divergences | None = None
+        self.callers: list[Caller] | None = None
         self._cuts: Counter[Direction] = Counter()
         self._holds: Counter[Direction] = Counter()
         self._undo: dict[int, Undo] = {}

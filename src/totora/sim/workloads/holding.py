@@ -16,11 +16,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from ...aio.client import Client
 from ...aio.node import Node
 from ...errors import NodeStopped, NotAppended, NotYet, OutcomeUnknown, RaftError
 from ...machines.builtin.barriers import Barriers as BarriersMachine
 from ...machines.builtin.claims import Claims
 from ...machines.builtin.dead_letters import DeadLetters
+from ...machines.builtin.endings import RETURNS_MAX
 from ...machines.builtin.leases import LEASES, Leases
 from ...machines.builtin.locks import Locks as LocksMachine
 from ...machines.builtin.queues import Queue as QueueMachine
@@ -62,6 +64,23 @@ POLL_S: Final = 0.2
 """The interval in seconds at which a client checks for a crash of its node."""
 
 
+EXITS: Final = "Exits"
+"""The name of a second queue. It has jobs that make their workers exit, which counts as no delivery."""
+
+EXITING_MAX: Final = 2
+"""The number of such jobs in one run: one during the faults, and one after them."""
+
+
+async def _work_or_exit(exits: Queue[bool], timeout_s: float) -> bool:
+    """Take one job. Returns whether it was done; otherwise it has made its worker exit."""
+    with suppress(SystemExit):
+        async with await exits.take(timeout_s=timeout_s) as task:
+            if task.value:
+                raise SystemExit(2)
+        return True
+    return False
+
+
 class _Message:
     """A backend for objects that returns each command instead of sending it."""
 
@@ -82,7 +101,7 @@ class _Deliveries:
 
     def sent(self, command: Any, outcome: asyncio.Future[Any]) -> None:
         name = type(command).__name__
-        if name.endswith((".take", ".claim")):
+        if name.endswith((".take", ".claim")) and not name.startswith(EXITS):
             self._unexplained -= 1
             outcome.add_done_callback(partial(self._answered, name))
 
@@ -111,7 +130,8 @@ class _Process:
         self.failures = 0
         self.locks, self.barriers = Locks(), Barriers()
         self.jobs = Queue(str, ttl_s=ttl_s, deliveries_max=DELIVERIES_MAX)
-        Objects([self.locks, self.jobs, self.barriers]).bind(self)
+        self.exits = Queue(bool, EXITS, ttl_s=ttl_s)
+        Objects([self.locks, self.jobs, self.barriers, self.exits]).bind(self)
 
     def apply(
         self, command: Any, /, *, timeout_s: float | None = None, key: str | None = None
@@ -164,6 +184,7 @@ class HoldingWorkload:
         self._done: set[int] = set()
         self._perhaps_done: set[int] = set()
         self._arrived = self._passed = self._attempts = 0
+        self._has_exiting_job = False
         self._deliveries = _Deliveries()
         objects = self.machine()
         self.entry_type: Any = objects.signature.command
@@ -171,7 +192,7 @@ class HoldingWorkload:
         self._final_object = objects.objects[LEASES]
 
     def machine(self) -> Objects:
-        return SlowObjects([Locks(), Queue(str), Barriers()])
+        return SlowObjects([Locks(), Queue(str), Barriers(), Queue(bool, EXITS)])
 
     # -- clients
 
@@ -205,6 +226,7 @@ class HoldingWorkload:
             self._do_job,
             self._do_job,
             self._meet,
+            self._exit_in_job,
             self._handle_letters,
         )
         while self._is_running:
@@ -260,6 +282,12 @@ class HoldingWorkload:
             await task.done()
             self._done.add(task.id)
 
+    async def _exit_in_job(self, process: _Process, rng: random.Random) -> None:
+        if not self._has_exiting_job:
+            self._has_exiting_job = True
+            await process.exits.put(True)
+        await _work_or_exit(process.exits, WATCH_S + rng.random())
+
     async def _handle_letters(self, process: _Process, rng: random.Random) -> None:
         """Requeue some dead letters, and remove others."""
         async for letter in process.jobs.dead_letters:
@@ -305,6 +333,19 @@ class HoldingWorkload:
                 assert all(held.token in leases.ttls or held.token > leases.last for leases in known), (
                     f"a client believes that it holds an expired lock or job: {name}"
                 )
+
+    async def advance(self, rng: random.Random, timeout_s: float) -> None:
+        """Wait for a job behind others that make their workers exit."""
+        exits, ports = Queue(bool, EXITS, ttl_s=timeout_s), self.world.client_ports(rng)
+        async with Client(self.world.addresses, objects=[exits], ports=lambda: ports):
+            for is_exiting in True, False:
+                await exits.put.using(timeout_s=timeout_s)(is_exiting)
+            for _ in range(EXITING_MAX * (RETURNS_MAX + 1) + 1):
+                if await _work_or_exit(exits, timeout_s):
+                    return
+        raise AssertionError(
+            "no job blocks its queue: the job behind one that makes its workers exit is not delivered"
+        )
 
     def farewell(self, id: NodeId) -> Any:
         return self._final_object.keep([])  # type: ignore[attr-defined]

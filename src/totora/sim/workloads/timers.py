@@ -63,6 +63,13 @@ DRIFTING: Final = 0.4
 """The shares of the runs in which the leader is busy for long, and in which monotonic clocks are wrong by up to 10 %."""
 
 
+CHAIN_LINKS: Final = 20
+"""The length of a chain of timers for past times. It runs without a pause, so an endless one would make runs slow."""
+
+OVERTAKEN_MAX: Final = 2
+"""So many timers of such a chain may run before another timer that is due: those that were set before it became due."""
+
+
 class Request(msgspec.Struct, frozen=True, array_like=True):
     """The argument of a command.
 
@@ -150,6 +157,48 @@ class Agenda(Replicated):
         if request.fails:
             raise ValueError(str(action.id))
         return action
+
+
+class Race(Replicated):
+    """Timers that compete with a chain of timers for past times.
+
+    overtaken: for each pending timer, the number of timers of its chain that have run since it became due.
+    report: receives this number whenever one of the timers runs.
+    """
+
+    overtaken: dict[int, int]
+    count: int
+
+    def __init__(self, report: Callable[[int], None] = lambda _: None) -> None:
+        self._report = report
+        super().__init__()
+
+    @command
+    def begin(self) -> int:
+        """Set a timer and start its chain. Returns their number."""
+        ctx = Context(self)
+        self.count += 1
+        self.overtaken[self.count] = 0
+        due = ctx.now + timedelta(milliseconds=2)
+        ctx.at(due, self.finish, self.count)
+        ctx.after(0, self.chase, self.count, due, CHAIN_LINKS)
+        return self.count
+
+    @command
+    def chase(self, number: int, due: datetime, links: int) -> None:
+        ctx = Context(self)
+        self._report(self.overtaken.get(number, 0))
+        if number in self.overtaken and links:
+            self.overtaken[number] += ctx.now > due
+            ctx.at(due - timedelta(hours=1), self.chase, number, due, links - 1)
+
+    @command
+    def finish(self, number: int) -> None:
+        self._report(self.overtaken.pop(number))
+
+    @query
+    def is_finished(self, number: int) -> bool:
+        return number not in self.overtaken
 
 
 def _timer_name(request: Request, index: int) -> str:
@@ -250,7 +299,7 @@ class TimersWorkload:
         self._keyed: list[Request] = []
         self._handles: dict[Gate, Agenda] = {}
         self._sent_ns: dict[str, int] = {}
-        self._calls = self._until_ns = self._end_ns = 0
+        self._race_timers = self._calls = self._until_ns = self._end_ns = 0
         self._listeners = [_Listener() for _ in range(LISTENERS)]
         self._load = Load(world, self._work)
         rng = world.fork()
@@ -265,7 +314,12 @@ class TimersWorkload:
         self.entry_type: Any = self.machine().signature.command
 
     def machine(self) -> Objects:
-        return SlowObjects([Agenda(self.world.abort_on_error(self._executed), self._load.spend)])
+        agenda = Agenda(self.world.abort_on_error(self._executed), self._load.spend)
+        return SlowObjects([agenda, Race(self.world.abort_on_error(self._raced))])
+
+    def _raced(self, overtaken: int) -> None:
+        self._race_timers += 1
+        assert overtaken <= OVERTAKEN_MAX, f"no timer starves another: it was overtaken {overtaken} times"
 
     def _executed(self, event: tuple[Action, int]) -> None:
         if self.world.loop.is_closed():
@@ -328,9 +382,12 @@ class TimersWorkload:
 
     async def _client_process(self, rng: random.Random) -> None:
         """Send one call after the other from a process that is no member."""
-        agenda, ports = Agenda(), self.world.client_ports(rng)
-        async with Client(self.world.addresses, objects=[agenda], ports=lambda: ports):
+        agenda, race, ports = Agenda(), Race(), self.world.client_ports(rng)
+        async with Client(self.world.addresses, objects=[agenda, race], ports=lambda: ports):
             while self.world.loop.now_ns < self._until_ns:
+                if rng.random() < 0.1:
+                    with suppress(NotAppended, OutcomeUnknown):
+                        await race.begin.using(timeout_s=min(TIMEOUTS_S))()
                 await self._call(agenda, *self._request(rng), pick(rng, TIMEOUTS_S), None)
                 await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
 
@@ -409,12 +466,13 @@ class TimersWorkload:
             }
             await asyncio.sleep(NOTICED_S)
             while overdue := overdue & self._model.pending.keys():
-                count = self.counts["timer"]
+                count = self.counts["timer"] + self._race_timers
                 for _ in range(3):
                     await self._probe(agenda)
                 if raft.current_term != term or raft.role_name != "leader":
                     return
-                assert self.counts["timer"] > count or overdue - self._model.pending.keys(), (
+                has_run = self.counts["timer"] + self._race_timers > count
+                assert has_run or overdue - self._model.pending.keys(), (
                     f"timers run while commands do: {sorted(overdue)}"
                 )
 
@@ -486,6 +544,14 @@ class TimersWorkload:
             # Time may stand still without a leader.
             due_ns = max(timer.set_ns, stable_ns) + max(0, timer.delay_s) * CLOCK_ERROR * S
             assert due_ns > until_ns, f"each timer runs: {name}, {timer}"
+
+    async def advance(self, rng: random.Random, timeout_s: float) -> None:
+        """Wait for a timer that competes with a chain of timers for past times."""
+        race, ports = Race(), self.world.client_ports(rng)
+        async with Client(self.world.addresses, objects=[race], ports=lambda: ports):
+            number = await race.begin.using(timeout_s=timeout_s)()
+            while not await race.is_finished.using(timeout_s=timeout_s)(number):
+                await self.world.sleep(POLL_S)
 
     def farewell(self, id: NodeId) -> Any:
         name = f"farewell {len(self._sent_ns)}"

@@ -1,0 +1,56 @@
+"""`Caller`: a client process that works with every workload, and only tells whether its calls get an answer."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+from ...aio.client import Client
+from ...errors import CommandFailed, RaftError
+from ...machines.objects import Objects
+from ..world import World
+
+CALLER_HOST: Final = "caller"
+"""The host of all callers. The clients of the workloads have another one."""
+
+SHORT_TIMEOUTS_S: Final = (0.1, 0.3, 0.9, 1.0)
+
+
+class Caller:
+    """A client with the state machine of the nodes. It connects at its first call.
+
+    error: that of the latest call without an answer.
+    """
+
+    def __init__(self, world: World, rng: random.Random) -> None:
+        machine, ports = world.machine(), world.client_ports(rng, CALLER_HOST)
+        self._has_machine = machine is not None
+        self.client: Final[Client[Any, Any, Any, Any]] = Client(
+            world.addresses,
+            entry_type=world.entry_type,
+            machine=None if machine is None or isinstance(machine, Objects) else type(machine),
+            objects=machine if isinstance(machine, Objects) else None,
+            settings=world.settings,
+            ports=lambda: ports,
+        )
+        self.error: RaftError | None = None
+
+    async def read(self, timeout_s: float) -> bool:
+        """Make one linearizable read. Returns whether it got an answer."""
+        return await self._call(lambda: self.client.read_index(timeout_s=timeout_s))
+
+    async def write(self, entry: Any, timeout_s: float) -> bool:
+        """Send one entry, and wait for its result if there is a state machine. Returns whether it got an answer."""
+        send = self.client.apply if self._has_machine else self.client.propose
+        return await self._call(lambda: send(entry, timeout_s=timeout_s))
+
+    async def _call(self, send: Callable[[], Awaitable[object]]) -> bool:
+        try:
+            await send()
+        except CommandFailed:
+            pass  # This is the result of the command.
+        except RaftError as error:
+            self.error = error
+            return False
+        return True
