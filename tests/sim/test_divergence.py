@@ -45,6 +45,19 @@ def test_minority_is_quarantined_until_it_is_repaired(method, leads, transport):
         assert service.kill(1).deploy(release(), 1).seats() == [[8, 1]] * 2
 
 
+def test_node_that_has_only_some_results_of_a_wrong_leader_is_not_outvoted():
+    """It has restored a state between two entries of one note, so its checksum equals that of no other node."""
+    with Service(5) as service:
+        service.host(1).priority = 10
+        service.deploy(release(), 2, 3, 4, 5).deploy(release(), 1, skew=1)
+        service.expect(lambda: service.role(1) == "leader", "the priority decides")
+        service.ask(2, "book", 1)
+        service.call(lambda node: node.repair(3), at=2)
+        service.ask(2, "book", 2)
+        service.advance(8)
+        assert [service.status(id).quarantined for id in service.ids] == [True, False, False, False, False]
+
+
 def test_without_a_majority_all_serve_and_report():
     with Service() as service:
         for id in service.ids:

@@ -95,11 +95,14 @@ class Comparer:
         wrong, mine = applier.digests.compare(note)
         if differing_names(applier.signature.result_types, note.result_types):
             return
-        if wrong:
+        is_complete = len(mine) == len(note.digests)
+        # The checksum of only some results equals that of no other node, so a majority would outvote this one even if it is
+        # right. The view of a replay has no vote.
+        if wrong and (is_complete or self.is_replayed):
             self._differs(
                 index, note, mine, f"entry {wrong:,}{self._commands(wrong, wrong)} has another result"
             )
-        elif len(mine) == len(note.digests):
+        elif is_complete:
             if not applier.takes_snapshots:
                 self.confirmed_index = note.first_index + len(mine) - 1
             self._found(Finding(note, self._agreeing(index, note), None))
