@@ -5,7 +5,6 @@ A message names classes, but only those that the receiver has imported are used.
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
@@ -27,7 +26,7 @@ ANY_EXCEPTION: Final = "*"
 
 FRAMES_MAX: Final = 8
 
-_STANDARD_LIBRARY: Final = os.path.dirname(os.__file__)
+_STANDARD_LIBRARY: Final = walk_tb.__code__.co_filename.rpartition("traceback")[0]
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _PLAIN: Final = (str, int, float, bool, bytes, type(None))
 _CONTAINERS: Final[dict[str, type]] = {kind.__name__: kind for kind in (list, tuple, set, frozenset, dict)}

@@ -41,11 +41,11 @@ _REMEDIES: Final[dict[Kind, str]] = {
 
 
 class Activity(NamedTuple):
-    """What a thread executes. index: the entry of a command, or the last one that a query sees."""
+    """What a thread executes. entry: that of a command, or the last one that a query sees."""
 
     kind: Kind
     name: str
-    index: LogIndex
+    entry: LogIndex
 
 
 class Naming:
@@ -67,10 +67,10 @@ class Naming:
             "warning",
             "still_running",
             call=activity.name,
-            index=activity.index,
+            index=activity.entry,
             duration_s=(now_ns - self._began_ns) / 1e9,
             place=place,
-            remedy=_REMEDIES[activity.kind].format(index=activity.index),
+            remedy=_REMEDIES[activity.kind].format(index=activity.entry),
         )
 
 
