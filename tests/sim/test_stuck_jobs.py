@@ -81,7 +81,7 @@ def test_other_jobs_pass_a_job_that_keeps_returning(cluster, ending, deliveries_
     end, counts, error = ENDINGS[ending]
     jobs = cluster.attach(Queue(str, ttl_s=TTL_S, deliveries_max=deliveries_max))
     taken = cluster.call(lambda _: work_off(jobs, end, 15))
-    assert taken.index(("good", 1)) == RETURNS_MAX + 1
+    assert taken[RETURNS_MAX + 1] == ("good", 1)
     expected = [1] * (0 if counts else RETURNS_MAX) + list(range(1, (deliveries_max or 14) + 1))
     assert [deliveries for value, deliveries in taken if value == "bad"] == expected[:14]
     reason = "delivered 8 times and never done" + (f"; last error: {error}" if error else "")

@@ -51,7 +51,7 @@ BUGS: Final = (
             (
                 ClusterConnection._ended,
                 "if why == LATE:",
-                "if why != LATE:\n        self._limits._grown.clear()\n    else:",
+                "if why != LATE:\n        self._limits.grown.clear()\n    else:",
             )
         ],
         ["each client advances"],
