@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.upgrades.deployment import SETTINGS
-from tests.upgrades.releases import AFTER, CORRECTED, run
+from tests.upgrades.releases import AFTER, CORRECTED, FIRST, run
 from totora.aio.server.replica.trial import Trial
 
 
@@ -48,3 +48,24 @@ def test_migration_that_exceeds_its_time_fails_on_all_members():
         assert all("did not end within 1 s" in each.failed_migration for each in site.upgrades())
 
     run(scenario, settings=replace(SETTINGS, migration_timeout_s=1))
+
+
+def test_slow_query_keeps_its_version_of_the_program_during_a_migration():
+    first, later = (
+        source.replace("self.migrations))", "self.migrations + 10 * self.program_version))")
+        for source in (FIRST, CORRECTED)
+    )
+
+    async def scenario(site):
+        await site.roll(first, hold=True)
+        await site.roll(later, hold=True)
+        site.hosts[1].query_ns = lambda: 20_000_000_000
+        view = site.objects[1][0].view.using(timeout_s=60)()
+        await site.world.sleep(1)
+        site.hosts[1].query_ns = lambda: 0
+        await site.finalize()
+        assert (await site.view(1))[0] == "(['a@a', 'b'], 21)"
+        assert await view == "(['a@A', 'b'], 10)"
+        assert [each["call"] for each in site.events("still_running")] == ["Users.view"]
+
+    run(scenario)

@@ -72,6 +72,7 @@ class _Watch:
     def _run(self) -> None:
         mark_own_thread()
         while not self._closing.acquire(True, CHECK_S):
+            SHARING.review()
             self._check()
 
     def close(self) -> None:

@@ -10,12 +10,12 @@ from typing import Final
 
 from .native_threads import new_lock
 
-SWITCH_S: Final = 0.0002
+SWITCH_S: Final = 0.0001
 """After each system call, the event loop waits this long for a thread that computes. The default is 5 ms, and a write
 makes more than ten such calls."""
 
 POSTPONED_S_MAX: Final = 60.0
-"""Calls that overlap without a pause postpone full collections for this time, and the calls that run then."""
+"""Full collections are postponed for at most this time, also if a call never ends, or calls overlap without a pause."""
 
 _NEVER: Final = 1 << 30
 
@@ -58,11 +58,17 @@ class _Sharing:
             if call not in self._calls:
                 return
             self._calls.remove(call)
-            if not self._calls or time.monotonic() - self._since_s > POSTPONED_S_MAX:
+            if not self._calls:
                 self._allow_collections()
             if not self._calls and sys.getswitchinterval() == self._own_switch_s:
                 # The interpreter cuts the value to whole microseconds.
                 sys.setswitchinterval(self._switch_s + 1e-9)
+
+    def review(self) -> None:
+        """Call this regularly."""
+        with self._lock:
+            if self._calls and time.monotonic() - self._since_s > POSTPONED_S_MAX:
+                self._allow_collections()
 
     def _allow_collections(self) -> None:
         young, middle, old = gc.get_threshold()

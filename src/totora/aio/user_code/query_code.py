@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import builtins
 import inspect
+import linecache
 import textwrap
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -70,7 +71,7 @@ def is_short(kind: CallType) -> bool:
         code.add_types(kind.message, kind.returns)
         code.add_function(kind.method.function)
         code.require_passive_classes()
-    except _MayBeSlow:
+    except Exception:  # Besides `_MayBeSlow`, a look at unusual code or objects may raise anything.
         return False
     return True
 
@@ -104,12 +105,14 @@ class _ShortCode:
         self._functions += 1
         if type(function) is not FunctionType or self._functions > METHODS_MAX:
             raise _MayBeSlow
-        try:
-            definition = ast.parse(textwrap.dedent(inspect.getsource(function.__code__))).body[0]
-        except (OSError, SyntaxError, ValueError, IndexError):
-            raise _MayBeSlow from None
-        if not isinstance(definition, ast.FunctionDef) or definition.name != function.__code__.co_name:
+        # `inspect.getsource` would look at all modules. The file may have changed since it was imported.
+        code = function.__code__
+        lines = linecache.getlines(code.co_filename, function.__globals__)[code.co_firstlineno - 1 :]
+        source = textwrap.dedent("".join(inspect.getblock(lines)))
+        definition = ast.parse(source).body[0]
+        if not isinstance(definition, ast.FunctionDef) or definition.name != code.co_name:
             raise _MayBeSlow
+        _require(all(name in source for name in names_in(code)))
         defaults = (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
         _require(function.__code__.co_argcount and all(map(self._is_data, defaults)))
         for statement in definition.body:
@@ -227,6 +230,13 @@ def _variables(function: FunctionType) -> dict[str, object]:
 
 def may_use_plain_objects(kind: CallType) -> bool:
     """Whether the query refers to a plain or ready-made object, through any of the names in the code that it refers to."""
+    try:
+        return _refers_to_plain_object(kind)
+    except Exception:  # A look at an unusual object may raise anything.
+        return True
+
+
+def _refers_to_plain_object(kind: CallType) -> bool:
     is_own = cache(
         partial(
             is_of_user, packages={each.__module__.partition(".")[0] for each in type(kind.replica).__mro__}

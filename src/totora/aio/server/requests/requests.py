@@ -433,10 +433,7 @@ class Requests:
 
         def answered(answer: object) -> None:
             self._queries_bytes -= size_bytes
-            if caller is None:
-                respond(answer)
-            else:
-                caller.finish(respond, answer)
+            caller.finish(respond, answer)
 
         self.ask_machine(decoded, timeout_s, answered, level, caller)
         self._queries_bytes += size_bytes

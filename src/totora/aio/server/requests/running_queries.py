@@ -7,7 +7,7 @@ or blocks the process can only be reported before it begins. That costs a messag
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from ....errors import Unavailable
 from ....machines.objects import Objects
@@ -21,6 +21,10 @@ QUICK_NS: Final = 100_000_000
 NEW_ARGUMENTS_MAX: Final = 32
 WINDOW_NS: Final = 1_000_000_000
 """Routine methods are reported too if their arguments differ or a change wakes them, but only this often in this time."""
+
+EARLIER_ATTEMPT_NS: Final = 1_000_000_000
+EARLIER_TIMEOUT_NS: Final = 30_000_000_000
+"""A client of an earlier release sends its timeout only if that is less than the first time. Otherwise the second is assumed."""
 
 
 class RunningQueries:
@@ -39,10 +43,11 @@ class RunningQueries:
 
     def caller(
         self, client: Client, message: AskMachine, query: object, machine: object
-    ) -> ClientQuery | None:
-        """None: the client runs an earlier release."""
+    ) -> ClientQuery | EarlierQuery:
         if not message.timeout_ns:
-            return None
+            is_whole = message.remaining_ns < EARLIER_ATTEMPT_NS
+            timeout_ns = message.remaining_ns if is_whole else EARLIER_TIMEOUT_NS
+            return EarlierQuery(self.clock.now_ns() + timeout_ns)
         kind = type(query)
         if (is_safe := self._is_safe.get(kind)) is None:
             is_safe = self._is_safe[kind] = isinstance(machine, Objects) and machine.is_own_query(query)
@@ -63,6 +68,21 @@ class RunningQueries:
             self._window_ns, self._reported = now + WINDOW_NS, 0
         self._reported += 1
         return self._reported <= NEW_ARGUMENTS_MAX
+
+
+class EarlierQuery(NamedTuple):
+    """The `parked.Caller` for a client of an earlier release, which understands no reports."""
+
+    ends_ns: int
+
+    def started(self) -> None:
+        pass
+
+    def parked(self) -> None:
+        pass
+
+    def finish(self, respond: Callable[[object], None], answer: object) -> None:
+        respond(answer)
 
 
 class ClientQuery:
