@@ -17,6 +17,7 @@ from totora import errors
 from totora.errors import (
     ChangeFailed,
     CommandFailed,
+    CommandInterrupted,
     Compacted,
     ConfigurationError,
     DecodeFailed,
@@ -61,6 +62,7 @@ EXAMPLES: Final[list[RaftError]] = [
     RangeTooLarge(5_000),
     Compacted(7),
     KeyReused("another command"),
+    CommandInterrupted("too slow"),
     NotAppended("not appended"),
     NotLeader(None),
     NotLeader(2, "it lost its office"),

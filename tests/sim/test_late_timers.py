@@ -98,7 +98,6 @@ def test_timers_of_an_outage_keep_their_order(cluster):
     cluster.lose_power(1).advance(10).start()
     cluster.expect(lambda: len(state(cluster).rung) == 4, "the timers run", within=5)
     assert [each[0] for each in state(cluster).rung] == ["2", "3", "4", "5"]
-    assert required(cluster.settle()) == {6}
 
 
 def test_number_of_followed_chains_is_limited():

@@ -11,10 +11,10 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from dataclasses import replace
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal
 from weakref import WeakSet
 
-from ..config import Settings, checked_nodes, is_loopback
+from ..config import Settings, checked_nodes, is_loopback, with_execute_on
 from ..environment import DEV_NODES, ClusterConfig
 from ..errors import ConfigurationError, NodeStopped
 from ..machines.context import delay_ns_of
@@ -59,6 +59,7 @@ class Service:
     tls_cert, tls_key, tls_ca: PEM files. Default: TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA.
     insecure_plaintext: allow unencrypted traffic to other hosts. Default: TOTORA_INSECURE_PLAINTEXT.
     settings: for the clients and the node.
+    execute_on: where commands are executed, see `Settings`.
 
     Calls raise ConfigurationError if no cluster is configured. So does reading or assigning the state of an
     object outside of its commands and queries.
@@ -73,10 +74,11 @@ class Service:
         tls_ca: str | os.PathLike[str] | None = None,
         insecure_plaintext: bool | None = None,
         settings: Settings | None = None,
+        execute_on: Literal["leader", "all"] | None = None,
     ) -> None:
         self.objects: Final = objects
         """The objects, for `Node(..., objects=service.objects)`. Their calls then go to that node."""
-        self.settings: Final = settings or Settings()
+        self.settings: Final = with_execute_on(settings, execute_on)
         cert, key, ca = (None if path is None else os.fspath(path) for path in (tls_cert, tls_key, tls_ca))
         self.config: Final = ClusterConfig(
             None if nodes is None else checked_nodes(nodes), cert, key, ca, insecure_plaintext

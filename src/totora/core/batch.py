@@ -52,6 +52,8 @@ class Kind(IntEnum):
     """Entries of users."""
     CONFIGURATION = 3
     """The members of the cluster (section 6)."""
+    EFFECTS = 4
+    """What the calls in the following batches did at the leader. Only logs that require rules 7 have this kind."""
 
 
 def join_payloads(payloads: Sequence[bytes]) -> bytes:

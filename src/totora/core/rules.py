@@ -95,6 +95,8 @@ class Rule(IntEnum):
     """Rows, jobs, events and the arguments of timers are stored unchanged at each depth, or refused."""
     OWN_VIEWS = 7
     """A transaction keeps each value that it reads, and refuses the changes that its rows would lose."""
+    EFFECTS = 7
+    """The leader alone executes the commands of transactional classes, and the log has their effects."""
     PROGRESS_REPORTS = 7
     """A node sends `Receiving` and `QueryState` to clients that know these rules."""
 

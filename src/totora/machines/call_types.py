@@ -43,7 +43,7 @@ from .replicated import Method, Replicated
 from .running import running_here
 from .steps import Steps, advance, steps_of
 from .tables.results import as_dicts, encode_with_tables, with_table_as_dict
-from .transaction import CURRENT, Transaction
+from .transaction import CURRENT, NEW_COMMAND, Transaction
 
 RESULT_DEPTH_MAX: Final = DEPTH_MAX + 10
 """A result may have the deepest row inside a few collections or records."""
@@ -129,6 +129,8 @@ def _in_transaction(function: Callable[..., Any], *, writes: bool) -> Callable[.
     """Wrap a method of a transactional object. This is the outermost wrapper, so a bad result undoes the command too."""
 
     def run_command(*values: Any) -> Any:
+        if (new := NEW_COMMAND.get()) is not None:
+            return new(values[0].__totora__).run(function, values)
         return transaction_for(values[0], True).run(function, values)
 
     def run_query(*values: Any) -> Any:

@@ -10,6 +10,7 @@ from uuid import UUID
 
 from ..errors import ConfigurationError
 from .names import object_here, object_to_change
+from .own import is_ready_made
 from .parameters import require_arguments
 from .randomness import Random
 from .replicated import Call, Replicated, moment_of
@@ -48,6 +49,7 @@ class Context:
         replica = object_to_change(replica, "a Context")
         self._moment: Final = moment_of(replica, "Context")
         writing("a Context")
+        self._kind: Final = type(replica)
         self._own: Final = replica.__totora__
         self._group: Final = None if self._moment.is_unit_test else self._own.group
 
@@ -115,8 +117,10 @@ class Context:
         if self._group is None:
             require_arguments(method.name, method.function, replica, *args, **kwargs)
             return self._timers.add(self._moment, due_ns, b"")
-        add = self._timers.add_late if due_ns < self._now_ns else self._timers.add
-        return add(self._moment, due_ns, self._group.stored.encode(replica, method.name, args, kwargs))
+        call = self._group.stored.encode(replica, method.name, args, kwargs)
+        if due_ns < self._now_ns:
+            return self._timers.add_late(self._moment, due_ns, call)
+        return self._timers.add(self._moment, due_ns, call, is_own=is_ready_made(self._kind))
 
 
 def _is_aware(when: object) -> bool:

@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from functools import cached_property
 from itertools import takewhile
 from types import GenericAlias
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -19,8 +19,9 @@ from ..core.rules import Rule
 from ..errors import Compacted, EntryTooLarge, InvalidRequest
 from ..schema.depth import DEPTH_MAX
 from ..wire.entries import EntryCodec
+from .changes import EventEmitted
 from .containers.pages import page_of
-from .encoding.state import Declaration, declarations_of
+from .encoding.state import Declaration, declarations_of, state_of
 from .names import object_here, object_to_change
 from .nesting import require_depth
 from .own import group_of
@@ -40,6 +41,8 @@ HISTORY_MAX: Final = 100_000
 """A snapshot encodes events other than models in one step, which must be much shorter than an election timeout."""
 HISTORY_BYTES_MAX: Final = 64 << 20
 """A history keeps no more events than needed to reach this size, apart from an eighth that is removed at once."""
+
+COUNTERS: Final = ("last", "next_position")
 
 POSITIONS_READ: Final[ContextVar[Mapping[tuple[int, str], int] | None]] = ContextVar(
     "positions_read", default=None
@@ -73,13 +76,9 @@ class History(msgspec.Struct):
 
     @property
     def next_position(self) -> int:
-        return self.position_after(self.last)
-
-    def position_after(self, last: int) -> int:
-        """The position of the event after this one, which is the latest or a later one."""
-        if self.sizes and self.sizes[0] < 0 and (jump := self.jumps[-1])[0] == last:
+        if self.sizes and self.sizes[0] < 0 and (jump := self.jumps[-1])[0] == self.last:
             return jump[1]
-        return last + 1
+        return self.last + 1
 
     def runs(self, count: int) -> list[tuple[range, int]]:
         """The consecutive positions of the latest `count` events, the oldest first, each with the index of its first event."""
@@ -145,7 +144,7 @@ class EventLog(Declaration):
         replica, positions = object_here(replica), POSITIONS_READ.get()
         if positions is not None and (id(replica), self.name) in positions:
             return positions[id(replica), self.name]
-        return staged(self.history(replica), ("last",)).last
+        return staged(self.history(replica), COUNTERS).last
 
     def append(self, replica: Replicated, event: object) -> int:
         """Add a copy of the event, and return its position. Raises InvalidRequest if it has another type."""
@@ -156,13 +155,21 @@ class EventLog(Declaration):
         if len(encoded) > EVENT_BYTES_MAX:
             raise EntryTooLarge(len(encoded), EVENT_BYTES_MAX, "an event")
         require_depth(replica.__totora__.group, "an event", encoded, DEPTH_MAX)
-        copy, latest = self.codec.decode(encoded), staged(history, ("last",))
+        copy, latest = self.codec.decode(encoded), cast(Any, staged(history, COUNTERS))
         # A restored log skips indexes. So this position is new even if the backup had no event yet.
-        latest.last = history.position_after(latest.last) if latest.last else moment.batch.first_index
-        at_commit(self._add, replica, copy, len(encoded), latest.last)
-        return latest.last
+        position: int = latest.next_position if latest.last else moment.batch.first_index
+        if transaction is not None:
+            latest.last, latest.next_position = position, position + 1
+        change = EventEmitted(
+            replica.__totora__.name,
+            state_of(type(replica)).attributes[self.attribute].stored,
+            position,
+            encoded,
+        )
+        at_commit(change, self.add, replica, copy, len(encoded), position)
+        return position
 
-    def _add(self, replica: Replicated, event: object, size_bytes: int, position: int) -> None:
+    def add(self, replica: Replicated, event: object, size_bytes: int, position: int) -> None:
         events, history = self.events(replica), self.history(replica)
         events.append(event)
         history.last = position

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
+from collections.abc import Callable
 from functools import lru_cache
 from hashlib import blake2b
 from typing import ClassVar, Final
@@ -20,6 +21,7 @@ from ..errors import CommandFailed, InvalidRequest, KeyReused, OutcomeUnknown
 from ..schema.compatibility import Difference, SchemaComparison, Use
 from ..schema.schema import Schema
 from ..wire.results import KeptOutcome, Results, encode_with_digests
+from .changes import KeyUsed
 from .fingerprints import FINGERPRINT_BYTES
 from .local_failures import is_local
 from .own import group_of, name_of_call
@@ -77,18 +79,12 @@ class Keys(Replicated):
 
         digest: release 0.3.0 neither sends nor reads it.
         """
-        require_key(key)
-        if len(fingerprint) > FINGERPRINT_BYTES_MAX:
-            raise InvalidRequest(f"a fingerprint has at most {FINGERPRINT_BYTES_MAX} bytes")
         moment, outer = require_moment("an idempotency key"), sys.exception()
-        if (
-            moment.batch.rules >= Rule.UNORDERED_RETRIES
-            and len(fingerprint) == len(digest) == FINGERPRINT_BYTES
-        ):
+        given, fingerprint = fingerprint, full_fingerprint(key, fingerprint, digest, moment.batch.rules)
+        if fingerprint != given:
             group_of(self).depend_on(Rule.UNORDERED_RETRIES)
-            fingerprint += digest
         if key in self.keys:
-            return self._repeated(key, fingerprint, call, moment.batch.rules)
+            return self._repeated(key, fingerprint, lambda: name_of_call(call), moment.batch.rules)
         steps = group_of(self).stored.execute(call)
         try:
             outcome = yield from steps
@@ -114,11 +110,31 @@ class Keys(Replicated):
     def _encoded(self, outcome: object, call: bytes, *, escapes: bool) -> tuple[KeptOutcome, bytes]:
         """The outcome for the caller, and for `outcomes`. Without `escapes`, this fails where release 0.3.0 does."""
         results, digests = encode_with_digests([outcome], is_canonical=True, escapes=escapes)
-        schema = b"" if results.raised else group_of(self).stored.result_type(call)
-        self.result_types[id := blake2b(schema, digest_size=ID_BYTES).digest()] = schema
-        return KeptOutcome(results, digests[0]), id + msgspec.msgpack.encode(results)
+        return KeptOutcome(results, digests[0]), self._with_type(results, name_of_call(call))
 
-    def _repeated(self, key: str, fingerprint: bytes, call: bytes, rules: int) -> KeptOutcome:
+    def _with_type(self, results: Results, command: str) -> bytes:
+        schema = b"" if results.raised else group_of(self).stored.result_type(command)
+        self.result_types[id := blake2b(schema, digest_size=ID_BYTES).digest()] = schema
+        return id + msgspec.msgpack.encode(results)
+
+    def keep(self, used: KeyUsed, results: Results) -> KeptOutcome:
+        """Keep the outcome of a call that the leader has executed."""
+        self._add_key(used.key, used.fingerprint, require_moment("an idempotency key").age_ns)
+        self._add_outcome(used.key, self._with_type(results, used.command))
+        return KeptOutcome(results)
+
+    def repeated(self, used: KeyUsed) -> KeptOutcome | CommandFailed:
+        """The outcome of a call that the leader has not executed, because it knew the key."""
+        if used.key not in self.keys:
+            why = f"the call with the key {used.key!r} was executed, but its key has just expired"
+            return CommandFailed(0, OutcomeUnknown(why))
+        try:
+            return self._repeated(used.key, used.fingerprint, lambda: used.command, Rule.EFFECTS)
+        except KeyReused as error:
+            return CommandFailed(0, error)
+
+    def _repeated(self, key: str, fingerprint: bytes, command: Callable[[], str], rules: int) -> KeptOutcome:
+        """command: returns its name, or raises ValueError."""
         may_differ = rules >= Rule.UNORDERED_RETRIES and _overlap(self.keys[key][0], fingerprint)
         if self.keys[key][0] != fingerprint and not may_differ:
             raise KeyReused(
@@ -126,11 +142,11 @@ class Keys(Replicated):
             )
         why = "its outcome is no longer kept"
         if key in self.outcomes:
-            kept, now = self.outcomes[key], group_of(self).stored.result_type(call)
+            kept, now = self.outcomes[key], group_of(self).stored.result_type(command())
             former = self.result_types[kept[:ID_BYTES]]
             if (conflict := _conflict(former, now, self.program_version or 1)) is None:
                 return KeptOutcome(_DECODE(kept[ID_BYTES:]))
-            why = f"the result of {name_of_call(call)} has changed since: {conflict}"
+            why = f"the result of {command()} has changed since: {conflict}"
         lost = OutcomeUnknown(f"the call with the key {key!r} was executed, but {why}")
         return KeptOutcome(encode_with_digests([CommandFailed(0, lost)])[0])
 
@@ -154,6 +170,15 @@ class Keys(Replicated):
 
     def _drop_outcome(self) -> None:
         self._size_bytes -= len(self.outcomes.pop(self._kept.popleft()))
+
+
+def full_fingerprint(key: str, fingerprint: bytes, digest: bytes, rules: int) -> bytes:
+    """The fingerprint as `Keys.keys` has it. Raises InvalidRequest for an invalid key or fingerprint."""
+    require_key(key)
+    if len(fingerprint) > FINGERPRINT_BYTES_MAX:
+        raise InvalidRequest(f"a fingerprint has at most {FINGERPRINT_BYTES_MAX} bytes")
+    has_digest = rules >= Rule.UNORDERED_RETRIES and len(fingerprint) == len(digest) == FINGERPRINT_BYTES
+    return fingerprint + digest if has_digest else fingerprint
 
 
 def _overlap(first: bytes, retry: bytes) -> bool:

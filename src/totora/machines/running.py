@@ -21,13 +21,14 @@ class Moment:
 
     age_ns: the age of the log.
     draws: counts the random numbers so far. renewals: counts the commands that have only renewed leases.
+    own_timers: counts the timers that totora's own objects have set.
     """
 
-    __slots__ = ("age_ns", "batch", "draws", "renewals")
+    __slots__ = ("age_ns", "batch", "draws", "own_timers", "renewals")
 
     def __init__(self, batch: Batch, age_ns: int, draws: int = 0) -> None:
         self.batch, self.age_ns, self.draws = batch, age_ns, draws
-        self.renewals = 0
+        self.renewals = self.own_timers = 0
 
     @property
     def is_unit_test(self) -> bool:

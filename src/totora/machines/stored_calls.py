@@ -74,29 +74,37 @@ class StoredCalls:
 
     def execute(self, call: bytes) -> Steps[Any]:
         """The steps of a call. Raises InvalidRequest or VersionTooNew at once if it cannot be executed."""
+        return self._steps(self.decoded(call))
+
+    def decoded(self, call: bytes) -> Any:
+        """Raises InvalidRequest or VersionTooNew if the call cannot be executed."""
         # Before anything is decoded, which may fail on some versions of Python only.
         require_depth(self._group, "an argument", call, CALL_DEPTH_MAX)
-        return self._steps(self._decoded(call, may_be_removed=False))
+        return self._decoded(call, may_be_removed=False)
+
+    def decoded_timer(self, call: bytes) -> Any:
+        """A timer was accepted earlier, so it is executed even if its command was removed since, and at any depth."""
+        return self._decoded(call, may_be_removed=True)
 
     def execute_timer(self, call: bytes) -> Steps[None]:
-        """Execute a call that has no caller, and report its error.
-
-        It was accepted earlier, so it is executed even if its command was removed since, and at any depth.
-        """
+        """Execute a call that has no caller, and report its error."""
         try:
             try:
-                self._start(self._decoded(call, may_be_removed=True))
+                self._start(self.decoded_timer(call))
                 return
             except Unfinished as unfinished:
                 steps = unfinished.steps
             yield from steps
         except Exception as error:  # Outside of this generator, StopIteration would be a RuntimeError.
-            name = name_of_call(call)
-            if (running := running_here()) is not None:
-                running.timer_failed(name, error)
-            if self.on_timer_error is not None:
-                self.on_timer_error(name, error)
+            self.report_timer_error(call, error)
             raise
+
+    def report_timer_error(self, call: bytes, error: Exception) -> None:
+        name = name_of_call(call)
+        if (running := running_here()) is not None:
+            running.timer_failed(name, error)
+        if self.on_timer_error is not None:
+            self.on_timer_error(name, error)
 
     def _decoded(self, call: bytes, *, may_be_removed: bool) -> Any:
         try:
@@ -106,9 +114,9 @@ class StoredCalls:
         except (KeyError, ValueError) as error:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from error
 
-    def result_type(self, call: bytes) -> bytes:
-        """The encoded schema of the result of a call. Empty: it is unknown, or belongs to totora."""
-        kind = self.commands.get(name_of_call(call))
+    def result_type(self, command: str) -> bytes:
+        """The encoded schema of the result of a command. Empty: it is unknown, or belongs to totora."""
+        kind = self.commands.get(command)
         if kind is None or kind.schema is None:
             return b""
         if kind not in self._result_types:

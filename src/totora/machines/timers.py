@@ -13,7 +13,9 @@ from itertools import islice, takewhile
 from typing import Any, ClassVar, Final
 
 from ..core.rules import Rule
+from ..core.version_numbers import library_of
 from ..errors import EntryTooLarge
+from .changes import TimerCancelled, TimeRead, TimerSet
 from .containers.deadlines import Deadlines
 from .late_chains import LateChains
 from .own import group_of, name_of_call
@@ -37,7 +39,11 @@ That is slower than UTC even if the monotonic clock is 10 % fast."""
 
 FORMER_SLOWEST_PERCENT: Final = 99
 
-_COUNTERS: Final = ("last", "now_ns", "age_ns")
+COUNTERS: Final = ("last", "now_ns", "age_ns")
+
+OWN_IDS: Final = 1 << 62
+"""Where the IDs of the timers begin that totora's own objects set in their commands, once the log requires rules 7.
+Every node executes those, so a leader does not know them when it gives out the IDs of later commands."""
 
 
 class _Changes:
@@ -76,7 +82,7 @@ class Timers(Replicated):
 
     def time_at(self, utc_ns: int, age_ns: int, rules: int) -> int:
         """The time for a batch with this clock reading, this age and these rules."""
-        latest = staged(self, _COUNTERS)
+        latest = staged(self, COUNTERS)
         if not latest.now_ns:
             return utc_ns
         percent = SLOWEST_PERCENT if rules >= Rule.BOUNDED_TIME else FORMER_SLOWEST_PERCENT
@@ -84,10 +90,19 @@ class Timers(Replicated):
 
     def read_time(self, moment: Moment) -> int:
         """The time of the current command. No later command gets an earlier one."""
-        latest = staged(self, _COUNTERS)
+        latest = staged(self, COUNTERS)
         latest.now_ns = self.time_at(moment.batch.utc_ns, moment.age_ns, moment.batch.rules)
         latest.age_ns = moment.age_ns
+        at_commit(TimeRead(latest.now_ns, latest.age_ns), self._set_time, latest.now_ns, latest.age_ns)
         return latest.now_ns
+
+    def _set_time(self, now_ns: int, age_ns: int) -> None:
+        self.now_ns, self.age_ns = now_ns, age_ns
+
+    def reach_time(self, now_ns: int, age_ns: int) -> None:
+        """A command has read this time at the leader. An entry before its own may have read a later one."""
+        if now_ns >= self.now_ns:
+            self._set_time(now_ns, age_ns)
 
     def _changes(self) -> _Changes:
         """Those of the current transaction. Outside of one, each change takes effect at once, so there are none."""
@@ -96,11 +111,14 @@ class Timers(Replicated):
         changes: _Changes = transaction.staged.setdefault((id(self), _Changes), _Changes())
         return changes
 
-    def add(self, moment: Moment, due_ns: int, call: bytes) -> int:
-        """Add a timer, and return its ID. Raises EntryTooLarge, OverflowError."""
+    def add(self, moment: Moment, due_ns: int, call: bytes, lag_ns: int = 0, *, is_own: bool = False) -> int:
+        """Add a timer, and return its ID. Raises EntryTooLarge, OverflowError.
+
+        lag_ns: see `TimerSet`. is_own: its call belongs to one of totora's objects.
+        """
         if len(call) > CALL_BYTES_MAX:
             raise EntryTooLarge(len(call), CALL_BYTES_MAX, "the call of a timer")
-        changes, counters = self._changes(), staged(self, _COUNTERS)
+        changes, counters = self._changes(), staged(self, COUNTERS)
         if len(self.dues) + changes.added >= TIMERS_MAX:
             # Overloaded would tell the caller that the command had no effect.
             raise OverflowError(f"{TIMERS_MAX:,} timers are pending already: cancel some, or let them run")
@@ -109,18 +127,27 @@ class Timers(Replicated):
                 f"the calls of the pending timers would exceed {CALLS_BYTES_MAX:,} bytes: cancel some, "
                 "or pass keys instead of large arguments"
             )
-        # A restored log skips indexes, so no ID is given out twice.
-        id = counters.last = max(counters.last + 1, moment.batch.first_index)
+        if is_own and current() is None and library_of(moment.batch.machine_version) >= Rule.EFFECTS:
+            id = OWN_IDS + moment.batch.first_index + moment.own_timers  # An entry sets at most one.
+            moment.own_timers += 1
+        else:
+            # A restored log skips indexes, so no ID is given out twice.
+            id = max(counters.last + 1, moment.batch.first_index)
+            counters.last = id
         changes.is_pending[id] = True
         changes.added += 1
         changes.added_bytes += len(call)
-        at_commit(self._insert, id, due_ns, call)
+        at_commit(TimerSet(id, due_ns, call, lag_ns), self.insert, id, due_ns, call, lag_ns)
         return id
 
-    def _insert(self, id: int, due_ns: int, call: bytes) -> None:
+    def insert(self, id: int, due_ns: int, call: bytes, lag_ns: int) -> None:
+        if id < OWN_IDS:
+            self.last = max(self.last, id)
         self.calls[id] = call
         self._size_bytes += len(call)
         self._deadlines.put(id, due_ns)
+        if lag_ns and self._chains.add(id, self.now_ns, lag_ns):
+            self._chains.behind = name_of_call(call), lag_ns
 
     def add_late(self, moment: Moment, due_ns: int, call: bytes) -> int:
         """Like `add`, for a time before that of the command.
@@ -128,25 +155,22 @@ class Timers(Replicated):
         The timer takes its place behind those that are due. Otherwise a chain of such timers would keep them from running.
         """
         now_ns, is_fair = self.read_time(moment), moment.batch.rules >= Rule.FAIR_TIMERS
-        id = self.add(moment, now_ns if is_fair else due_ns, call)
+        lag_ns = (now_ns - due_ns) // 1_000 * 1_000  # Commands see whole microseconds.
+        id = self.add(moment, now_ns if is_fair else due_ns, call, lag_ns)
         if is_fair:
             group_of(self).depend_on(Rule.FAIR_TIMERS)
-        lag_ns = (now_ns - due_ns) // 1_000 * 1_000  # Commands see whole microseconds.
-        if lag_ns:
-            at_commit(self._note_lag, id, now_ns, lag_ns)
         return id
-
-    def _note_lag(self, id: int, now_ns: int, lag_ns: int) -> None:
-        if self._chains.add(id, now_ns, lag_ns):
-            self._chains.behind = name_of_call(self.calls[id]), lag_ns
 
     def cancel(self, id: int) -> bool:
         """Remove a timer. Returns whether it was pending."""
         changes = self._changes()
-        was_pending = changes.is_pending.get(id, id in self.calls)
+        was_pending = changes.is_pending.get(id)
+        if was_pending is None:
+            transaction = current()
+            was_pending = id in self.calls if transaction is None else transaction.has_timer(id, self.calls)
         if was_pending:
             changes.is_pending[id] = False
-            at_commit(self._remove, id)
+            at_commit(TimerCancelled(id), self._remove, id)
         return was_pending
 
     def _remove(self, id: int) -> None:
@@ -188,15 +212,22 @@ class Timers(Replicated):
         due_ns, moment = self.dues.get(id), require_moment("a timer")
         if due_ns is None or due_ns > self.read_time(moment):
             return
-        id = self.fired_by(id, moment)
-        call, self._chains.firing = self.calls[id], self._chains.pop(id)
-        self.cancel(id)
+        call = self.begin_firing(self.fired_by(id, moment))
         try:
             yield from group_of(self).stored.execute_timer(call)
         finally:
-            behind, self._chains.firing, self._chains.behind = self._chains.behind, None, None
-            if behind is not None and (running := running_here()) is not None:
-                running.timer_behind(*behind)
+            self.end_firing()
+
+    def begin_firing(self, id: int) -> bytes:
+        """Remove a timer, and return its call. The timers that are set until `end_firing` continue its chain."""
+        call, self._chains.firing = self.calls[id], self._chains.pop(id)
+        self.cancel(id)
+        return call
+
+    def end_firing(self) -> None:
+        behind, self._chains.firing, self._chains.behind = self._chains.behind, None, None
+        if behind is not None and (running := running_here()) is not None:
+            running.timer_behind(*behind)
 
 
 def skip_timer(objects: Mapping[str, Replicated], command: Any) -> None:

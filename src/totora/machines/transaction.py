@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from functools import partial
 from types import SimpleNamespace
@@ -10,6 +10,7 @@ from typing import Any, ClassVar, Final, TypeVar, cast
 
 from ..core.rules import RULES, Rule
 from ..errors import ConfigurationError
+from .changes import Change
 from .drafts.draft import Draft, Encoded, Lent, RowStore
 from .drafts.sharing import require_unshared
 from .own import Metadata
@@ -49,6 +50,9 @@ class Transaction:
 
     is_atomic: ClassVar[bool] = True
     """False for a command that must act like one of a plain class (`conversion`)."""
+
+    is_recorded: ClassVar[bool] = False
+    """True if only the leader executes it (`effects`)."""
 
     def __init__(self, own: Metadata | None, writes: bool = True, rules: int = RULES) -> None:
         self.own, self.writes, self.rules = own, writes, rules
@@ -118,6 +122,18 @@ class Transaction:
         for draft in self.drafts.values():
             draft.drop()
 
+    def add(self, change: Change, effect: Callable[..., object], values: tuple[Any, ...]) -> None:
+        """See `at_commit`."""
+        self.effects.append(partial(effect, *values))
+
+    def counters_of(self, owner: object) -> object:
+        """The object that has the counters of this one, as they were before this transaction."""
+        return owner
+
+    def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
+        """Whether a timer was pending before this transaction. applied: those of the state."""
+        return id in applied
+
     def refused(self, error: Exception) -> None:
         """Rows refuse something that a plain class accepts. The command may catch the error."""
 
@@ -157,6 +173,11 @@ class Transaction:
 
 CURRENT: Final[ContextVar[Transaction | None]] = ContextVar("transaction", default=None)
 
+NEW_COMMAND: Final[ContextVar[Callable[[Metadata], Transaction] | None]] = ContextVar(
+    "new_command", default=None
+)
+"""Makes the transaction of a command of this object, while the leader records effects."""
+
 
 def current() -> Transaction | None:
     """The transaction that this thread is executing; None: there is none."""
@@ -173,27 +194,27 @@ def writing(what: str) -> Transaction | None:
 
 
 def staged(owner: T, names: tuple[str, ...]) -> T:
-    """The object on which to read and assign these attributes of `owner`. All callers must pass the same names for it.
+    """The current transaction's own copy of these counters of `owner`. All callers must pass the same names for it.
 
-    In a transaction it has only these attributes, and they reach `owner` at the commit. Elsewhere it is `owner` itself.
+    Assigning one changes only what the transaction sees, so `at_commit` must change `owner`. Outside of a transaction, it is
+    `owner` itself.
     """
     if (transaction := current()) is None:
         return owner
     if (found := transaction.staged.get(id(owner))) is None:
-        found = SimpleNamespace(**{name: getattr(owner, name) for name in names})
-        transaction.staged[id(owner)] = found
-        transaction.effects.append(partial(_assign, owner, vars(found)))
+        before = transaction.counters_of(owner)
+        found = transaction.staged[id(owner)] = SimpleNamespace(
+            **{name: getattr(before, name) for name in names}
+        )
     return cast(T, found)
 
 
-def _assign(owner: object, values: dict[str, Any]) -> None:
-    for name, value in values.items():
-        setattr(owner, name, value)
+def at_commit(change: Change, effect: Callable[..., object], *values: Any) -> None:
+    """Make a change when the current transaction commits, or at once if there is none.
 
-
-def at_commit(effect: Callable[..., object], *values: Any) -> None:
-    """Call this function when the current transaction commits, or at once if there is none. It must not fail."""
+    change: for the log, if the leader alone executes the command. Otherwise `effect` is called with `values`. It must not fail.
+    """
     if (transaction := current()) is None:
         effect(*values)
     else:
-        transaction.effects.append(partial(effect, *values))
+        transaction.add(change, effect, values)

@@ -11,9 +11,11 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from ..errors import NotYet
+from .changes import QueriesWoken
 from .names import object_here
 from .query_view import VIEW
 from .replicated import Replicated
+from .transaction import at_commit
 from .waiters import Topic
 
 
@@ -51,4 +53,13 @@ def wake(replica: Replicated, key: Hashable = None) -> None:
             wake(self, sku)
     """
     if VIEW.get() is None:  # A query changes nothing, and its thread must not touch the waiting ones.
-        object_here(replica).__totora__.waiters.wake(key)
+        own = object_here(replica).__totora__
+        hash(key)  # An unhashable key must fail the command, not its commit.
+        at_commit(QueriesWoken(own.name, _encodable(key)), own.waiters.wake, key)
+
+
+def _encodable(key: object) -> str | int | None:
+    """Another key may not be equal to its decoded copy. So the log has None for it, which wakes all queries of the object."""
+    if type(key) is str:
+        return key if key.isascii() or key.isprintable() else None
+    return key if type(key) is int and key.bit_length() < 64 else None

@@ -7,7 +7,7 @@ which would add a round trip.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Protocol
 
 from ..core.batch import HEADER_BYTES
 from ..core.events import Proposed
@@ -18,6 +18,25 @@ HOLD_NS: Final = 2_000_000
 
 HELD_BYTES_MAX: Final = 64 << 10
 """A group is complete at this size. A larger one would hardly cost less for each byte."""
+
+
+class Executes(Protocol):
+    """Executes calls before they are appended (`aio.server.execution`).
+
+    is_active: it must get all proposals. is_appending: it has begun to append effects, and another entry would void them.
+    """
+
+    @property
+    def is_active(self) -> bool: ...
+
+    @property
+    def is_appending(self) -> bool: ...
+
+    def add(self, proposals: list[Proposed]) -> None: ...
+
+    def abandon(self) -> None:
+        """This node no longer leads."""
+        ...
 
 
 class Arrivals:

@@ -136,7 +136,7 @@ BUGS: Final = (
         "trial_saved_before_its_entry",
         "A migrated state is not saved under the previous version.",
         "design/rules.md",
-        [(Applier._step, " and self.migrator.tried is None", "")],
+        [(Applier._step, "self.is_between_batches", "not self._effects.is_waiting")],
         tests=["test_state_of_a_trial_is_not_saved_under_the_previous_version"],
         unlikely=ONE,
     ),

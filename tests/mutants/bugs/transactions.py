@@ -62,27 +62,27 @@ BUGS: Final = (
     _bug(
         "table_cleared_at_once",
         "A failed command clears no table.",
-        (Draft.clear, "self._removed += 1", "self._removed += 1; self.store.rows = self.rows.copy()"),
+        (Draft.clear, "self.is_cleared = True", "self.is_cleared = True; self.store.rows = self.rows.copy()"),
         _has("accounts"),
         MODEL,
     ),
     _bug(
         "timer_set_at_once",
         "A failed command sets no timer.",
-        (Timers.add, "at_commit(self._insert, id, due_ns, call)", "self._insert(id, due_ns, call)"),
+        (Timers.add, "at_commit(TimerSet(id, due_ns, call, lag_ns), self.insert, id,", "self.insert(id,"),
         (*_has("timers"), "each delayed job has one timer"),
     ),
     _bug(
         "timer_cancelled_at_once",
         "A failed command cancels no timer.",
-        (Timers.cancel, "at_commit(self._remove, id)", "self._remove(id); at_commit(self._remove, id)"),
+        (Timers.cancel, "at_commit(TimerCancelled(id),", "self._remove(id); at_commit(TimerCancelled(id),"),
         _has("timers"),
         MODEL,
     ),
     _bug(
         "event_emitted_at_once",
         "A failed command emits no event.",
-        (EventLog.append, "at_commit(self._add, replica,", "self._add(replica,"),
+        (EventLog.append, "at_commit(change, self.add, replica,", "self.add(replica,"),
         _has("events"),
     ),
     _bug(
@@ -90,8 +90,8 @@ BUGS: Final = (
         "A failed command adds no job.",
         (
             put_in_transaction,
-            "at_commit(queue.keep if delay_ns else queue.add, job)",
-            "(queue.keep if delay_ns else queue.add)(job)",
+            "counter.last = job.id",
+            "counter.last = job.id; queue.keep(job)",
         ),
         ("only the jobs that exist have used an ID",),
     ),

@@ -161,7 +161,7 @@ class AttributeReader:
         """An outcome names the schema of its result, not its command."""
         stored = self._whole.stored
         for name, kind in stored.commands.items() if schema else ():
-            if stored.result_type(msgspec.msgpack.encode([name])) == schema:
+            if stored.result_type(name) == schema:
                 translate = FromStored(msgspec.msgpack.decode(schema, type=Schema))
                 return decoded_by(EntryReader[Any](kind.returns, translate).decode, kind.returns)
         return decode_untyped

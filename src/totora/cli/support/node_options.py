@@ -54,6 +54,7 @@ class NodeOptions:
     etcd_token_ttl: float | None = None
     hold: bool = False
     migration_timeout: float | None = None
+    command_timeout: float | None = None
 
     def members(self) -> tuple[NodeId, dict[NodeId, Address] | Discovery]:
         """The ID of this node, and how it finds the others. Raises UsageError."""
@@ -78,6 +79,7 @@ class NodeOptions:
             defaults,
             skip_entries=skipped,
             hold=defaults.hold or self.hold,
+            command_timeout_s=self.command_timeout or defaults.command_timeout_s,
             migration_timeout_s=self.migration_timeout or defaults.migration_timeout_s,
             **{name: getattr(self, name) for name in names},
         )
@@ -142,6 +144,14 @@ def node_options(command: Callable[..., None]) -> Callable[..., None]:
                 envvar=variable_of("--hold"),
                 show_envvar=True,
                 help="Keep the previous release in force until totora finalize, so that every node can go back.",
+            ),
+            click.option(
+                "--command-timeout",
+                type=Seconds(),
+                metavar="SECONDS",
+                envvar=variable_of("--command-timeout"),
+                show_envvar=True,
+                help="Time for one command of a transactional class, after which it fails without an effect. Default: 50.",
             ),
             click.option(
                 "--migration-timeout",

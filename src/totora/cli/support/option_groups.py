@@ -12,7 +12,13 @@ NODE_OPTION_GROUPS: Final = {
     "Members": ("--nodes", "--join", "--discover", "--expect", "--advertise"),
     "Encryption": ("--tls-cert", "--tls-key", "--tls-ca", "--insecure-plaintext"),
     "Monitoring": ("--http", "--http-cert", "--http-key", "--http-ca", "--http-plaintext", "--json"),
-    "Releases and emergencies": ("--hold", "--migration-timeout", "--accept-replay", "--skip-entry"),
+    "Releases and emergencies": (
+        "--hold",
+        "--command-timeout",
+        "--migration-timeout",
+        "--accept-replay",
+        "--skip-entry",
+    ),
     "Tuning": ("--priority", "--snapshot-bytes", "--transport"),
     "The API of etcd": (
         "--etcd",

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ...errors import ConfigurationError, EntryTooLarge
+from ..changes import JobAdded
 from ..context import Context
 from ..own import Group
 from ..transaction import at_commit, staged, writing
@@ -41,7 +42,7 @@ def put_in_transaction(delays: Delays, encode: Callable[[], bytes], delay_ns: in
     if delay_ns:
         Context(delays).after(delay_ns / 1e9, delays.release, job.id)
     counter.last = job.id
-    at_commit(queue.keep if delay_ns else queue.add, job)
+    at_commit(JobAdded(queue.__totora__.name, job.id, value, delay_ns > 0), queue.insert, job, delay_ns > 0)
     return job.id
 
 

@@ -103,6 +103,11 @@ class Queue(LeaseHolder):
         self.add(Job(self.last, value))
         return self.last
 
+    def insert(self, job: Job, is_delayed: bool) -> None:
+        """Add a job to which a transaction has given the next ID, or a higher one."""
+        self.last = job.id
+        (self.keep if is_delayed else self.add)(job)
+
     def add(self, job: Job) -> None:
         """Add a job with an existing ID at the end of the queue."""
         self.keep(job)

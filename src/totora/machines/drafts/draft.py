@@ -92,6 +92,7 @@ class Draft:
     keeps_all: False under earlier rules, which keep only mutable values, and none of a scan.
     values: each value that was read or assigned.
     written: those to be stored. Values that can be changed in place always are.
+    removed: each key that was deleted, even if it was added again. is_cleared: all were.
     count: the number of rows.
     """
 
@@ -101,10 +102,11 @@ class Draft:
         "_is_own",
         "_keeps",
         "_keeps_scans",
-        "_removed",
         "_scanned_bytes",
         "count",
+        "is_cleared",
         "lent",
+        "removed",
         "rows",
         "store",
         "values",
@@ -118,9 +120,9 @@ class Draft:
         self.written: dict[Any, Any] = self.values if store.codec.may_change else {}
         self._exists: dict[Any, bool] = {}
         """The keys that were added or removed, and that `rows` does not know of yet."""
-        self._is_own = False
-        self._added = self._removed = self._scanned_bytes = 0
-        """`_added` and `_removed` count changes of keys, so that an iteration notices them."""
+        self.removed: list[Any] = []
+        self._is_own = self.is_cleared = False
+        self._added = self._scanned_bytes = 0
 
     # -- reading
 
@@ -171,12 +173,12 @@ class Draft:
 
         Raises RuntimeError if one is added meanwhile, as a dictionary does, because the loop might never end.
         """
-        added, removed = self._added, self._removed
+        added, removed = self._added, len(self.removed)
         for keys, _ in self.in_order().spans(start, stop, reverse=reverse):
             if not self.count:
                 return
             for key in keys:
-                if self._removed == removed or self.has(key):
+                if (len(self.removed) == removed and not self.is_cleared) or self.has(key):
                     yield key
                     if self._added != added:
                         raise RuntimeError(
@@ -219,7 +221,7 @@ class Draft:
         self.values.pop(key, None)
         self.written.pop(key, None)
         self._exists[key] = False
-        self._removed += 1
+        self.removed.append(key)
         self.count -= 1
 
     def clear(self) -> None:
@@ -227,7 +229,7 @@ class Draft:
         for each in self.values, self.written, self._exists:
             each.clear()
         self.rows, self._is_own, self.count = self.rows.emptied(), True, 0
-        self._removed += 1
+        self.is_cleared = True
 
     def _take_copy(self) -> None:
         if not self._is_own:
@@ -252,9 +254,12 @@ class Draft:
 
     def commit(self, encoded: Encoded) -> None:
         """Store the changes. The stored rows must still be those that the draft began with."""
-        if self._is_own:
-            self.store.rows = self.rows
-        self._write_to(self.store.rows, encoded)
+        self.store.rows = self.applied_to(self.store.rows, encoded)
+
+    def applied_to(self, rows: Rows, encoded: Encoded) -> Rows:
+        """Make the changes to the rows that the draft began with, or to the copy that it has taken. Returns those."""
+        self._write_to(rows := self.rows if self._is_own else rows, encoded)
+        return rows
 
     def _write_to(self, rows: Rows, encoded: Encoded) -> None:
         if self._exists:

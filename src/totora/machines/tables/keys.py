@@ -54,6 +54,7 @@ class KeyType:
             ) from None
         self.plain: Final[type | None] = self._hint if self._hint in _CLASSES.values() else None
         self._unconstrained: Final = hint if hint is self.plain else None
+        self.decode_list: Final = msgspec.msgpack.Decoder(GenericAlias(list, (self._hint,))).decode
         self._decode_new: Final = msgspec.msgpack.Decoder(hint).decode
         self._decode: Final = msgspec.msgpack.Decoder(self._hint).decode
         items = getattr(self._hint, "__args__", ())

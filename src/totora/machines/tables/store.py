@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from typing import Any, Final, NamedTuple, cast
 
+import msgspec
+
 from ...core.rules import Rule
 from ...errors import ConfigurationError, InvalidRequest
 from ..containers.rows import Rows
@@ -55,6 +57,7 @@ class Store:
         "_own",
         "_set_up",
         "codec",
+        "decode_keys",
         "first_rows",
         "keys",
         "label",
@@ -80,6 +83,9 @@ class Store:
         self._own: Final[Metadata] = replica.__totora__
         self.codec, self.keys, self.records_in = codec, keys, records_in
         self.plain: Final = int if keys is None else keys.plain
+        self.decode_keys: Final[Callable[[Any], list[Any]]] = (
+            msgspec.msgpack.decode if keys is None else keys.decode_list
+        )
         self.rows = Rows()
         self.first_rows: Rows | None = None
         self.summed = Summed(Rows(), {})

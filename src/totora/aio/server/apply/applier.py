@@ -34,12 +34,13 @@ from ....errors import (
     Unavailable,
 )
 from ....machines import nesting
+from ....machines.effects.applying import EffectsApplier
+from ....machines.effects.records import Effects, EffectsReader
 from ....machines.local_failures import is_local
-from ....machines.own import group_of
 from ....machines.running import RUNNING, Moment, marked_steps
 from ....machines.steps import Steps, Unfinished
 from ....machines.stored_calls import name_of_command
-from ....machines.timers import TIMERS, skip_timer
+from ....machines.timers import skip_timer
 from ....ports import AnswerT_co, CallThreads, Clock, QueryT_contra, ResultT_co, Timer
 from ....schema.depth import CALL_DEPTH_MAX, is_too_deep
 from ....types import FAR_NS, LogIndex
@@ -186,9 +187,13 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         )
         objects = local.machine if local.signature.has_objects else None
         self._start_command: Callable[[T], object] = getattr(objects, "start_command", local.machine.apply)
-        self._run = Execution(self._warn, around.may_have_older_members)
+        self._effects: Final = EffectsReader()
+        self._recorded: Iterator[Effects | _Payload] | None = None
+        """The rest of a batch that has effects: those of each call, or the call itself if every node executes it."""
+        self._apply_effects: Final = _ignore if local.objects is None else EffectsApplier(local.objects).start
+        self._run = Execution(self.warn, around.may_have_older_members)
         self._turn = partial(around.guard, self._slice)
-        self.calls = Calls(lambda name: self._warn("wake_missed", object=name))
+        self.calls = Calls(lambda name: self.warn("wake_missed", object=name))
         self.long_calls: Final = LongCalls(local, self._clock, lambda: self.applied_index)
         host = Host(
             self._clock, around.guard, around.log, self._readable_index, self.wake, self._report_if_slow
@@ -200,7 +205,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self.migrator: Final = Migrator(local, around.log, self._report_replay)
         self.digests = Digests()
         self.command_index = self.changed_index = self.replayed_index = self.restored_index = 0
-        self.batch_count = self.former_index = 0
+        self.batch_count = self.former_index = self.restore_count = 0
         self._quiet_until_ns = 0
         """Nothing expires before this age, if the last commands were renewals. Otherwise 0."""
         self.chunk: Sequence[Batch] = ()
@@ -244,7 +249,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @property
     def is_between_batches(self) -> bool:
-        return not (self._is_in_batch or self._unfinished or self._suspended or self.migrator.tried)
+        is_unfinished = self._is_in_batch or self._unfinished or self._effects.is_waiting
+        return not (is_unfinished or self._suspended or self.migrator.tried)
 
     @property
     def is_restoring(self) -> bool:
@@ -302,6 +308,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._threaded is not None:
             self._threaded.state_replaced(self.former_index)
         self.calls.state_replaced(self.former_index)
+        self.restore_count += 1
+        self._effects.clear()
+        self._recorded = None
         self.upcoming.clear()
         self._unfinished = self.queries.runner.unfinished = self.long_calls.command = None
         self._payloads = iter(())
@@ -393,12 +402,20 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         if self._is_in_batch:
             return self._continue_batch(steps)
         # After a trial, the state is one entry ahead of its index, so it must not be saved.
-        if self._due and not self._pauses and self.migrator.tried is None and self._call_due():
+        if self._due and not self._pauses and self.is_between_batches and self._call_due():
             return 1
         if self._pauses or not (self.upcoming or self._refill()):
             return 0
         batch = self.upcoming.popleft()
-        if batch.kind != Kind.ENTRIES:
+        if batch.kind == Kind.EFFECTS or self._effects.is_waiting:
+            self._read_effects(batch)
+        if (
+            batch.kind == Kind.EFFECTS
+        ):  # The leader has given it the version and the rules of the previous batch.
+            self._around.settle(batch)
+            self._first_index += 1
+            self.calls.reached(batch.last_index)
+        elif batch.kind != Kind.ENTRIES:
             self._advance(self._pass_internal(batch))
         elif batch.rules != self._run.rules or self.migrator.is_due(batch) or not self.time.is_at(batch):
             self._advance(self._enter_commands(batch))
@@ -408,12 +425,26 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             return self._continue_batch(steps)
         return 1
 
+    def _read_effects(self, batch: Batch) -> None:
+        try:
+            effects = self._effects.read(batch)
+        except ValueError as error:
+            raise RuntimeError(f"the effects at entry {batch.first_index} are damaged") from error
+        if effects is not None and None in effects:
+            calls = zip(effects, batch.each_payload(), strict=True)
+            self._recorded = (each or call for each, call in calls)
+        elif effects is not None:
+            self._recorded = iter(cast("list[Effects]", effects))
+
     def _continue_batch(self, steps: int) -> int:
         """Execute at most this many entries, or end the batch. Returns the number of steps."""
         outcomes = self._outcomes
         before = len(outcomes)
         try:
-            self._apply(islice(self._payloads, steps))
+            if self._recorded is None:
+                self._apply(islice(self._payloads, steps))
+            else:
+                self._apply_recorded(islice(self._recorded, steps))
         except ProtocolError as error:
             raise RuntimeError(f"a committed batch is damaged after entry {self.applied_index}") from error
         done = len(outcomes) - before + bool(self._unfinished)
@@ -457,9 +488,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     def _begin_commands(self, batch: Batch) -> None:
         self._run.moment = Moment(batch, self.time.age_ns)
-        self._payloads = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
         self._is_in_batch, self._has_one_entry = True, batch.count == 1
-        self._report_replay(batch)
+        if self._recorded is None:
+            self._payloads = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
+            self._report_replay(batch)
 
     def _report_replay(self, batch: Batch) -> None:
         """The code of the user runs for this batch, which may be older than this start."""
@@ -538,9 +570,29 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             if run is not None:
                 del RUNNING[run]
 
+    def _apply_recorded(self, entries: Iterable[Effects | _Payload]) -> None:
+        """Like `_apply`, for calls with effects. An error stops the node, because the leader has decided their outcomes."""
+        for entry in entries:
+            if not isinstance(entry, Effects):
+                self._apply((entry,))
+            elif self.is_unusable:
+                self._outcomes.append(None)
+            else:
+                RUNNING[self._run] = None
+                try:
+                    self._outcomes.append(self._apply_effects(entry))
+                except Unfinished as unfinished:
+                    self._unfinished = self._finish_effects(unfinished.steps)
+                finally:
+                    del RUNNING[self._run]
+            if self._unfinished is not None or self._clock.awake_ns() >= self._until_ns:
+                return
+
+    def _finish_effects(self, steps: Steps[object]) -> Steps[None]:
+        self._outcomes.append((yield from marked_steps(self._run, steps)))
+
     def _too_deep(self) -> CommandFailed:
-        group = group_of(cast("Objects", self.machine).objects[TIMERS])  # The simulator wraps the machine.
-        return CommandFailed(self.applied_index + 1, nesting.refusal(group, "an argument"))
+        return CommandFailed(self.applied_index + 1, nesting.refusal(self.local.objects, "an argument"))
 
     def _finish_command(
         self, payload: _Payload, steps: Steps[object], outer: BaseException | None
@@ -575,7 +627,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         except (ValueError, MemoryError):
             return "unknown command"
 
-    def _warn(
+    def warn(
         self, event: str, level: str = "warning", details: dict[str, object] | None = None, /, **fields: str
     ) -> None:
         """Log an event, unless it was just logged with these fields. details: further fields."""
@@ -621,7 +673,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._end_renewals()
         else:
             self.changed_index, self._quiet_until_ns = self.command_index, 0
-        self._is_in_batch, self._run.moment = False, None
+        self._is_in_batch, self._run.moment, self._recorded = False, None, None
         try:
             results, digests = encode_with_digests(
                 outcomes,

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar, cast
 
+from ....machines.own import group_of
 from ....machines.signature import Signature
+from ....machines.timers import TIMERS
 from ....ports import AnswerT_co, QueryT_contra, ResultT_co, SnapshotMachine, StateMachine
 from ....wire.entries import EntryCodec
 from ...user_code.program import fingerprint_of
 from .machine_state import MachineState
 from .timekeeping import MachineTime
+
+if TYPE_CHECKING:
+    from ....machines.objects import Objects
 
 T = TypeVar("T")
 
@@ -19,6 +24,7 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     is_trial: it only tests a program on a copy of the data. It checks all stored values, and it leaves timers
         pending, because its state would otherwise depend on the time and the duration of the test.
+    objects: those that the machine consists of; None: it is another kind.
     program: the fingerprint of its program. state: saves and restores it.
     """
 
@@ -31,6 +37,7 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         is_trial: bool = False,
     ) -> None:
         self.machine: Final = machine
+        self.objects: Final = _objects_in(machine) if signature.has_objects else None
         self.codec: Final = codec
         self.signature: Final = signature
         self.is_trial: Final = is_trial
@@ -50,6 +57,11 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
     def duplicate(self) -> AnyLocalMachine:
         """The same state machine, with its own time and kept results."""
         return LocalMachine(self.machine, self.codec, self.signature)
+
+
+def _objects_in(machine: object) -> Objects:
+    """The simulator wraps the machine."""
+    return cast("Objects", group_of(cast("Objects", machine).objects[TIMERS]))
 
 
 AnyLocalMachine: TypeAlias = LocalMachine[Any, Any, Any, Any]

@@ -24,11 +24,13 @@ REPEAT_NS: Final = 30_000_000_000
 CHECKS_MIN: Final = 3
 """The event loop must be in the same call at this many checks, so that a pause of the process does not count."""
 
-Kind = Literal["command", "query", "query in a thread", "migration", "trial", "hook"]
+Kind = Literal["command", "command at the leader", "query", "query in a thread", "migration", "trial", "hook"]
 
 _REMEDIES: Final[dict[Kind, str]] = {
     "command": "This node answers nothing meanwhile. If the command never ends, stop all nodes with two signals, and "
     "start them with --skip-entry {index}, or Settings(skip_entries=({index},))",
+    "command at the leader": "Later commands wait meanwhile. It fails without an effect when --command-timeout, or "
+    "Settings.command_timeout_s, is over",
     "query": "This node answers nothing meanwhile. Make the query shorter, or derive its class from Transactional, "
     "whose queries run beside other calls. If it never ends, stop the node with two signals",
     "query in a thread": "It ends at the timeout of its caller. If that is not intended, let it read fewer rows",

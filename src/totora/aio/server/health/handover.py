@@ -16,6 +16,7 @@ from ....core.rules import Rule
 from ....ports import Clock
 from ....session.engine import Engine
 from ....types import NodeId
+from ..execution.executor import Executor
 from ..replica.divergence import Auditor
 from .delays import SECOND_NS, SLOW_NS, Delays
 
@@ -42,7 +43,7 @@ class _Backoff:
 class Handover:
     """Reports how well this node could lead, and looks for a successor if it leads badly.
 
-    auditor: None: the node has no state machine.
+    auditor: None: the node has no state machine. executor: None: every node executes commands.
     """
 
     def __init__(
@@ -50,6 +51,7 @@ class Handover:
         engine: Engine,
         delays: Delays,
         auditor: Auditor | None,
+        executor: Executor | None,
         settings: Settings,
         clock: Clock,
         send: Callable[[NodeId, Message], object],
@@ -57,7 +59,7 @@ class Handover:
     ) -> None:
         self._engine, self._raft = engine, engine.raft
         self._delays = delays
-        self._auditor = auditor
+        self._auditor, self._executor = auditor, executor
         self._settings = settings
         self._clock = clock
         self._send = send
@@ -94,6 +96,8 @@ class Handover:
     def _is_too_slow(self) -> bool:
         if self._settings.priority and self._raft.log.summary.rules < Rule.HEALTH_REPORTS:
             return False  # A leader with an earlier release would return the leadership.
+        if self._executor is not None and self._executor.is_busy:
+            return False  # The long command may be the cause, and the next leader would begin it again.
         return self._delays.sustained_ns > self._settings.heartbeat_ns
 
     def _report_to(self, peer: NodeId, *, wants_answer: bool = False) -> None:

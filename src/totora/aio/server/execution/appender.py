@@ -1,0 +1,96 @@
+"""`Appender`: appends effects with their calls. Large effects take several turns of the event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeAlias
+
+from ....core.batch import HEADER_BYTES
+from ....core.events import EffectsProposed
+from ....core.roles import Leader
+from ....machines.effects.records import is_last_piece, pieces_of
+from ....session.engine import Engine
+from ....session.groups import LENGTH_BYTES
+from ....types import LogIndex, Term
+from .job import Work
+
+PIECE_BYTES: Final = 256 << 10
+STEP_BYTES: Final = 1 << 20
+"""So much is appended in one turn of the event loop."""
+
+UNCOMMITTED_BYTES: Final = 8 << 20
+"""Further pieces wait while this much is not committed, so that heartbeats and other writes wait for little."""
+
+Basis: TypeAlias = tuple[Term, int, int]
+"""See `EffectsProposed.basis`."""
+
+
+@dataclass(slots=True)
+class _Outgoing:
+    """after: the last piece in the log; 0: there is none."""
+
+    works: Sequence[Work]
+    basis: Basis
+    pieces: Iterator[bytes]
+    after: LogIndex = 0
+
+
+class Appender:
+    """Call `begin`, and then `step` until it is no longer busy. Each proposal has got its response or its entries by then.
+
+    last_index: the last call that it has appended.
+    """
+
+    def __init__(self, engine: Engine, batch_limit_bytes: int) -> None:
+        self._engine, self._state = engine, engine.raft.state
+        self._piece_bytes: Final = min(PIECE_BYTES, batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
+        self._outgoing: _Outgoing | None = None
+        self.last_index: LogIndex = 0
+
+    @property
+    def is_busy(self) -> bool:
+        return self._outgoing is not None
+
+    @property
+    def can_step(self) -> bool:
+        """Whether it is busy, and need not wait for a commit."""
+        role = self._state.role
+        is_full = isinstance(role, Leader) and role.uncommitted_bytes > UNCOMMITTED_BYTES
+        return self._outgoing is not None and not (self._outgoing.after and is_full)
+
+    def begin(self, works: Sequence[Work], basis: Basis) -> None:
+        items = [item for work in works for item in work.items]
+        self._outgoing = _Outgoing(works, basis, pieces_of(items, self._piece_bytes))
+
+    def step(self) -> bool:
+        """Append the next pieces, and after the last one the calls. Returns False if the core has refused a proposal."""
+        outgoing, log = self._outgoing, self._state.log
+        assert outgoing is not None, "it has begun"
+        if outgoing.after not in (0, log.last_index):  # For example, the members have changed in between.
+            self.begin(outgoing.works, outgoing.basis)
+            return True
+        if not self.can_step:
+            return True
+        pieces = [next(outgoing.pieces)]
+        while not is_last_piece(pieces[-1]) and len(pieces) * self._piece_bytes < STEP_BYTES:
+            pieces.append(next(outgoing.pieces))
+        proposals = [work.proposal for work in outgoing.works] if is_last_piece(pieces[-1]) else []
+        expected = log.last_index + len(pieces) + sum(each.count for each in proposals)
+        if proposals:
+            self._outgoing = None
+        self._engine.append(EffectsProposed(outgoing.basis, outgoing.after, pieces, proposals))
+        outgoing.after = log.last_index
+        if proposals:
+            self.last_index = log.last_index
+            return log.summary.last_user_index == expected
+        if log.last_index != expected:
+            for work in self.cancel():
+                self._engine.refuse(work.proposal, "transfer")
+            return False
+        return True
+
+    def cancel(self) -> Sequence[Work]:
+        """Give up, and return the proposals. The next entry makes their pieces void."""
+        outgoing, self._outgoing = self._outgoing, None
+        return () if outgoing is None else outgoing.works

@@ -1,0 +1,318 @@
+"""`Executor`: the proposals that wait at the leader until their calls are executed.
+
+    engine -> waiting -> a `Job` in a thread, on the `LeaderState` -> `Appender` -> the core
+
+A proposal keeps its session, its number and its bytes. So a retry is recognized as before, and is not executed again.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ....core.batch import UNCOMMITTED_BYTES_MAX, Batch, Kind
+from ....core.events import Proposed, ProposedTogether
+from ....core.messages import RefusalReason
+from ....core.proposals import is_new
+from ....core.roles import Leader
+from ....core.rules import Rule
+from ....core.version_numbers import library_of
+from ....machines.effects.leader_state import LeaderState
+from ....machines.effects.recorder import Failure, Recorder, Role, roles_of
+from ....machines.objects import Objects
+from ....machines.own import name_of_call
+from ....machines.running import Moment
+from ....ports import CallThreads, Timer
+from ....types import LogIndex
+from ..apply.applier import SLOW_NS
+from ..replica.context import Context
+from .appender import Appender, Basis
+from .job import Job, Work
+from .runner import Runner
+
+WAITING_MAX: Final = 65_536
+WAITING_BYTES_MAX: Final = 64 << 20
+"""Further proposals are refused as overloaded."""
+
+GROUP_MAX: Final = 256
+"""So many proposals are given to one job."""
+
+RETRY_NS: Final = 10_000_000
+"""While it cannot go on, it looks again at this interval, and whenever entries are applied."""
+
+RENEW_CALLS: Final = 16_384
+RENEW_BYTES: Final = 16 << 20
+"""After this much, the leader waits until all is applied, and takes a new state. That frees what only the old one has."""
+
+
+class Executor:
+    """Gets every proposal of a leader whose program runs commands once.
+
+    Calls are executed in the order of their arrival, each on the effects of all earlier ones. So if one of those does not reach
+    the log, the leader's state is dropped. A new one is taken only when all earlier commands are applied.
+    """
+
+    def __init__(
+        self, context: Context, objects: Objects, threads: CallThreads, on_slow: Callable[[str, int], None]
+    ) -> None:
+        self._context, self._engine, self._applier = context, context.engine, context.applier
+        self._state: Final = context.raft.state
+        self._objects: Final = objects
+        self._roles: Final = roles_of(self._objects)
+        self._on_slow: Final = on_slow
+        self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
+        self._appender: Final = Appender(self._engine, context.settings.batch_limit_bytes)
+        self._waiting: Final[deque[Work]] = deque()
+        self._taken: Final[deque[Work]] = deque()
+        """Those that a job has got, and that are not appended yet."""
+        self._sessions: Final[dict[int, int]] = {}
+        """The number of proposals of each session in these two."""
+        self._size_bytes = 0
+        self._recorder: Recorder | None = None
+        self._basis: tuple[Basis, int] | None = None
+        """What `_recorder` or `_awaited_index` is for, with the number of restores."""
+        self._awaited_index: LogIndex = 0
+        self._calls = 0
+        self._moment: Moment | None = None
+        self._timer: Timer | None = None
+        self._is_working = self._is_soon = False
+
+    @property
+    def is_active(self) -> bool:
+        return bool(self._sessions) or self._is_wanted
+
+    @property
+    def _is_wanted(self) -> bool:
+        summary = self._state.log.summary
+        return summary.rules >= Rule.EFFECTS and self._objects.can_run_once(summary.machine_version)
+
+    @property
+    def is_appending(self) -> bool:
+        return self._appender.is_busy
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a change of the leader would discard long work."""
+        return self._runner.is_running or self._appender.is_busy
+
+    # -- events
+
+    def add(self, proposals: list[Proposed]) -> None:
+        if not isinstance(self._state.role, Leader):
+            self._engine.append(ProposedTogether(proposals))
+            return
+        passing: list[Proposed] = []
+        for proposal in proposals:
+            work = Work(proposal)
+            if self._may_pass(work):
+                passing.append(proposal)
+            elif len(self._waiting) >= WAITING_MAX or self._size_bytes > WAITING_BYTES_MAX:
+                self._engine.refuse(proposal, "overloaded")
+            else:
+                self._waiting.append(work)
+                self._sessions[proposal.session] = self._sessions.get(proposal.session, 0) + 1
+                self._size_bytes += len(proposal.body)
+        if passing:
+            self._engine.append(ProposedTogether(passing))
+        if not self._is_soon:
+            self._work()
+
+    def _may_pass(self, work: Work) -> bool:
+        """Whether no command depends on a proposal. So leases are renewed, and jobs are taken, beside a slow command."""
+        try:
+            is_other = all(self._roles.get(name_of_call(call)) is Role.OTHER for call in work.calls)
+        except ValueError:
+            return False
+        return is_other and work.proposal.session not in self._sessions and not self._appender.is_busy
+
+    def applied(self, index: LogIndex) -> None:
+        """More entries are executed."""
+        if (
+            self._recorder is not None
+            and not self._taken
+            and not self.is_busy
+            and index >= self._appender.last_index
+        ):
+            self._recorder.state.settle()
+            if self._is_worn(self._recorder):
+                self._drop_state()
+        if self._waiting and not self._is_soon:
+            self._context.guard(self._work)
+
+    def abandon(self) -> None:
+        """This node no longer leads. Nothing of the waiting proposals is in a log."""
+        self._refuse_all("not_leader")
+
+    def stop(self) -> None:
+        """The node stops."""
+        self._runner.stop()
+        if self._timer is not None:
+            self._timer.cancel()
+
+    # -- the work
+
+    def _work(self) -> None:
+        """Do what is possible in this turn of the event loop. Responses to this node itself may lead back here."""
+        if self._is_working:
+            return
+        self._is_working = True
+        try:
+            self._append_finished()
+            has_run = not self.is_busy and self._run_next()
+            if has_run:
+                self._append_finished()
+        finally:
+            self._is_working = False
+        if self._appender.is_busy or (self._sessions and not self._runner.is_running):
+            self._schedule(is_urgent=self._appender.can_step if self._appender.is_busy else has_run)
+
+    def _schedule(self, *, is_urgent: bool) -> None:
+        clock, again = self._context.clock, partial(self._context.guard, self._again, is_urgent)
+        if is_urgent and not self._is_soon:
+            self._is_soon = True
+            clock.call_soon(again)
+        elif not is_urgent and self._timer is None:
+            self._timer = clock.call_at(clock.now_ns() + RETRY_NS, again)
+
+    def _again(self, was_urgent: bool) -> None:
+        if was_urgent:
+            self._is_soon = False
+        else:
+            self._timer = None
+        self._work()
+
+    def _run_next(self) -> bool:
+        """Begin a job. Returns whether there was one."""
+        leader = self._state.role
+        if not self._sessions or not isinstance(leader, Leader):
+            return False
+        if leader.is_leaving or leader.upgrade is not None or self._applier.refusal is not None:
+            self._refuse_all("transfer")  # A leader whose state is wrong would give that state to all.
+            return False
+        if (
+            not self._is_wanted
+        ):  # A member has returned with an earlier release, before the log required these rules.
+            self._engine.append(ProposedTogether([work.proposal for work in self._take_all()]))
+            return False
+        if (recorder := self._current_recorder()) is None:
+            return False
+        if not self._taken and leader.uncommitted_bytes <= UNCOMMITTED_BYTES_MAX:
+            self._take()
+        if not self._taken:
+            return False
+        self._runner.run(Job(recorder, self._taken, self._next_moment(leader), self._context.clock))
+        return True
+
+    def _take(self) -> None:
+        """Choose the next proposals. The core answers those that it would not append."""
+        sequences: dict[int, int] = {}
+        while self._waiting and len(self._taken) < GROUP_MAX:
+            proposal = self._waiting[0].proposal
+            if self._taken and proposal.condition is not None:
+                return
+            if is_new(self._state, proposal, sequences):
+                self._taken.append(self._waiting.popleft())
+                sequences[proposal.session] = proposal.sequence + proposal.count
+                self._calls += proposal.count
+            elif self._taken:  # Its answer may depend on those.
+                return
+            else:
+                self._forget(self._waiting.popleft())
+                self._engine.append(ProposedTogether([proposal]))
+
+    def _append_finished(self) -> None:
+        appender, taken = self._appender, self._taken
+        if not appender.is_busy and taken and len(taken[0].items) == len(taken[0].calls):
+            assert self._basis is not None, "they were executed on a state"
+            if self._basis != self._current_basis() or self._applier.refusal is not None:
+                self._start_over()
+                return
+            finished: list[Work] = []
+            while taken and len(taken[0].items) == len(taken[0].calls):
+                finished.append(self._forget(taken.popleft()))
+            appender.begin(finished, self._basis[0])
+        if appender.is_busy and not appender.step():
+            self._start_over()
+
+    def _timed_out(self, failure: Failure) -> None:
+        """The abandoned job may have left a part of a command in the state. So the unappended calls are executed again."""
+        for work in self._taken:
+            if len(work.items) < len(work.calls):
+                work.failures[len(work.items)] = failure
+                break
+        self._start_over()
+        self._work()
+
+    def _report_if_slow(self, name: str, duration_ns: int) -> None:
+        if duration_ns >= SLOW_NS:
+            self._on_slow(name, duration_ns)
+
+    # -- the state of the leader
+
+    def _current_basis(self) -> tuple[Basis, int]:
+        summary = self._state.log.summary
+        return (self._state.current_term, summary.machine_version, summary.rules), self._applier.restore_count
+
+    def _is_worn(self, recorder: Recorder) -> bool:
+        return self._calls >= RENEW_CALLS or recorder.state.size_bytes >= RENEW_BYTES
+
+    def _current_recorder(self) -> Recorder | None:
+        """None: the state after the last command in the log is not known yet."""
+        applier, log, basis = self._applier, self._state.log, self._current_basis()
+        if basis != self._basis or (
+            self._recorder is not None and not self._taken and self._is_worn(self._recorder)
+        ):
+            self._start_over()
+            self._basis, self._awaited_index = basis, log.last_index
+        if applier.is_restoring or applier.is_unusable or applier.calls.is_held:
+            return None
+        # Until the log requires these rules, a member could go back to a release that cannot apply effects.
+        is_required = library_of(log.summary.machine_version) >= Rule.EFFECTS
+        if self._recorder is None and is_required and applier.applied_index >= self._awaited_index:
+            state = LeaderState(self._objects, log.summary.rules)
+            self._recorder, self._calls = Recorder(state, self._roles, applier.migrator.commands.read), 0
+        return self._recorder
+
+    def _next_moment(self, leader: Leader) -> Moment:
+        """The time for the next commands, and an index that is not above theirs."""
+        state, now = self._state, self._context.clock.now_ns()
+        summary = state.log.summary
+        place = Kind.ENTRIES, summary.rules, 0, 1, state.current_term, state.log.last_index + 1, 0, 0
+        batch = Batch(
+            b"", (0, 0, *place, now + leader.epoch_ns, summary.machine_version, leader.correction_s)
+        )
+        draws = 0 if self._moment is None else self._moment.draws  # Jobs may have the same time and index.
+        self._moment = Moment(batch, self._engine.log_age_ns(now) or 0, draws)
+        return self._moment
+
+    def _drop_state(self) -> None:
+        self._runner.abandon()
+        self._recorder = self._basis = None
+
+    def _start_over(self) -> None:
+        """Drop the state, and let the proposals that were executed on it wait again."""
+        self._drop_state()
+        while self._taken:
+            self._waiting.appendleft(work := self._taken.pop())
+            work.items = []
+
+    # -- the waiting proposals
+
+    def _forget(self, work: Work) -> Work:
+        session = work.proposal.session
+        self._size_bytes -= len(work.proposal.body)
+        if (count := self._sessions.pop(session)) > 1:
+            self._sessions[session] = count - 1
+        return work
+
+    def _take_all(self) -> list[Work]:
+        self._start_over()
+        works = [*self._appender.cancel(), *map(self._forget, self._waiting)]
+        self._waiting.clear()
+        return works
+
+    def _refuse_all(self, reason: RefusalReason) -> None:
+        for work in self._take_all():
+            self._engine.refuse(work.proposal, reason)

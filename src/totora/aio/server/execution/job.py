@@ -1,0 +1,86 @@
+"""`Job`: what the thread for commands does at a time. `Work`: a proposal with the effects of its calls so far."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from ....core.batch import split_payloads
+from ....core.events import Proposed
+from ....machines.effects.leader_state import EFFECTS_BYTES_MAX
+from ....machines.effects.recorder import Failure, Recorder
+from ....machines.running import RUNNING, Moment
+from ....ports import Clock
+from ...api.execution import Execution
+
+SLICE_NS: Final = 2_500_000
+"""A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
+
+
+class Work:
+    """items: the encoded effects of its first calls. failures: the calls that must not be executed again, by position."""
+
+    __slots__ = ("calls", "failures", "items", "proposal")
+
+    def __init__(self, proposal: Proposed) -> None:
+        self.proposal: Final = proposal
+        body, count = proposal.body, proposal.count
+        self.calls: Final = (
+            [body[4:]] if count == 1 else list(map(bytes, split_payloads(memoryview(body), count)))
+        )
+        self.items: list[bytes] = []
+        self.failures: Final[dict[int, Failure]] = {}
+
+
+class Job:
+    """Executes calls in their order. It changes only its recorder's state, and the lists of items that it began with.
+
+    So the event loop can abandon it at any time, even if it never ends.
+
+    warnings: to be logged on the event loop.
+    error: a fault of the node itself, which must stop it.
+    """
+
+    def __init__(self, recorder: Recorder, works: Sequence[Work], moment: Moment, clock: Clock) -> None:
+        self.recorder: Final = recorder
+        self._works: Final = [(work, work.items) for work in works]
+        self._moment, self._clock = moment, clock
+        self.warnings: Final[list[Callable[[Callable[..., None]], None]]] = []
+        self.error: Exception | None = None
+        self._execution: Execution | None = None
+
+    def __call__(self) -> None:
+        self._execution = execution = Execution(self._warn)
+        execution.rules, execution.moment = self._moment.batch.rules, self._moment
+        RUNNING[execution] = None
+        try:
+            self._execute()
+        except Exception as error:
+            self.error = error
+        finally:
+            self.unmark()
+
+    def _execute(self) -> None:
+        recorder, awake_ns = self.recorder, self._clock.awake_ns
+        recorder.enter(self._moment)
+        until_ns = awake_ns() + SLICE_NS
+        for work, items in self._works:
+            if not items:
+                recorder.state.room_bytes = EFFECTS_BYTES_MAX
+            for position in range(len(items), len(work.calls)):
+                items.append(recorder.record(work.calls[position], work.failures.get(position)))
+                if awake_ns() >= until_ns:
+                    return
+
+    def unmark(self) -> None:
+        """An interruption may have kept the thread from this."""
+        if self._execution is not None:
+            RUNNING.pop(self._execution, None)
+
+    def _warn(self, *values: object, **fields: object) -> None:
+        self.warnings.append(partial(_warn_with, values, fields))
+
+
+def _warn_with(values: tuple[object, ...], fields: dict[str, object], warn: Callable[..., None]) -> None:
+    warn(*values, **fields)

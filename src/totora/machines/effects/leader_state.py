@@ -1,0 +1,169 @@
+"""`LeaderState`: the state after all commands that this leader has executed, including those that are not applied yet.
+
+It never changes the applied state. So queries and snapshots know nothing of it, and it can be dropped at any time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from heapq import heappop, heappush
+from types import SimpleNamespace
+from typing import Any, Final
+
+import msgspec
+
+from ...errors import EntryTooLarge
+from ..builtin.queues import Queue
+from ..changes import Change, RowsWritten, TableCleared, TimerCancelled, TimerSet
+from ..containers.rows import CHUNK_MAX, Rows
+from ..drafts.draft import Draft, Encoded, RowStore
+from ..events import COUNTERS as EVENT_COUNTERS
+from ..events import event_logs_of
+from ..objects import Objects
+from ..own import Metadata
+from ..timers import COUNTERS as TIMER_COUNTERS
+from ..transaction import Transaction
+from .tables import tables_of
+
+EFFECTS_BYTES_MAX: Final = 1 << 30
+"""The limit for the effects of one request. Every node keeps them in memory until they are complete."""
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+
+
+class LeaderState:
+    """Create it when all earlier commands are applied. One thread at a time may then use it, while the node applies more.
+
+    That is safe, because it has its own copy of all that later entries change, or notes each such change before it is applied.
+
+    rows: a copy of each table, which shares the unchanged chunks.
+    counters: the latest IDs, positions and time, by the `id` of their owner.
+    timers: those that were set (with their time and call) or removed (None) since `settle`.
+    keys: the idempotency keys that were used since then.
+    changes: those of the current call.
+    size_bytes: of all changes so far. room_bytes: how much the current request may add.
+    """
+
+    def __init__(self, objects: Objects, rules: int) -> None:
+        self.objects: Final = objects
+        self._rules: Final = rules
+        self._names: Final[Mapping[RowStore, tuple[str, str]]] = {
+            store: name for name, store in tables_of(objects).items()
+        }
+        self.rows: Final[dict[Any, Rows]] = {}
+        for store in tables_of(objects).values():
+            store.end_set_up()
+            self.rows[store] = store.rows.copy()
+        self.counters: Final = {
+            id(owner): SimpleNamespace(**{name: getattr(owner, name) for name in names})
+            for owner, names in _counted(objects)
+        }
+        self.timers: Final[dict[int, tuple[int, bytes] | None]] = {}
+        self._new_timers: Final[list[tuple[int, int]]] = []
+        self.keys: Final[set[str]] = set()
+        self.changes: list[Change] = []
+        self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
+
+    def settle(self) -> None:
+        """All its commands are applied, so the applied state has their timers and keys."""
+        self.timers.clear()
+        self._new_timers.clear()
+        self.keys.clear()
+
+    def new_transaction(self, own: Metadata) -> Transaction:
+        return RecordedTransaction(self, own, self._rules)
+
+    def timer(self, id: int) -> tuple[int, bytes] | None:
+        """The time and the call of a pending timer."""
+        if id in self.timers:
+            return self.timers[id]
+        applied = self.objects.timers
+        due_ns, call = applied.dues.get(id), applied.calls.get(id)
+        return None if due_ns is None or call is None else (due_ns, call)
+
+    def earliest_timer(self, id: int, due_ns: int) -> int:
+        """This timer, which is the earliest applied one, or an earlier one that a command has set since."""
+        new = self._new_timers
+        while new and self.timers.get(new[0][1]) is None:
+            heappop(new)
+        return new[0][1] if new and new[0] < (due_ns, id) else id
+
+    def commit(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
+    ) -> None:
+        """Add a transaction. Raises EntryTooLarge, and then changes nothing."""
+        written: list[Change] = []
+        size_bytes = len(_ENCODE(changes)) if changes else 0
+        for draft, rows in encoded:
+            size_bytes += self._describe(draft, rows, written)
+        if size_bytes > self.room_bytes:
+            raise EntryTooLarge(size_bytes, max(0, self.room_bytes), "what the command changes")
+        self.size_bytes += size_bytes
+        for draft, rows in encoded:
+            self.rows[draft.store] = draft.applied_to(self.rows[draft.store], rows)
+        for change in changes:
+            if type(change) is TimerSet:
+                self.timers[change.id] = change.due_ns, change.call
+                heappush(self._new_timers, (change.due_ns, change.id))
+            elif type(change) is TimerCancelled:
+                self.timers[change.id] = None
+        if staged:
+            self.counters.update((key, value) for key, value in staged.items() if key in self.counters)
+        self.changes += written
+        self.changes += changes
+
+    def _describe(self, draft: Draft, encoded: Encoded, changes: list[Change]) -> int:
+        """Add the changes of a draft, without the rows that were only read. Returns their size."""
+        name, former = self._names[draft.store], self.rows[draft.store].get
+        keys: list[Any] = []
+        rows: list[bytes | None] = []
+        if draft.is_cleared:
+            changes.append(TableCleared(*name))
+        elif draft.removed:
+            keys += (key for key in dict.fromkeys(draft.removed) if key not in draft.written)
+            rows += [None] * len(keys)
+        for key, row in encoded:
+            if draft.is_cleared or former(key) != row:
+                keys.append(key)
+                rows.append(row)
+        size_bytes = 0
+        for start in range(0, len(keys), CHUNK_MAX):  # A node applies each part in one step.
+            part = _ENCODE(keys[start : start + CHUNK_MAX]), _ENCODE(rows[start : start + CHUNK_MAX])
+            changes.append(RowsWritten(*name, msgspec.Raw(part[0]), msgspec.Raw(part[1])))
+            size_bytes += len(part[0]) + len(part[1])
+        return size_bytes
+
+
+class RecordedTransaction(Transaction):
+    """A transaction that reads a `LeaderState`, and commits to that. `ROWS_READ` must have its rows."""
+
+    __slots__ = ("_changes", "_state")
+
+    is_recorded = True
+
+    def __init__(self, state: LeaderState, own: Metadata, rules: int) -> None:
+        super().__init__(own, True, rules)
+        self._state: Final = state
+        self._changes: Final[list[Change]] = []
+
+    def counters_of(self, owner: object) -> object:
+        return self._state.counters[id(owner)]
+
+    def has_timer(self, id: int, applied: Mapping[int, bytes]) -> bool:
+        return self._state.timer(id) is not None
+
+    def add(self, change: Change, effect: Any, values: tuple[Any, ...]) -> None:
+        self._changes.append(change)
+
+    def commit(self, encoded: list[tuple[Draft, Encoded]]) -> None:
+        self._state.commit(self._changes, encoded, self.staged)
+
+
+def _counted(objects: Objects) -> Iterator[tuple[object, tuple[str, ...]]]:
+    """Everything for which a transaction may call `staged`."""
+    yield objects.timers, TIMER_COUNTERS
+    for replica in objects.listed.values():
+        if isinstance(replica, Queue):
+            yield replica, ("last",)
+        for log in event_logs_of(replica):
+            yield log.history(replica), EVENT_COUNTERS

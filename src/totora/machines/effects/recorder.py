@@ -1,0 +1,213 @@
+"""`Recorder`: executes calls on a `LeaderState`, and returns their encoded effects."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from ...errors import InvalidRequest
+from ...ports import CallInterrupted
+from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
+from ...schema.models import encode
+from ...wire.exceptions import Raised, encode_exception
+from ...wire.texts import escaped
+from ..builtin.delays import Delays
+from ..builtin.queues import Queue
+from ..call_types import CallType
+from ..changes import Change, KeyUsed, TimerFired
+from ..idempotency import KEYS, full_fingerprint
+from ..objects import Objects
+from ..own import name_of_call
+from ..records.records import RECORDS
+from ..running import Moment
+from ..tables.store import ROWS_READ
+from ..timers import TIMERS
+from ..transaction import NEW_COMMAND
+from .leader_state import LeaderState
+from .records import EVERYWHERE, Effects, encode_effects
+
+
+class Role(enum.Enum):
+    """What the leader must do with a call."""
+
+    USER = enum.auto()
+    """Execute it: it is a command of a transactional class."""
+    KEYED = enum.auto()
+    TIMER = enum.auto()
+    IMPORT = enum.auto()
+    JOB = enum.auto()
+    """Count its ID. Every node executes it."""
+    OTHER = enum.auto()
+    """Nothing: every node executes it, and it changes nothing that a command can read."""
+
+
+def roles_of(objects: Objects) -> dict[str, Role]:
+    """The role of each command, by its name."""
+    return {kind.message.__name__: _role_of(kind) for kind in objects.command_types}
+
+
+def _role_of(kind: CallType) -> Role:
+    if kind.replica.__totora_transactional__:
+        return Role.USER
+    if isinstance(kind.replica, Queue | Delays) and kind.method.name == "put":
+        return Role.JOB
+    return {KEYS: Role.KEYED, TIMERS: Role.TIMER, RECORDS: Role.IMPORT}.get(
+        kind.replica.__totora__.name, Role.OTHER
+    )
+
+
+class Failure(NamedTuple):
+    """The error that a call gets in place of another execution. timer: the one that it has executed; 0: none."""
+
+    error: Exception
+    timer: int = 0
+
+
+class _Undecodable(Exception):
+    pass
+
+
+class Recorder:
+    """Each call has its effects in `state` as soon as `record` returns. If that is interrupted, `state` must be dropped.
+
+    read: decodes a call as the version in force does.
+    name, timer: those of the command that is being executed, for other threads. timer: 0 if no timer has called it.
+    """
+
+    def __init__(self, state: LeaderState, roles: dict[str, Role], read: Callable[[bytes], Any]) -> None:
+        self.state: Final = state
+        self._objects: Final = state.objects
+        self._roles, self._read = roles, read
+        self._failure: Failure | None = None
+        self.name, self.timer = "", 0
+        self._moment: Moment
+
+    def enter(self, moment: Moment) -> None:
+        """Let the commands of this context use the leader's state. Call it in a copy of the context that is then discarded."""
+        self._moment = moment
+        ROWS_READ.set(self.state.rows)
+        NEW_COMMAND.set(self.state.new_transaction)
+
+    def record(self, call: bytes, failure: Failure | None = None) -> bytes:
+        """Execute a call, and return its item for `pieces_of`."""
+        state, self._failure = self.state, failure
+        changes: list[Change] = []
+        state.changes = changes
+        self.name, self.timer = "", 0
+        try:
+            if len(call) > CALL_DEPTH_MAX and is_too_deep(call, CALL_DEPTH_MAX):
+                raise InvalidRequest(f"an argument {TOO_DEEP}")
+            effects = self._effects_of(call)
+        except CallInterrupted:
+            raise
+        except _Undecodable as error:
+            effects = Effects(changes, None, escaped(Raised(0, "", str(error))))
+        except (
+            BaseException
+        ) as error:  # No other node executes it, so even a lack of memory is only its result.
+            effects = Effects(changes, None, escaped(encode_exception(0, self._as_exception(error))))
+        item = EVERYWHERE if effects is None else encode_effects(effects)
+        state.room_bytes -= len(item)
+        return item
+
+    def _as_exception(self, error: BaseException) -> Exception:
+        if isinstance(error, Exception):
+            return error
+        return RuntimeError(f"{self.name} raised {type(error).__name__}").with_traceback(error.__traceback__)
+
+    def _effects_of(self, call: bytes) -> Effects | None:
+        """None: every node executes the call."""
+        role = self._role(call)
+        if role is Role.USER:
+            return self._execute(call)
+        if role is Role.KEYED:
+            return self._once(self._decoded(call))
+        if role is Role.TIMER:
+            return self._fire(self._decoded(call).id)
+        if role is Role.IMPORT:
+            raise InvalidRequest("imports are not executed by the leader yet")
+        self._count_job(role)
+        return None
+
+    def _role(self, call: bytes) -> Role:
+        """A call that this leader cannot read fails: a member with a later release must not execute it."""
+        try:
+            self.name = name_of_call(call)
+        except ValueError as error:
+            raise _Undecodable(error) from None
+        if (role := self._roles.get(self.name)) is None:
+            raise _Undecodable(f"the program of the leader has no command {self.name[:200]!r}")
+        return role
+
+    def _decoded(self, call: bytes) -> Any:
+        try:
+            return self._read(call)
+        except Exception as error:
+            raise _Undecodable(error) from None
+
+    def _execute(self, call: bytes) -> Effects:
+        if self._failure is not None:
+            raise self._failure.error
+        return self._with_result(self._objects.start_command(self._decoded(call)))
+
+    def _with_result(self, result: Any) -> Effects:
+        is_plain = result is None or (type(result) is int and result.bit_length() < 64)
+        return Effects(self.state.changes, result if is_plain else encode(result))
+
+    def _count_job(self, role: Role) -> None:
+        """No later command may give its job the ID that this call takes."""
+        if role is Role.JOB:
+            replica = self._objects.stored.commands[self.name].replica
+            self.state.counters[id(replica.queue if isinstance(replica, Delays) else replica)].last += 1
+
+    def _once(self, once: Any) -> Effects | None:
+        fingerprint = full_fingerprint(once.key, once.fingerprint, once.digest, self._moment.batch.rules)
+        state, stored = self.state, self._objects.stored
+        try:
+            role = self._role(once.call)
+        except _Undecodable as error:
+            raise InvalidRequest(f"this is not a command of the objects: {error}") from None
+        is_new = once.key not in state.keys and once.key not in self._objects.keys.keys
+        if not is_new:
+            state.changes.append(KeyUsed(once.key, fingerprint, self.name, is_new=False))
+            return Effects(state.changes)
+        # A call that is refused does not use its key.
+        message = stored.decoded(once.call) if self._failure is None else None
+        state.keys.add(once.key)
+        if role is not Role.USER:
+            self._count_job(role)
+            return None
+        state.changes.append(KeyUsed(once.key, fingerprint, self.name, is_new=True))
+        if self._failure is not None:
+            raise self._failure.error
+        return self._with_result(self._objects.start_command(message))
+
+    def _fire(self, id: int) -> Effects:
+        """Like `Timers.fire`."""
+        state, timers = self.state, self._objects.timers
+        if (found := state.timer(id)) is None:
+            return Effects(state.changes)
+        reading = state.new_transaction(timers.__totora__)
+        if found[0] > reading.run(timers.read_time, (self._moment,)):
+            return Effects(state.changes)
+        id = state.earliest_timer(id, found[0])
+        call = (state.timer(id) or found)[1]
+        is_user = self._role(call) is Role.USER
+        state.timers[id], self.timer = None, id
+        state.changes.append(TimerFired(id, is_executed=is_user))
+        if is_user:
+            self._execute_timer(id, call)
+        return Effects(state.changes)
+
+    def _execute_timer(self, id: int, call: bytes) -> None:
+        stored = self._objects.stored
+        try:
+            if self._failure is not None and self._failure.timer == id:
+                raise self._failure.error
+            self._objects.start_command(stored.decoded_timer(call))
+        except CallInterrupted:
+            raise
+        except BaseException as error:
+            stored.report_timer_error(call, self._as_exception(error))
+            raise

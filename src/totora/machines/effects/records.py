@@ -1,0 +1,105 @@
+"""`Effects`: what one call did at the leader, and how the log carries that (docs/design/execution.md#the-log).
+
+The calls stay in their batches, as their callers have encoded them. Batches of the kind `EFFECTS` come directly before them.
+Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from ...core.batch import Batch, Kind
+from ...wire.exceptions import Raised
+from ...wire.results import listed
+from ..changes import Change
+
+_FIRST: Final = 1
+_LAST: Final = 2
+
+
+class Effects(msgspec.Struct, array_like=True, gc=False):
+    """result: bytes are its encoding. raised: the error in its place."""
+
+    changes: list[Change]
+    result: int | bytes | None = None
+    raised: Raised | None = None
+
+
+encode_effects: Final = msgspec.msgpack.Encoder().encode
+
+EVERYWHERE: Final = encode_effects(None)
+"""The item for a call of totora's own objects, which every node executes itself."""
+
+_DECODE: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
+
+
+def pieces_of(items: Sequence[bytes], piece_bytes: int) -> Iterator[bytes]:
+    """The entries of the `EFFECTS` batches for these encoded items. Each has at most `piece_bytes`."""
+    whole, step = memoryview(listed(items)), piece_bytes - 1
+    for start in range(0, len(whole), step):
+        flags = (0 if start else _FIRST) | (0 if start + step < len(whole) else _LAST)
+        yield bytes((flags,)) + whole[start : start + step]
+
+
+def is_last_piece(piece: bytes) -> bool:
+    return bool(piece[0] & _LAST)
+
+
+class EffectsReader:
+    """Pairs the calls of a log with their effects. Pass it each batch, in their order.
+
+    The effects are void from the first batch on that is not the next piece or call of the same term: their leader was
+    interrupted, and the remaining calls are not in the log.
+
+    is_waiting: it has effects whose calls have not come yet. They are no part of the state, so no snapshot may begin here.
+    """
+
+    def __init__(self) -> None:
+        self._pieces: bytearray | None = None
+        self._items: deque[Effects | None] = deque()
+        self._term = 0
+        self.is_waiting = False
+
+    def read(self, batch: Batch) -> list[Effects | None] | None:
+        """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""
+        if batch.term != self._term or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
+            self.clear()
+        if batch.kind == Kind.EFFECTS:
+            self._add(batch.only_payload())
+            self._term = batch.term
+            return None
+        items = self._items
+        if not items:
+            self.clear()
+            return None
+        if len(items) < batch.count:
+            raise ValueError(f"there are effects for {len(items)} of {batch.count} calls")
+        found = [items.popleft() for _ in range(batch.count)]
+        self.is_waiting = bool(items)
+        return found
+
+    def _add(self, piece: bytes) -> None:
+        """An empty piece only says that the earlier effects are void."""
+        if not piece or piece[0] & _FIRST:
+            self.clear()
+        if not piece:
+            return
+        data: bytes | bytearray = piece[1:]
+        if piece[0] != _FIRST | _LAST:
+            if piece[0] & _FIRST:
+                self._pieces = bytearray()
+            if self._pieces is None:
+                raise ValueError("the first piece of these effects is missing")
+            self._pieces += data
+            data = self._pieces
+        if piece[0] & _LAST:
+            self._items, self._pieces = deque(_DECODE(data)), None
+        self.is_waiting = True
+
+    def clear(self) -> None:
+        self._pieces, self.is_waiting = None, False
+        self._items.clear()
