@@ -83,7 +83,7 @@ class Ledgers:
 
     def __init__(self, seed=1, **settings):
         RUNS.clear()
-        self.world = World(seed, settings=replace(Settings(execute_on="leader"), **settings))
+        self.world = World(seed, settings=replace(Settings(), **settings))
         self.hosts, self.objects = self.world.hosts, {}
 
     def run(self, scenario):
