@@ -1,6 +1,7 @@
 """A simulated workload for slow queries: reports that take seconds, or outlast their timeout, while commands continue.
 
-Each answer combines rows, the position of an event, and sometimes a plain object. They must all belong to one state.
+Each answer combines rows, the position of an event, the age of the log, and sometimes a plain object. They must all
+belong to one state.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ class Journal(Transactional):
     pages: Table[int, int]
     lines: int
     last_position: int
+    last_age_ns: int
     written = Events(int, history=PAGES)
 
     def __init__(self, ran: Callable[[int], None]) -> None:
@@ -53,12 +55,14 @@ class Journal(Transactional):
         self.lines += 1
         self.pages[self.lines % PAGES] = self.pages.get(self.lines % PAGES, 0) + 1
         self.last_position = self.written.emit(self.lines)
+        self.last_age_ns = self.log_age_ns
         wake(self, "lines")
         return self.lines
 
     def _checked_lines(self) -> int:
         assert sum(self.pages.values()) == self.lines, "a query sees the rows of one state"
         assert self.written.position == self.last_position, "a query sees the events of the state of its rows"
+        assert self.last_age_ns <= self.log_age_ns, "a query sees the rows of the time at which it began"
         return self.lines
 
     @query
