@@ -72,7 +72,14 @@ class Source(NamedTuple):
 
 Report: TypeAlias = Callable[[], None]
 
-Listener: TypeAlias = Callable[[Source, FrameType], Report | None]
+
+class Replacement(NamedTuple):
+    """The call is allowed. of: gets the real function, and returns the one to call."""
+
+    of: Callable[[Callable[..., Any]], Callable[..., Any]]
+
+
+Listener: TypeAlias = Callable[[Source, FrameType], Report | Replacement | None]
 """Gets a function that is called, and the frame of the call. Returns what reports the call; None: it is allowed.
 
 The report runs at once. For a generator without a seed it runs at the first use, unless the generator is seeded before.
@@ -127,14 +134,25 @@ _DATE_SOURCES: Final = {
 }
 
 
-def _reports(source: Source, frame: FrameType) -> list[Report]:
-    return [report for listener in dict.fromkeys(_listeners.copy()) if (report := listener(source, frame))]
+def _ask(source: Source, frame: FrameType, real: Any) -> tuple[list[Report], Any]:
+    """The reports of the listeners, and the function to call."""
+    reports: list[Report] = []
+    function = real
+    for listener in dict.fromkeys(_listeners.copy()):
+        if isinstance(answer := listener(source, frame), Replacement):
+            function = answer.of(real)
+        elif answer is not None:
+            reports.append(answer)
+    return reports, function
 
 
-def _notify(source: Source) -> None:
+def _notify(source: Source, real: Any = None) -> Any:
+    """Run the reports, and return the function to call."""
     __tracebackhide__ = True  # pytest shows the user's line last
-    for report in _reports(source, sys._getframe(1)):
+    reports, function = _ask(source, sys._getframe(1), real)
+    for report in reports:
         report()
+    return function
 
 
 class _Watched:
@@ -147,9 +165,11 @@ class _Watched:
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
-        if len(args) <= self.source.arguments_max:
-            _notify(self.source)
-        return self.real(*args, **kwargs)
+        if len(args) > self.source.arguments_max:
+            return self.real(*args, **kwargs)
+        if type(real := self.real) is partial:
+            real, args, kwargs = real.func, (*real.args, *args), real.keywords | kwargs
+        return _notify(self.source, real)(*args, **kwargs)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.real, name)
@@ -308,8 +328,7 @@ def _in_dates() -> Iterator[_Place]:
     def watched(real: Any, source: Source) -> Any:
         def call(cls: type, *args: Any, **kwargs: Any) -> Any:
             __tracebackhide__ = True
-            _notify(source)
-            return real.__get__(None, cls)(*args, **kwargs)
+            return _notify(source, real.__get__(None, cls))(*args, **kwargs)
 
         return classmethod(call)
 
@@ -339,8 +358,12 @@ def _in_generators() -> Iterator[_Place]:
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         _Unseeded.forget(self)
-        real(self, a, version)
-        if a is None and (reports := _reports(Source("random.Random", False), sys._getframe())):
+        if a is not None:
+            real(self, a, version)
+            return
+        reports, seed_anew = _ask(Source("random.Random", False), sys._getframe(), partial(real, self))
+        seed_anew()
+        if reports:
             _Unseeded(self, reports).watch()
 
     yield _Place(*_member(random.Random, "seed"), real, seed)

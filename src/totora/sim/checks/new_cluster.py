@@ -7,15 +7,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from ...aio.api.execution import marked
 from ...aio.server.apply.timekeeping import MachineTime
 from ...core.batch import Batch, Kind
 from ...core.skipping import skips_to
 from ...errors import RaftError
+from ...machines.effects.applying import EffectsApplier
+from ...machines.effects.records import Effects, EffectsReader
+from ...machines.objects import Objects
 from ...machines.running import Moment
 from ...machines.signature import signature_of
+from ...machines.steps import complete
 from ...ports import SnapshotMachine
 from ...trace.spec.rules import Violation, require
 from ...types import LogIndex, NodeId, Term
@@ -122,8 +126,11 @@ class NewCluster:
         time = MachineTime(machine, has_objects=signature_of(machine).has_objects)
         with marked():
             time.start(self._first.clock, lambda *_, **__: None)
+        reader = EffectsReader()
         for batch in self._batches:
-            _execute(machine, time, codec, batch)
+            effects = reader.read(batch)
+            if batch.kind != Kind.EFFECTS:
+                _execute(machine, time, codec, batch, effects or [None] * batch.count)
         return machine
 
 
@@ -134,7 +141,13 @@ def check_no_divergence(world: World) -> None:
             raise Violation("Equal Replicas", fields["node"], f"reports a divergence: {fields}")
 
 
-def _execute(machine: Machine, time: MachineTime, codec: EntryCodec[Any], batch: Batch) -> None:
+def _execute(
+    machine: Machine,
+    time: MachineTime,
+    codec: EntryCodec[Any],
+    batch: Batch,
+    effects: Sequence[Effects | None],
+) -> None:
     with marked():
         if batch.machine_version > time.version:
             time.use_version(batch.machine_version)
@@ -142,7 +155,12 @@ def _execute(machine: Machine, time: MachineTime, codec: EntryCodec[Any], batch:
         if skips_to(batch) == batch.last_index + 1:
             time.skip_numbers(batch.last_index + 1)
     with marked(moment=Moment(batch, time.age_ns)):
-        for payload in batch.payloads() if batch.kind == Kind.ENTRIES else ():
+        for payload, recorded in (
+            zip(batch.payloads(), effects, strict=True) if batch.kind == Kind.ENTRIES else ()
+        ):
+            if recorded is not None:
+                complete(EffectsApplier(cast(Objects, machine)).start, recorded)
+                continue
             with suppress(Exception):  # The error is the result of the command.
                 machine.apply(codec.decode(payload))
 

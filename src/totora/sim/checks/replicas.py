@@ -8,23 +8,25 @@ from __future__ import annotations
 
 import enum
 import math
+import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from inspect import isgeneratorfunction
 from itertools import chain
 from types import NoneType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
 from ...core.version_numbers import program_of
 from ...errors import SnapshotFailed
+from ...machines.effects.records import Effects, encode_effects
 from ...machines.objects import Handle, Objects
 from ...machines.own import is_ready_made
 from ...machines.replicated import Call, Replicated
 from ...machines.signature import signature_of
 from ...machines.snapshots.capture import Capture
-from ...machines.steps import Steps
+from ...machines.steps import Steps, complete
 from ...machines.transactional import Transactional
 from ...ports import NumberingMachine, SnapshotMachine, TimedMachine, VersionedMachine
 from ...schema.catalog import Catalog
@@ -46,6 +48,12 @@ SCANNED_COMMANDS: Final = 64
 
 class Divergence(AssertionError):
     """Two replicas of a state machine differ after the same commands."""
+
+
+class _Recorded(NamedTuple):
+    """Stands for a command that only the leader has executed."""
+
+    checksum: int
 
 
 class Replicas:
@@ -193,6 +201,13 @@ class _Replica:
         compared = result.digest if isinstance(result, KeptOutcome) else result
         self._replicas.applied(self, command, {"result": plain(compared)})
         return result
+
+    def around_effects(self, start: Callable[[Effects], object], effects: Effects) -> object:
+        """Apply what a command did at the leader, in one step. All replicas must get the same effects at this place."""
+        self.applied += 1
+        outcome = complete(start, effects)
+        self._replicas.applied(self, _Recorded(zlib.crc32(encode_effects(effects))), None)
+        return outcome
 
     def query(self, query: Any) -> Any:
         return self.machine.query(query)

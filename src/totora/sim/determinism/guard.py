@@ -7,6 +7,8 @@ While a virtual loop runs in this thread, totora, user code and the code that th
 numbers without a seed. If they do, `NondeterminismError` names the line and what to do instead. The error ends the run even if
 the code catches it. Calls that the standard library (asyncio, logging) and test tools make for their own purposes are allowed.
 
+A command that only the leader executes may do both. It gets the simulated time and seeded values (`env.stand_ins`).
+
 The guard does not detect a clock function that was stored in an object before the guard started (`aio.user_code.interception`).
 The comparison of replicas detects its effects. `set_order` checks the order of sets.
 """
@@ -19,8 +21,10 @@ from types import FrameType
 from typing import Final, NoReturn
 
 from ...aio.system import running_loop
-from ...aio.user_code.interception import Report, Source, caller_of, intercepted
+from ...aio.user_code.interception import Replacement, Report, Source, caller_of, intercepted
+from ...machines.transaction import NEW_COMMAND
 from ..env.clock import VirtualLoop
+from ..env.gate import Gate
 
 CLOCK_ADVICE: Final = (
     "read the clock where the command is proposed, and put the time into the command "
@@ -56,6 +60,11 @@ def current_loop() -> VirtualLoop | None:
     return loop if isinstance(loop, VirtualLoop) else None
 
 
+def is_run_once() -> bool:
+    """Whether the leader alone executes the current code, so that replicas cannot differ by it."""
+    return NEW_COMMAND.get() is not None
+
+
 def report(frame: FrameType, does: str, what: str, instead: str) -> NoReturn:
     """End the run with an error that names the current line of `frame`.
 
@@ -77,10 +86,12 @@ def _abort(error: NondeterminismError) -> NoReturn:
     raise error
 
 
-def _check_caller(source: Source, frame: FrameType) -> Report | None:
+def _check_caller(source: Source, frame: FrameType) -> Report | Replacement | None:
     """A report that raises NondeterminismError, if a virtual loop runs in this thread and the caller is not exempt."""
     if current_loop() is None or (caller := caller_of(frame)) is None:
         return None
+    if is_run_once() and (gate := Gate.inside()) is not None and gate.stand_ins is not None:
+        return Replacement(partial(gate.stand_ins.of, source.name))
     advice = CLOCK_ADVICE if source.is_clock else RANDOM_ADVICE
     return partial(_abort, _error_at(caller, f"calls {source.name}()", source.name, advice))
 

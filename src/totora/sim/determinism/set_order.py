@@ -9,6 +9,9 @@ a snapshot does not know.
 Every iteration over a set is an error, unless the result does not depend on the order (`ANY_ORDER`, `in`, other sets). `min`,
 `max` and `sorted` with a key are errors if keys are equal. Some cases are not detected, such as text made from a whole set. Two
 runs with different PYTHONHASHSEEDs detect those.
+
+A command that only the leader executes is not checked. If it uses the order of a set, another process needs the same
+PYTHONHASHSEED to replay the run.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from itertools import pairwise
 from types import CodeType
 from typing import Any, Final, TypeVar
 
-from .guard import current_loop, report
+from .guard import current_loop, is_run_once, report
 
 T = TypeVar("T")
 
@@ -81,6 +84,8 @@ def _report(does: str, instead: str) -> None:
 def _unordered(members: object) -> str | None:
     """The type of the members, if this is a set of several members and a simulation runs. Otherwise None."""
     if not isinstance(members, (set, frozenset)) or len(members) < 2 or current_loop() is None:
+        return None
+    if is_run_once():
         return None
     if type(members).__iter__ not in (set.__iter__, frozenset.__iter__):
         return None  # The class defines its own order.

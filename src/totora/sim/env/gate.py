@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 from ...aio.system.contexts import KEPT
+from .stand_ins import StandIns
 
 ARRIVAL: Final = 0
 TIMER: Final = 1
@@ -33,6 +34,7 @@ class Gate:
     crash_after: the number of further effects (sends, writes, syncs) before `on_crash` is called
         instead of the next one. None: never.
     on_command: called for each command that the state machine of a workload executes.
+    stand_ins: the clocks and random numbers of its commands. None: it is no node.
     """
 
     def __init__(self, on_crash: Callable[[], None] | None = None) -> None:
@@ -41,6 +43,7 @@ class Gate:
         self.crash_after: int | None = None
         self.effects = 0
         self.on_command: Callable[[], None] = lambda: None
+        self.stand_ins: StandIns | None = None
         self._on_crash = on_crash
         self._waiting: tuple[list[Callable[[], object]], list[Callable[[], object]]] = [], []
         self._tasks: dict[asyncio.Task[Any], None] = {}

@@ -49,7 +49,7 @@ from ...api.backend import Deliver
 from ...api.execution import Execution
 from ...system.rate_limit import RateLimiter
 from .calls import Calls
-from .local_machine import LocalMachine
+from .local_machine import AnyLocalMachine, LocalMachine
 from .long_calls import DECODING, LongCalls
 from .migration import Migrator
 from .notes import Digests
@@ -190,7 +190,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._effects: Final = EffectsReader()
         self._recorded: Iterator[Effects | _Payload] | None = None
         """The rest of a batch that has effects: those of each call, or the call itself if every node executes it."""
-        self._apply_effects: Final = _ignore if local.objects is None else EffectsApplier(local.objects).start
+        self._apply_effects: Final = (
+            _ignore if local.objects is None else _effects_applier(local, local.objects)
+        )
         self._run = Execution(self.warn, around.may_have_older_members)
         self._turn = partial(around.guard, self._slice)
         self.calls = Calls(lambda name: self.warn("wake_missed", object=name))
@@ -811,6 +813,12 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
 
 AnyApplier: TypeAlias = Applier[Any, Any, Any, Any]
+
+
+def _effects_applier(local: AnyLocalMachine, objects: Objects) -> Callable[[Effects], object]:
+    """The simulator wraps the machine, and checks what it applies."""
+    start, around = EffectsApplier(objects).start, getattr(local.machine, "around_effects", None)
+    return start if around is None else partial(around, start)
 
 
 def _leave_out(command: object) -> None:
