@@ -10,9 +10,9 @@ from totora import InvalidRequest, Table, Transactional, VersionTooNew, command,
 from totora.aio.api.execution import marked
 from totora.core.batch import Batch, Kind
 from totora.core.rules import RULES, Rule
+from totora.machines.changes import RecordChange
 from totora.machines.objects import Objects
 from totora.machines.records.exports import EXPORTS_MAX, IDLE_NS
-from totora.machines.records.records import Change
 from totora.machines.records.sources import sources_of
 from totora.machines.running import Moment
 from totora.machines.tables.store import stores_of
@@ -58,7 +58,7 @@ def rows_of(whole):
 
 
 def change(key, value, expected=None):
-    return Change(0, encode(key), encode(value), 0, expected and encode(expected))
+    return RecordChange(0, encode(key), encode(value), 0, expected and encode(expected))
 
 
 def write(whole, *changes, version=1, rules=RULES, names=NAMES):
@@ -140,6 +140,6 @@ def test_a_page_can_be_asked_for_again_and_exports_are_bounded():
 
 def test_the_previous_release_writes_the_rest_of_an_entry_with_a_new_attribute():
     """After going back, it may have to execute the entry again."""
-    whole, rate = replica(First), Change(1, encode("euro"), encode(2), 0, None)
+    whole, rate = replica(First), RecordChange(1, encode("euro"), encode(2), 0, None)
     assert write(whole, change("bob", {"cents": 1}), rate, names=(*NAMES, ("Ledger", "rates"))) == []
     assert rows_of(whole).count == 1

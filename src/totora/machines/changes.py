@@ -5,9 +5,11 @@ Names are the stored ones, so a rename changes no entry. A later release may add
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
+
+TTL_NS_MAX: Final = 2**62
 
 
 class _Change(msgspec.Struct, array_like=True, gc=False):
@@ -85,6 +87,35 @@ class KeyUsed(_Change, tag=9):
     is_new: bool
 
 
+class RecordChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A record that an import writes.
+
+    source: its position in the names of the entry.
+    expected: the value that the record must still have; None: it must not exist.
+    """
+
+    source: Annotated[int, msgspec.Meta(ge=0)]
+    key: bytes
+    value: bytes
+    ttl_ns: Annotated[int, msgspec.Meta(ge=0, le=TTL_NS_MAX)]
+    expected: bytes | None
+
+
+class RecordsImported(_Change, tag=20):
+    """The first change of an import that has rows and records of ready-made objects. Each node checks the latter.
+
+    The other changes of the call are its rows. They are made only if no record has changed.
+
+    changes: those records, each with its position in the entry. conflicts: the positions of the rows that have changed.
+    """
+
+    version: int
+    names: list[tuple[str, str]]
+    changes: list[tuple[int, RecordChange]]
+    is_forced: bool
+    conflicts: list[int]
+
+
 Change: TypeAlias = (
     RowsWritten
     | TableCleared
@@ -96,4 +127,5 @@ Change: TypeAlias = (
     | EventEmitted
     | QueriesWoken
     | KeyUsed
+    | RecordsImported
 )

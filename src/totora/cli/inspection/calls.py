@@ -9,10 +9,11 @@ from typing import Any, Final
 import msgspec
 
 from ...aio.api.machine_api import codec_of
+from ...machines.changes import RecordChange
 from ...machines.idempotency import KEYS
 from ...machines.objects import Objects
 from ...machines.own import name_of_call
-from ...machines.records.records import RECORDS, Change, Name
+from ...machines.records.records import RECORDS, Name
 from ...machines.records.sources import Source, sources_of
 from ...machines.timers import TIMERS
 from ..support.text import escape, to_json
@@ -121,7 +122,7 @@ class CallReader:
         return lambda message: {name: argument(name, getattr(message, name)) for name in forms}
 
 
-def _imported(sources: dict[Name, Source], names: tuple[Name, ...], change: Change) -> dict[str, Any]:
+def _imported(sources: dict[Name, Source], names: tuple[Name, ...], change: RecordChange) -> dict[str, Any]:
     """A record of an import, with the value that it was to replace. Raises ValueError if the objects cannot decode it."""
     try:
         source = sources[names[change.source]]

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from ...aio.client import Client, only_this_node, stay_at_node
 from ...config import SECONDS_MAX
 from ...errors import ConfigurationError, InvalidRequest, RaftError
+from ...machines.changes import RecordChange
 from ...machines.objects import Objects
-from ...machines.records.records import Change, Description
+from ...machines.records.records import Description
 from ...machines.records.sources import Record, Source, sources_of
 from ...session.requests import Stale
 from ...types import NodeStatus, parse_address
@@ -165,7 +166,7 @@ class Cluster:
         """Write records if they have the expected values. See `Records.write`."""
         positions = _positions([source for source, _, _ in changes])
         sent = tuple(
-            Change(positions[source.name], *record, expected) for source, record, expected in changes
+            RecordChange(positions[source.name], *record, expected) for source, record, expected in changes
         )
         return await self._records.write(self.version, tuple(positions), sent, is_forced)
 

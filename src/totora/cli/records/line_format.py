@@ -15,7 +15,7 @@ from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
 from ...errors import RaftError
-from ...machines.records.records import TTL_NS_MAX
+from ...machines.changes import TTL_NS_MAX
 from ...machines.records.sources import NO_KEY, DictSource, Record, SetSource, Source
 from ...schema.json_scalars import parse
 from ...schema.json_values import JsonForm

@@ -14,6 +14,7 @@ from ..changes import (
     JobAdded,
     KeyUsed,
     QueriesWoken,
+    RecordsImported,
     RowsWritten,
     TableCleared,
     TimerCancelled,
@@ -25,6 +26,7 @@ from ..encoding.state import declarations_of
 from ..events import EventLog
 from ..objects import Objects
 from ..steps import Steps, advance, finish
+from .imports import apply_import
 from .records import Effects
 from .tables import tables_of
 
@@ -45,6 +47,8 @@ class EffectsApplier:
         if len(changes) == 1 and type(changes[0]) is RowsWritten:  # The usual command.
             self._write(changes[0])
             return _outcome_of(effects)
+        if changes and type(changes[0]) is RecordsImported:
+            return advance(apply_import(self._objects, changes[0], changes[1:], self.apply))
         return advance(self._steps(effects))
 
     def _steps(self, effects: Effects) -> Steps[object]:
@@ -89,8 +93,8 @@ class EffectsApplier:
             case TableCleared():
                 store = self._tables[change.owner, change.attribute]
                 store.rows = store.rows.emptied()
-            case KeyUsed():
-                raise AssertionError("a key belongs to the outcome of a call")
+            case KeyUsed() | RecordsImported():
+                raise AssertionError("it decides the outcome of a call")
             case _:
                 assert_never(change)
         return 1

@@ -42,6 +42,7 @@ class LeaderState:
     keys: the idempotency keys that were used since then.
     changes: those of the current call.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
+    is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`). No later call can use it.
     """
 
     def __init__(self, objects: Objects, rules: int) -> None:
@@ -63,6 +64,7 @@ class LeaderState:
         self.keys: Final[set[str]] = set()
         self.changes: list[Change] = []
         self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
+        self.is_uncertain = False
 
     def settle(self) -> None:
         """All its commands are applied, so the applied state has their timers and keys."""

@@ -24,6 +24,7 @@ from ..running import Moment
 from ..tables.store import ROWS_READ
 from ..timers import TIMERS
 from ..transaction import NEW_COMMAND
+from .imports import record_import
 from .leader_state import LeaderState
 from .records import EVERYWHERE, Effects, encode_effects
 
@@ -119,6 +120,10 @@ class Recorder:
     def _effects_of(self, call: bytes) -> Effects | None:
         """None: every node executes the call."""
         role = self._role(call)
+        if self.state.is_uncertain and role not in (Role.JOB, Role.OTHER):
+            raise InvalidRequest(
+                "this call follows an import in the same request, and had no effect: send it when the import has ended"
+            )
         if role is Role.USER:
             return self._execute(call)
         if role is Role.KEYED:
@@ -126,7 +131,7 @@ class Recorder:
         if role is Role.TIMER:
             return self._fire(self._decoded(call).id)
         if role is Role.IMPORT:
-            raise InvalidRequest("imports are not executed by the leader yet")
+            return self._import(call)
         self._count_job(role)
         return None
 
@@ -150,6 +155,13 @@ class Recorder:
         if self._failure is not None:
             raise self._failure.error
         return self._with_result(self._objects.start_command(self._decoded(call)))
+
+    def _import(self, call: bytes) -> Effects | None:
+        if self._failure is not None:
+            raise self._failure.error
+        entry = self._decoded(call)
+        conflicts = record_import(self.state, entry.version, entry.names, entry.changes, entry.is_forced)
+        return None if conflicts is None else self._with_result(conflicts)
 
     def _with_result(self, result: Any) -> Effects:
         is_plain = result is None or (type(result) is int and result.bit_length() < 64)

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, repeat
-from typing import Annotated, ClassVar, Final, TypeAlias
+from typing import ClassVar, Final, TypeAlias
 from zlib import crc32
 
 import msgspec
 
 from ...core.rules import Rule
 from ...errors import InvalidRequest
+from ..changes import RecordChange
 from ..containers.pages import page_of
 from ..own import group_of
 from ..replicated import Replicated, command, query
@@ -25,13 +26,14 @@ RECORDS: Final = "(records)"
 CHANGES_MAX: Final = 1_000
 """The records of one entry. They are checked in steps, and stored in one."""
 
-TTL_NS_MAX: Final = 2**62
-
 _BYTES_PER_ITEM: Final = 32
 """Checking this much of a value counts as one item of a step."""
 
 Name: TypeAlias = tuple[str, str]
 """See `Source.name`."""
+
+Numbered: TypeAlias = Sequence[tuple[int, RecordChange]]
+"""Some changes of an entry, each with its position there."""
 
 
 class Described(msgspec.Struct, frozen=True):
@@ -49,20 +51,6 @@ class Description(msgspec.Struct, frozen=True):
     version: int
     latest: int
     sources: tuple[Described, ...]
-
-
-class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A record to be written.
-
-    source: its position in the names of the entry.
-    expected: the value that the record must still have; None: it must not exist.
-    """
-
-    source: Annotated[int, msgspec.Meta(ge=0)]
-    key: bytes
-    value: bytes
-    ttl_ns: Annotated[int, msgspec.Meta(ge=0, le=TTL_NS_MAX)]
-    expected: bytes | None
 
 
 class Records(Replicated):
@@ -145,31 +133,25 @@ class Records(Replicated):
     @command
     @in_steps
     def write(
-        self, version: int, names: tuple[Name, ...], changes: tuple[Change, ...], is_forced: bool
+        self, version: int, names: tuple[Name, ...], changes: tuple[RecordChange, ...], is_forced: bool
     ) -> Steps[list[int]]:
         """Write all of these records, or none. Returns the positions of those that have changed; empty: all were written.
 
         version: that of the program for which the records were checked.
         is_forced: write the records whatever values they have.
         """
-        if require_moment("an import").batch.rules < Rule.IMPORTS or version != self._version:
-            raise InvalidRequest("another version is in force than at the start of the import")
-        if len(changes) > CHANGES_MAX:
-            raise InvalidRequest(f"an entry has at most {CHANGES_MAX:,} records")
+        self.require_valid(version, changes)
         group_of(self).depend_on(Rule.IMPORTS)
-        present = tuple(name for name in names if not self._is_of_other_release(name))
-        sources = dict(zip(present, self._find(present), strict=True))
+        present = {number: name for number, name in enumerate(names) if not self._is_of_other_release(name)}
+        sources = dict(zip(present, self._find(tuple(present.values())), strict=True))
         conflicts: list[int] = []
         writes: list[Callable[[], object]] = []
         for position, change in enumerate(changes):
-            if (source := sources.get(names[change.source])) is None:
+            if self._is_of_other_release(names[change.source]):
                 continue
-            current = source.get(change.key)
-            if is_forced or source.are_equal(current, change.expected, version):
-                writes.append(source.prepared((change.key, change.value, change.ttl_ns), version))
-            else:
-                conflicts.append(position)
-            yield 1 + (len(change.value) + len(current or b"")) // _BYTES_PER_ITEM
+            changed, accepted = yield from compare(sources, [(position, change)], version, is_forced)
+            conflicts += changed
+            writes += [source.prepared(record, version) for source, record in accepted]
         if not conflicts:
             for write in writes:
                 write()
@@ -178,6 +160,18 @@ class Records(Replicated):
                     source.replica.__totora__.waiters.wake()
         return conflicts
 
+    def require_valid(self, version: int, changes: Sequence[RecordChange]) -> None:
+        """Raises InvalidRequest if no state would accept these arguments of `write`."""
+        if require_moment("an import").batch.rules < Rule.IMPORTS or version != self._version:
+            raise InvalidRequest("another version is in force than at the start of the import")
+        if len(changes) > CHANGES_MAX:
+            raise InvalidRequest(f"an entry has at most {CHANGES_MAX:,} records")
+
+    def sources_for(self, names: Sequence[Name], changes: Numbered) -> dict[int, Source]:
+        """The sources of these changes, by their positions in `names`. Raises InvalidRequest."""
+        used = sorted({change.source for _, change in changes})
+        return dict(zip(used, self._find(tuple(names[number] for number in used)), strict=True))
+
     def _is_of_other_release(self, name: Name) -> bool:
         """Whether this program has removed an attribute, or does not have it yet, as after going back.
 
@@ -185,3 +179,20 @@ class Records(Replicated):
         """
         replica = group_of(self).objects.get(name[0])
         return replica is not None and replica.__totora_transactional__ and name not in self._all()
+
+
+def compare(
+    sources: Mapping[int, Source], changes: Numbered, version: int, is_forced: bool
+) -> Steps[tuple[list[int], list[tuple[Source, Record]]]]:
+    """The positions of the records that do not have the expected value, and the other records with their sources."""
+    conflicts: list[int] = []
+    accepted: list[tuple[Source, Record]] = []
+    for position, change in changes:
+        source = sources[change.source]
+        current = source.get(change.key)
+        if is_forced or source.are_equal(current, change.expected, version):
+            accepted.append((source, (change.key, change.value, change.ttl_ns)))
+        else:
+            conflicts.append(position)
+        yield 1 + (len(change.value) + len(current or b"")) // _BYTES_PER_ITEM
+    return conflicts, accepted

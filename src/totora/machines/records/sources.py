@@ -30,7 +30,7 @@ from ..replicated import Replicated
 from ..running import running_here
 from ..steps import Steps, collect, drain
 from ..tables.attribute import RowAttribute, row_attributes
-from ..tables.store import ONLY_KEY, Store, stores_of
+from ..tables.store import ONLY_KEY, ROWS_READ, Store, stores_of
 from ..written.check import Checks, checks_of
 
 Record: TypeAlias = tuple[bytes, bytes, int]
@@ -152,7 +152,7 @@ class RowSource(Source):
         self._decoders: dict[int, Callable[[bytes], Any]] = {}
 
     @property
-    def _store(self) -> Store:
+    def store(self) -> Store:
         return stores_of(self.replica)[self._attribute.name]
 
     @property
@@ -177,7 +177,7 @@ class RowSource(Source):
 
     def encode(self, key: bytes, value: Any, version: int) -> bytes:
         row, translate = (
-            self._store.encode(self.decode_key(key), value, Checks.AS_WRITTEN),
+            self.store.encode(self.decode_key(key), value, Checks.AS_WRITTEN),
             self._strict(version),
         )
         return translate(encode(value)) if translate.is_needed else row
@@ -207,24 +207,26 @@ class RowSource(Source):
         return self.get(key)
 
     def count(self) -> int:
-        return self._store.rows.count
+        return self.store.rows.count
 
     def get(self, key: bytes) -> bytes | None:
-        return self._store.rows.get(self.decode_key(key))
+        store, tables = self.store, ROWS_READ.get()
+        return (store.rows if tables is None else tables[store]).get(self.decode_key(key))
 
     def frozen(self) -> Steps[Iterator[Record]]:
         yield 1
         pack: Callable[[Any], bytes] = (lambda _: NO_KEY) if self.key_hint is None else encode
-        spans = self._store.rows.copy().spans()
+        spans = self.store.rows.copy().spans()
         return chain.from_iterable(zip(map(pack, keys), rows, repeat(0)) for keys, rows in spans)
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
-        store, key = self._store, self.decode_key(record[0])
-        running = running_here()
+        return partial(self.store.rows.put, *self.new_row(record, version))
+
+    def new_row(self, record: Record, version: int) -> tuple[Any, bytes]:
+        """Check a new record, and return its key and its row."""
+        key, running = self.decode_key(record[0]), running_here()
         checks = Checks.AS_WRITTEN if running is None else checks_of(running.rules)
-        return partial(
-            store.rows.put, key, store.encode(key, self._decode_at(_shallow(record[1]), version), checks)
-        )
+        return key, self.store.encode(key, self._decode_at(_shallow(record[1]), version), checks)
 
 
 def _shallow(value: bytes) -> bytes:

@@ -258,12 +258,15 @@ class Executor:
     def _is_worn(self, recorder: Recorder) -> bool:
         return self._calls >= RENEW_CALLS or recorder.state.size_bytes >= RENEW_BYTES
 
+    def _needs_new_state(self, recorder: Recorder) -> bool:
+        if not self._taken:
+            return recorder.state.is_uncertain or self._is_worn(recorder)
+        return recorder.state.is_uncertain and not self._taken[0].items  # A request is executed on one state.
+
     def _current_recorder(self) -> Recorder | None:
         """None: the state after the last command in the log is not known yet."""
         applier, log, basis = self._applier, self._state.log, self._current_basis()
-        if basis != self._basis or (
-            self._recorder is not None and not self._taken and self._is_worn(self._recorder)
-        ):
+        if basis != self._basis or (self._recorder is not None and self._needs_new_state(self._recorder)):
             self._start_over()
             self._basis, self._awaited_index = basis, log.last_index
         if applier.is_restoring or applier.is_unusable or applier.calls.is_held:

@@ -67,6 +67,8 @@ class Job:
         until_ns = awake_ns() + SLICE_NS
         for work, items in self._works:
             if not items:
+                if recorder.state.is_uncertain:
+                    return
                 recorder.state.room_bytes = EFFECTS_BYTES_MAX
             for position in range(len(items), len(work.calls)):
                 items.append(recorder.record(work.calls[position], work.failures.get(position)))

@@ -1,0 +1,77 @@
+"""The entry of an import: the leader checks and encodes its rows, and every node checks the records of ready-made objects.
+
+The leader's state lacks those objects. So if an entry has both kinds of records, only the nodes that apply it know whether it
+writes them (docs/design/import.md#who-checks-an-entry).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ...errors import CommandFailed
+from ..changes import Change, QueriesWoken, RecordChange, RecordsImported
+from ..drafts.draft import Draft
+from ..local_failures import is_local
+from ..objects import Objects
+from ..records.records import Name, compare
+from ..records.sources import RowSource
+from ..running import require_moment
+from ..steps import Steps, finish
+from .leader_state import LeaderState
+
+
+def record_import(
+    state: LeaderState, version: int, names: Sequence[Name], changes: Sequence[RecordChange], is_forced: bool
+) -> list[int] | None:
+    """Like `Records.write`, on the leader's state. None: the entry has no rows, so every node executes it."""
+    objects = state.objects
+    objects.records.require_valid(version, changes)
+    rows: list[tuple[int, RecordChange]] = []
+    others: list[tuple[int, RecordChange]] = []
+    for position, change in enumerate(changes):
+        replica = objects.objects.get(names[change.source][0])
+        is_row = replica is not None and replica.__totora_transactional__
+        (rows if is_row else others).append((position, change))
+    if not rows:
+        return None
+    sources = objects.records.sources_for(names, rows)
+    conflicts, accepted = finish(compare(sources, rows, version, is_forced))
+    written: dict[RowSource, dict[Any, bytes]] = {}
+    for source, record in accepted:
+        assert isinstance(source, RowSource), "its object is transactional"
+        key, row = source.new_row(record, version)
+        written.setdefault(source, {})[key] = row
+    if not conflicts:
+        encoded = [
+            (Draft(source.store, state.rows[source.store], True, None), list(new.items()))
+            for source, new in written.items()
+        ]
+        owners = sorted({source.owner for source in written})
+        state.commit([QueriesWoken(owner, None) for owner in owners], encoded, {})
+    if others:
+        state.changes.insert(0, RecordsImported(version, list(names), others, is_forced, conflicts))
+        state.is_uncertain = not conflicts
+    return conflicts
+
+
+def apply_import(
+    objects: Objects, imported: RecordsImported, rows: Sequence[Change], apply: Callable[[Change], int]
+) -> Steps[list[int] | CommandFailed]:
+    """Check the records of ready-made objects, and then write those and the rows, or nothing. Returns the outcome."""
+    version, changes = imported.version, imported.changes
+    try:
+        sources = objects.records.sources_for(imported.names, changes)
+        conflicts, accepted = yield from compare(sources, changes, version, imported.is_forced)
+        writes = [source.prepared(record, version) for source, record in accepted]
+    except Exception as error:
+        if is_local(error, require_moment("an import").batch.rules, None):
+            raise
+        return CommandFailed(0, error)
+    if conflicts or imported.conflicts:
+        return sorted(conflicts + imported.conflicts)
+    for write in writes:
+        write()
+    for change in rows:
+        yield apply(change)
+    return conflicts
