@@ -1,4 +1,4 @@
-"""Makes each way to read or assign an attribute of a transactional object use its row: `Column` and `Members`."""
+"""Makes each way to read or assign an attribute of a transactional object use its row: `Column` and `InstanceDict`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from .transaction import current
 _NO_DEFAULT: Final = object()
 
 dict_of: Final[Callable[[object], dict[str, Any]]] = vars(Replicated)["__dict__"].__get__
-"""The real dictionary of an object, in place of its `Members`."""
+"""The real dictionary of an object, in place of its `InstanceDict`."""
 
 
 class Column:
@@ -47,7 +47,7 @@ class Column:
             store.put(ONLY_KEY, value)
 
 
-class Members(MutableMapping[str, Any]):
+class InstanceDict(MutableMapping[str, Any]):
     """`vars(replica)`. A change of an item is one of the attribute. Within a call, it also lists the attributes that are rows.
 
     assign, delete: make that change, or refuse it.

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, TypeVar
 from ..core.rules import RULES, Rule
 from ..errors import ConfigurationError
 from ..schema.evolution import require_version
-from .columns import Column, Members, dict_of
+from .columns import Column, InstanceDict, dict_of
 from .conversion import follow_conversion, transaction_for
 from .encoding.state import Attribute, state_of
 from .migrations import migrations_of, table_of
@@ -181,7 +181,7 @@ class Transactional(Replicated):
             """With the real dictionary, `vars(self).update(...)` would change the object behind its transaction."""
             if not follows(Rule.OWN_VIEWS):
                 return dict_of(self)
-            return Members(self, partial(_assign_member, self), partial(delattr, self))
+            return InstanceDict(self, partial(_assign_member, self), partial(delattr, self))
 
         def __setattr__(self, name: str, value: object) -> None:
             store = stores_of(self).get(name)

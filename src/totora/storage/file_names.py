@@ -12,9 +12,12 @@ from .etcd_files import refuse_etcd_directory
 from .identity import IDENTITY, LOCK
 from .reserve import RESERVE
 
+ATTEMPTS: Final = "ATTEMPTS"
+"""See `aio.server.execution.attempts`."""
+
 _STATES: Final = "snapshot|checkpoint|replaced"
 _OF_A_NODE: Final = re.compile(
-    rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{RESERVE}|({_STATES}|incoming)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
+    rf"({IDENTITY}|{LOCK}|{CLOSED}|{AUDIT}|{ATTEMPTS}|{RESERVE}|({_STATES}|incoming)\.tmp|[0-9]{{12,}}\.(log|{_STATES}))\b"
 )
 
 

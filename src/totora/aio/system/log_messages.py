@@ -45,6 +45,8 @@ EVENTS: Final[Mapping[str, str]] = {
     "slow_call": "took {duration_s:.2f} s to execute {call}",
     "still_running": "has been executing {call} at entry {index} for {duration_s:.0f} s, now at {place}. {remedy}",
     "query_interrupted": "interrupted {call} after {duration_s:.1f} s, because its caller's timeout has passed: {place}",
+    "command_interrupted": "interrupted {call} after {duration_s:g} s, the limit of --command-timeout, so it has failed: {place}",
+    "ended_in_command": "ended its last run while it executed {call}. If that happens twice with one call, the call fails",
     "handing_over": "transfers its leadership to node {peer}, because it is {why} itself",
     "log_dropped": "dropped {count:,} lines of this log, because they were not read in time",
     "directory_lost": "serves only its status and backups: {cause}",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import random
 import ssl
 from collections.abc import Mapping, Sequence
@@ -85,11 +86,13 @@ def node_ports(
 ) -> Ports:
     """The ports of a node, see `real_ports`. They are released if the event loop is closed."""
     release_abandoned()
-    from .call_threads import RealCallThreads  # Clients do not need it.
+    from .call_threads import RealCallThreads  # Clients do not need these.
+    from .crash_note import MappedNote
 
     loop = asyncio.get_running_loop()
     ports = real_ports(data_dir, tls, other_addresses=other_addresses, hidden=hidden)
-    ports = replace(ports, calls=RealCallThreads(loop))
+    note = None if data_dir is None else MappedNote(os.path.abspath(data_dir))
+    ports = replace(ports, calls=RealCallThreads(loop), crash_note=note)
     _held.append(_Held(loop, ports))
     return ports
 

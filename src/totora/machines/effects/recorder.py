@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from ...errors import InvalidRequest
 from ...ports import CallInterrupted
@@ -58,13 +58,6 @@ def _role_of(kind: CallType) -> Role:
     )
 
 
-class Failure(NamedTuple):
-    """The error that a call gets in place of another execution. timer: the one that it has executed; 0: none."""
-
-    error: Exception
-    timer: int = 0
-
-
 class _Undecodable(Exception):
     pass
 
@@ -73,29 +66,31 @@ class Recorder:
     """Each call has its effects in `state` as soon as `record` returns. If that is interrupted, `state` must be dropped.
 
     read: decodes a call as the version in force does.
-    name, timer: those of the command that is being executed, for other threads. timer: 0 if no timer has called it.
     """
 
     def __init__(self, state: LeaderState, roles: dict[str, Role], read: Callable[[bytes], Any]) -> None:
         self.state: Final = state
         self._objects: Final = state.objects
         self._roles, self._read = roles, read
-        self._failure: Failure | None = None
-        self.name, self.timer = "", 0
+        self._name = ""
+        self._begin: Callable[[str, int], None]
         self._moment: Moment
 
-    def enter(self, moment: Moment) -> None:
-        """Let the commands of this context use the leader's state. Call it in a copy of the context that is then discarded."""
-        self._moment = moment
+    def enter(self, moment: Moment, begin: Callable[[str, int], None]) -> None:
+        """Let the commands of this context use the leader's state. Call it in a copy of the context that is then discarded.
+
+        begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An error
+            that it raises is the outcome of the command.
+        """
+        self._moment, self._begin = moment, begin
         ROWS_READ.set(self.state.rows)
         NEW_COMMAND.set(self.state.new_transaction)
 
-    def record(self, call: bytes, failure: Failure | None = None) -> bytes:
+    def record(self, call: bytes) -> bytes:
         """Execute a call, and return its item for `pieces_of`."""
-        state, self._failure = self.state, failure
+        state = self.state
         changes: list[Change] = []
         state.changes = changes
-        self.name, self.timer = "", 0
         try:
             if len(call) > CALL_DEPTH_MAX and is_too_deep(call, CALL_DEPTH_MAX):
                 raise InvalidRequest(f"an argument {TOO_DEEP}")
@@ -115,7 +110,7 @@ class Recorder:
     def _as_exception(self, error: BaseException) -> Exception:
         if isinstance(error, Exception):
             return error
-        return RuntimeError(f"{self.name} raised {type(error).__name__}").with_traceback(error.__traceback__)
+        return RuntimeError(f"{self._name} raised {type(error).__name__}").with_traceback(error.__traceback__)
 
     def _effects_of(self, call: bytes) -> Effects | None:
         """None: every node executes the call."""
@@ -138,11 +133,11 @@ class Recorder:
     def _role(self, call: bytes) -> Role:
         """A call that this leader cannot read fails: a member with a later release must not execute it."""
         try:
-            self.name = name_of_call(call)
+            self._name = name_of_call(call)
         except ValueError as error:
             raise _Undecodable(error) from None
-        if (role := self._roles.get(self.name)) is None:
-            raise _Undecodable(f"the program of the leader has no command {self.name[:200]!r}")
+        if (role := self._roles.get(self._name)) is None:
+            raise _Undecodable(f"the program of the leader has no command {self._name[:200]!r}")
         return role
 
     def _decoded(self, call: bytes) -> Any:
@@ -152,8 +147,7 @@ class Recorder:
             raise _Undecodable(error) from None
 
     def _execute(self, call: bytes) -> Effects:
-        if self._failure is not None:
-            raise self._failure.error
+        self._begin(self._name, 0)
         return self._with_result(self._objects.start_command(self._decoded(call)))
 
     def _import(self, call: bytes) -> Effects | None:
@@ -170,7 +164,7 @@ class Recorder:
     def _count_job(self, role: Role) -> None:
         """No later command may give its job the ID that this call takes."""
         if role is Role.JOB:
-            replica = self._objects.stored.commands[self.name].replica
+            replica = self._objects.stored.commands[self._name].replica
             self.state.counters[id(replica.queue if isinstance(replica, Delays) else replica)].last += 1
 
     def _once(self, once: Any) -> Effects | None:
@@ -182,17 +176,16 @@ class Recorder:
             raise InvalidRequest(f"this is not a command of the objects: {error}") from None
         is_new = once.key not in state.keys and once.key not in self._objects.keys.keys
         if not is_new:
-            state.changes.append(KeyUsed(once.key, fingerprint, self.name, is_new=False))
+            state.changes.append(KeyUsed(once.key, fingerprint, self._name, is_new=False))
             return Effects(state.changes)
-        # A call that is refused does not use its key.
-        message = stored.decoded(once.call) if self._failure is None else None
+        # A call that is refused or interrupted does not use its key.
+        self._begin(self._name, 0)
+        message = stored.decoded(once.call)
         state.keys.add(once.key)
         if role is not Role.USER:
             self._count_job(role)
             return None
-        state.changes.append(KeyUsed(once.key, fingerprint, self.name, is_new=True))
-        if self._failure is not None:
-            raise self._failure.error
+        state.changes.append(KeyUsed(once.key, fingerprint, self._name, is_new=True))
         return self._with_result(self._objects.start_command(message))
 
     def _fire(self, id: int) -> Effects:
@@ -206,7 +199,7 @@ class Recorder:
         id = state.earliest_timer(id, found[0])
         call = (state.timer(id) or found)[1]
         is_user = self._role(call) is Role.USER
-        state.timers[id], self.timer = None, id
+        state.timers[id] = None
         state.changes.append(TimerFired(id, is_executed=is_user))
         if is_user:
             self._execute_timer(id, call)
@@ -215,8 +208,7 @@ class Recorder:
     def _execute_timer(self, id: int, call: bytes) -> None:
         stored = self._objects.stored
         try:
-            if self._failure is not None and self._failure.timer == id:
-                raise self._failure.error
+            self._begin(self._name, id)
             self._objects.start_command(stored.decoded_timer(call))
         except CallInterrupted:
             raise

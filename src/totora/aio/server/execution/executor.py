@@ -20,7 +20,7 @@ from ....core.roles import Leader
 from ....core.rules import Rule
 from ....core.version_numbers import library_of
 from ....machines.effects.leader_state import LeaderState
-from ....machines.effects.recorder import Failure, Recorder, Role, roles_of
+from ....machines.effects.recorder import Recorder, Role, roles_of
 from ....machines.objects import Objects
 from ....machines.own import name_of_call
 from ....machines.running import Moment
@@ -29,7 +29,8 @@ from ....types import LogIndex
 from ..apply.applier import SLOW_NS
 from ..replica.context import Context
 from .appender import Appender, Basis
-from .job import Job, Work
+from .attempts import Attempts
+from .job import Failure, Job, Work
 from .runner import Runner
 
 WAITING_MAX: Final = 65_536
@@ -60,6 +61,7 @@ class Executor:
         self._context, self._engine, self._applier = context, context.engine, context.applier
         self._state: Final = context.raft.state
         self._objects: Final = objects
+        self._attempts: Final = Attempts(context.crash_note, context.log)
         self._roles: Final = roles_of(self._objects)
         self._on_slow: Final = on_slow
         self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
@@ -202,7 +204,9 @@ class Executor:
             self._take()
         if not self._taken:
             return False
-        self._runner.run(Job(recorder, self._taken, self._next_moment(leader), self._context.clock))
+        self._runner.run(
+            Job(recorder, self._taken, self._next_moment(leader), self._context.clock, self._attempts)
+        )
         return True
 
     def _take(self) -> None:

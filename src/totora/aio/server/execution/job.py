@@ -4,18 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from ....core.batch import split_payloads
 from ....core.events import Proposed
 from ....machines.effects.leader_state import EFFECTS_BYTES_MAX
-from ....machines.effects.recorder import Failure, Recorder
+from ....machines.effects.recorder import Recorder
 from ....machines.running import RUNNING, Moment
 from ....ports import Clock
 from ...api.execution import Execution
+from .attempts import Attempts
 
 SLICE_NS: Final = 2_500_000
 """A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
+
+
+class Failure(NamedTuple):
+    """The error that a call gets in place of another execution. timer: the one that it has executed; 0: none."""
+
+    error: Exception
+    timer: int = 0
 
 
 class Work:
@@ -39,11 +47,17 @@ class Job:
     So the event loop can abandon it at any time, even if it never ends.
 
     warnings: to be logged on the event loop.
+    name, timer: of the command that it executes. timer: 0 if no timer has called it.
     error: a fault of the node itself, which must stop it.
     """
 
-    def __init__(self, recorder: Recorder, works: Sequence[Work], moment: Moment, clock: Clock) -> None:
-        self.recorder: Final = recorder
+    def __init__(
+        self, recorder: Recorder, works: Sequence[Work], moment: Moment, clock: Clock, attempts: Attempts
+    ) -> None:
+        self._recorder, self._attempts = recorder, attempts
+        self.name, self.timer = "a command", 0
+        self._place = works[0], 0
+        self._is_abandoned = False
         self._works: Final = [(work, work.items) for work in works]
         self._moment, self._clock = moment, clock
         self.warnings: Final[list[Callable[[Callable[..., None]], None]]] = []
@@ -62,8 +76,8 @@ class Job:
             self.unmark()
 
     def _execute(self) -> None:
-        recorder, awake_ns = self.recorder, self._clock.awake_ns
-        recorder.enter(self._moment)
+        recorder, awake_ns = self._recorder, self._clock.awake_ns
+        recorder.enter(self._moment, self._begin)
         until_ns = awake_ns() + SLICE_NS
         for work, items in self._works:
             if not items:
@@ -71,9 +85,23 @@ class Job:
                     return
                 recorder.state.room_bytes = EFFECTS_BYTES_MAX
             for position in range(len(items), len(work.calls)):
-                items.append(recorder.record(work.calls[position], work.failures.get(position)))
-                if awake_ns() >= until_ns:
+                self._place = work, position
+                items.append(recorder.record(work.calls[position]))
+                if self._is_abandoned or awake_ns() >= until_ns:
                     return
+
+    def _begin(self, name: str, timer: int) -> None:
+        """Code of the user is about to run. Raises the error of a call that must not be executed again."""
+        (work, position), self.name, self.timer = self._place, name, timer
+        if work.failures and (failure := work.failures.get(position)) is not None and failure.timer == timer:
+            raise failure.error
+        proposal = work.proposal
+        self._attempts.begin((0, timer) if timer else (proposal.session, proposal.sequence + position), name)
+
+    def end(self) -> None:
+        """On the event loop: it has ended, or is abandoned. It then begins no call, even if it ignores an interruption."""
+        self._is_abandoned = True
+        self._attempts.end()
 
     def unmark(self) -> None:
         """An interruption may have kept the thread from this."""

@@ -8,11 +8,10 @@ from functools import partial
 from typing import Final
 
 from ....errors import CommandInterrupted, LocalFailure
-from ....machines.effects.recorder import Failure
 from ....ports import CallThread, CallThreads, Timer
 from ..apply.long_calls import Activity, Naming
 from ..replica.context import Context
-from .job import Job
+from .job import Failure, Job
 
 WAIT_NS: Final = 5_000_000
 """The event loop waits this long for a job. That costs less than a report of the thread, and the effects join the next write."""
@@ -75,6 +74,7 @@ class Runner:
         if (slow := self._current) is not None:
             self._current = self._thread = None
             self._abandoned.append(slow)
+            slow.job.end()
             slow.thread.interrupt()
             if len(self._abandoned) > ABANDONED_MAX:
                 why = f"{len(self._abandoned)} commands did not end when they were interrupted, the first in "
@@ -85,14 +85,17 @@ class Runner:
         for slow in filter(None, (self._current, *self._abandoned)):
             if slow.timer is not None:
                 slow.timer.cancel()
+        if self._current is not None:
+            self._current.job.end()
         self._current = None
 
     def _finish(self, job: Job, began_ns: int) -> None:
+        job.end()
         if job.error is not None:
             raise job.error
         for warning in job.warnings:
             warning(self._context.applier.warn)
-        self._on_slow(job.recorder.name, self._clock.awake_ns() - began_ns)
+        self._on_slow(job.name, self._clock.awake_ns() - began_ns)
 
     def _thread_ended(self, job: Job) -> None:
         job.unmark()
@@ -122,7 +125,7 @@ class Runner:
         return slow.began_ns + self._context.settings.command_timeout_ns - self._clock.awake_ns()
 
     def _tick(self, slow: _Slow) -> None:
-        name = slow.job.recorder.name or "a command"
+        name = slow.job.name
         if slow is not self._current:
             slow.thread.interrupt()
         elif self._left_ns(slow) <= 0:
@@ -139,6 +142,6 @@ class Runner:
             f"{name} did not end within {limit_s:g} s, and had no effect: {place}; do the work in smaller commands, "
             "or raise Settings.command_timeout_s"
         )
-        failure = Failure(error, slow.job.recorder.timer)
+        failure = Failure(error, slow.job.timer)
         self.abandon()
         self._on_timeout(failure)

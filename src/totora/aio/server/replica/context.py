@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from ....config import Settings
 from ....core.raft import Raft
-from ....ports import CallThreads, Clock, Worker
+from ....ports import CallThreads, Clock, CrashNote, Worker
 from ....session.engine import Engine
 from ..apply.applier import AnyApplier
 from .saver import StateSaver
@@ -33,6 +33,7 @@ class Context:
     fail: Callable[[BaseException], None]
     log: Callable[..., None]
     threads: CallThreads | None = None
+    crash_note: CrashNote | None = None
 
     @property
     def raft(self) -> Raft:

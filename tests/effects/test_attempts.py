@@ -1,0 +1,97 @@
+"""A call or a timer that ends the process of the leader is not executed without a limit."""
+
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+
+from support.ports import free_addresses
+from support.processes import Processes
+from support.waiting import HANG_S, eventually_in_thread
+from tests.effects.fatal import Fatal
+from tests.effects.ledger import Ledgers
+from totora import Client, CommandInterrupted, OutcomeUnknown, Settings
+from totora.aio.server.execution.attempts import CALLS_MAX, ENDS_MAX, Attempts
+from totora.aio.system.crash_note import MappedNote
+from totora.types import format_address
+
+
+def test_call_is_refused_after_its_process_has_ended_twice(tmp_path):
+    def start():
+        return Attempts(MappedNote(str(tmp_path)), lambda _, event, call: logged.append(call))
+
+    logged = []
+    start().begin((1, 1), "A.once")
+    for _ in range(ENDS_MAX):
+        start().begin((1, 2), "A.twice")
+    attempts = start()
+    with pytest.raises(CommandInterrupted, match=r"A\.twice"):
+        attempts.begin((1, 2), "A.twice")
+    attempts.begin((1, 1), "A.once")
+    attempts.end()
+    start().begin((1, 1), "A.once")
+    assert logged == ["A.once", "A.twice", "A.twice"]
+    for number in range(1, CALLS_MAX + 1):
+        start().begin((2, number), "A.other")
+    start().begin((1, 2), "A.twice")
+
+
+def test_node_works_without_its_note(tmp_path):
+    Attempts(MappedNote(str(tmp_path / "missing")), print).begin((1, 1), "A.once")
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(("size", "by_timer"), [(1, False), (3, True)])
+def test_command_that_ends_the_process_fails_at_last(size, by_timer, tmp_path):
+    nodes, fatal, starts = free_addresses(size), Fatal(), []
+    listed = ",".join(f"{id}={format_address(address)}" for id, address in nodes.items())
+
+    def start(id):
+        run = ["-m", "totora.cli", "run", "tests.effects.fatal:service", f"--nodes={listed}", f"--id={id}"]
+        starts.append((id, processes.start(id, [sys.executable, *run, f"--data={tmp_path / str(id)}"])))
+
+    def work():
+        if by_timer:
+            with suppress(OutcomeUnknown):
+                fatal.end_soon.wait()
+            return eventually_in_thread("the next timer runs", fatal.get.wait)
+        with pytest.raises(CommandInterrupted, match=r"Fatal\.end"):
+            fatal.end.wait()
+        fatal.add.wait()
+        return fatal.get.wait()
+
+    def restart_until_done():
+        for id, process in dict(starts).items():
+            if process.poll() is not None:
+                start(id)
+        return done.done()
+
+    settings = Settings(request_timeout_s=HANG_S)
+    with (
+        Processes(tmp_path) as processes,
+        ThreadPoolExecutor(1) as thread,
+        Client(nodes, objects=[fatal], settings=settings),
+    ):
+        for id in nodes:
+            start(id)
+        done = thread.submit(work)
+        eventually_in_thread("the work is done", restart_until_done)
+        assert done.result() == 1
+    assert ENDS_MAX <= len(starts) - size <= ENDS_MAX * size
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_leader_that_stops_prefers_the_member_that_started_last(order):
+    async def scenario(cluster):
+        leader = cluster.leader
+        for last in [id for id in cluster.hosts if id != leader][::order]:
+            await cluster.hosts[last].stop()
+            await cluster.start(last)
+            await cluster.ledger(last).pay(1)
+        await cluster.hosts[leader].stop()
+        await cluster.world.elected()
+        assert cluster.leader == last
+
+    Ledgers().run(scenario)
