@@ -10,10 +10,9 @@ from typing import Any
 
 import pytest
 
-from tests import probe
+from tests.sim.queues import listed, required
 from totora import ConfigurationError, DecodeFailed, InvalidRequest, Settings, VersionTooNew
 from totora.core import versions
-from totora.core.version_numbers import library_of
 from totora.objects import Jobs, Queue
 from totora.sim import Cluster
 
@@ -36,10 +35,6 @@ async def fail(jobs: Queue[Any]) -> None:
     with pytest.raises(OSError, match="no route"):
         async with await jobs.take():
             raise OSError("no route")
-
-
-async def listed(jobs: Queue[Any]) -> list[tuple[int, int, str]]:
-    return [(letter.id, letter.deliveries, letter.reason) async for letter in jobs.dead_letters]
 
 
 def test_job_of_another_type_is_delivered_as_its_bytes(cluster: Cluster) -> None:
@@ -145,12 +140,6 @@ def test_dead_letters_survive_snapshots_and_restarts(cluster: Cluster) -> None:
 def test_delivery_limit_is_validated() -> None:
     with pytest.raises(InvalidRequest, match="1 or more"):
         Queue(str, deliveries_max=0)
-
-
-def required(cluster: Cluster) -> set[int]:
-    """Return the versions of the rules that the logs of the nodes need."""
-    nodes = [host.running for host in cluster.world.hosts.values()]
-    return {library_of(probe.raft(node).log.summary.settled_version) for node in nodes}
 
 
 def test_rolling_upgrade(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,8 +4,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from tests.sim.queues import required
 from tests.sim.releases import logged
-from tests.sim.test_dead_letters import required
 from totora import Context, Transactional, command
 from totora.core import versions
 from totora.machines import late_chains

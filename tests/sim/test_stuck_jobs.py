@@ -5,8 +5,8 @@ from contextlib import suppress
 
 import pytest
 
+from tests.sim.queues import listed, required
 from tests.sim.releases import back_up_and_restore, client, deploy, logged
-from tests.sim.test_dead_letters import listed, required
 from totora import DecodeFailed, Settings
 from totora.core import versions
 from totora.machines.builtin.endings import ERROR_CHARS_MAX, RETURNS_MAX

@@ -1,6 +1,8 @@
 """Each way to change a transactional object works or is refused, and a global name means the object of the running group."""
 
-from dataclasses import dataclass, field
+from collections.abc import Mapping
+from copy import deepcopy
+from dataclasses import dataclass, field, make_dataclass
 from typing import NamedTuple, TypedDict
 
 import msgspec
@@ -18,11 +20,14 @@ from totora import (
     Table,
     Transactional,
     command,
+    evolved,
     query,
 )
 from totora.core.rules import Rule
 from totora.core.version_numbers import library_of
+from totora.machines import Objects
 from totora.objects import Queue
+from totora.sim import Cluster
 
 EARLIER = Rule.OWN_VIEWS - 1
 
@@ -38,6 +43,7 @@ class Account:
 ASSIGNMENTS = {
     "vars": lambda self, name, value: vars(self).update({name: value}),
     "__dict__": lambda self, name, value: self.__dict__.__setitem__(name, value),
+    "|=": lambda self, name, value: setattr(self, "__dict__", vars(self).__ior__({name: value})),
     "object": object.__setattr__,
 }
 
@@ -103,24 +109,26 @@ class Ledger(Transactional):
 
 
 def set_up():
-    ledger = Ledger()
-    ledger.accounts["ann"] = ann = Account(1)
-    ledger.accounts["bob"] = Account(2)
-    ann.cents = 100
-    ledger.admins.append("root")
+    ledger, account = Ledger(), Account()
+    for name, cents in ("ann", 100), ("bob", 2):
+        account.cents = cents
+        ledger.accounts[name] = account
+    ledger.admins += ["root"]
     vars(ledger).update(fee=3)
-    for account in ledger.accounts.values():
-        account.cents += ledger.get_fee.direct() + 0 * len(ledger.state.direct())
+    for name, account in ledger.accounts.items():
+        account.cents += ledger.get_fee.direct()
+        ledger.accounts[name] = account
+    expected = ledger.accounts["bob"]
     ledger.pay.direct("bob")
-    ledger.accounts["bob"].cents *= 2
+    expected.cents += 10
+    assert ledger.accounts["bob"] == expected
     return ledger
 
 
-SET_UP = ({"ann": 103, "bob": 30}, ["root"], 3)
+SET_UP = ({"ann": 103, "bob": 15}, ["root"], 3)
 
 
-def test_changes_before_the_first_use_are_kept():
-    assert set_up().state.direct() == SET_UP
+def test_assignments_before_the_first_use_are_kept():
     assert Machine(Ledger()).restore(Machine(set_up())).objects.objects["Ledger"].state.direct() == SET_UP
     service = Service(ledger := set_up())
     for _ in range(2):
@@ -129,23 +137,60 @@ def test_changes_before_the_first_use_are_kept():
             ledger.pay.wait("ann")
 
 
-def test_bad_change_before_the_first_use_is_reported_until_it_is_corrected():
-    ledger = set_up()
-    with pytest.raises(InvalidRequest, match=r"accounts\['new'\].*cents"):
-        ledger.accounts["new"] = Account("one")
-    ledger.admins.append(1)
-    for _ in range(2):
-        with pytest.raises(InvalidRequest, match="admins"):
-            ledger.state.direct()
-    ledger.admins.pop()
-    assert ledger.state.direct() == SET_UP
+def start(ledger):
+    with Service(ledger).testing():
+        pass
 
 
-def test_value_that_is_read_after_the_first_use_is_only_a_copy():
-    machine = Machine(ledger := set_up())
-    machine.call(ledger.state)
-    ledger.admins.append("guest")
-    assert machine.call(ledger.state) == SET_UP
+@pytest.mark.parametrize("use", [lambda ledger: ledger.state.direct(), start])
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda ledger: ledger.admins.append("guest"),
+        lambda ledger: ledger.accounts["ann"].notes.append("new"),
+        lambda ledger: [each.notes.append("new") for each in ledger.accounts.values()],
+    ],
+)
+def test_change_in_place_before_the_first_use_is_refused(change, use):
+    change(ledger := set_up())
+    with pytest.raises(ConfigurationError, match=r"a copy of Ledger\.a.* was changed outside of a command"):
+        use(ledger)
+
+
+def test_loop_outside_of_a_call_notices_the_changes_of_commands():
+    replica, seen = holder(rows=Table[int, int]), []
+    replica.rows.update(dict.fromkeys(range(4), 0))
+    for key, value in replica.rows.items():
+        seen.append(key + value)
+        type(replica).body = lambda self, key=key: self.rows.pop(key + 1)
+        replica.change.direct()
+    assert seen == [0, 2]
+    with pytest.raises(RuntimeError, match="added"):
+        replica.rows.update((key + 10, 0) for key in replica.rows)
+
+
+def test_copy_does_not_stand_for_the_object_of_the_node():
+    machine = Running(holder(rows=Table[int, int]))
+    with pytest.raises(ConfigurationError, match="does not have"):
+        machine.change(lambda self: deepcopy(self).rows.update({1: 1}))
+    assert not machine.replica.rows
+
+
+def test_table_inside_a_row_is_refused():
+    machine = Running(holder(rows=Table[int, int], closed=Table[int, Mapping[int, int]]))
+    with pytest.raises(InvalidRequest, match=r"copy\(\)"):
+        machine.change(lambda self: self.closed.update({1: self.rows}))
+
+
+def test_rows_that_are_older_than_a_field_do_not_share_its_default():
+    plan = make_dataclass("Plan", [("name", str)], unsafe_hash=True)
+    first = make_dataclass("User", [("age", int)])
+    later = make_dataclass("User", [("age", int), ("plan", plan, plan("free"))])
+    old = Running(holder(rows=Table[int, first]))
+    old.change(lambda self: self.rows.update({1: first(1), 2: first(2)}))
+    new = Running(holder(rows=Table[int, evolved(added={"plan": 2})(later)])).restore(old)
+    new.change(lambda self: (self.rows[2], setattr(self.rows[1].plan, "name", "paid")))
+    assert [each.plan.name for each in new.replica.rows.values()] == ["paid", "free"]
 
 
 # -- options
@@ -283,6 +328,18 @@ def test_global_name_means_the_object_of_the_running_group():
         assert (len(machine.objects.timers.calls), Stock.changes.events(own_stock)) == (4, ["pear"] * 2)
     with pytest.raises(ConfigurationError, match="does not have"):
         Machine(orders := Orders(), Stock(), rules=EARLIER).call(orders.place)
+
+
+def test_global_name_in_a_plain_command_means_the_object_of_its_node():
+    class Plain(Replicated):
+        @command
+        def place(self) -> None:
+            stock.take.direct("pear")
+
+    with Cluster(1, machine=lambda: Objects([Plain(), Stock()])) as cluster:
+        cluster.start().leader()
+        cluster.attach(Plain()).place.wait()
+        assert dict(cluster.machine(1).objects["Stock"].taken) == {"pear": 1}
 
 
 def test_unit_test_leaves_nothing_in_the_objects_of_a_service():

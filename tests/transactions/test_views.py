@@ -12,8 +12,8 @@ from typing import Annotated
 
 import pytest
 
+from tests.transactions.bank import STEPS, started, state_of
 from tests.transactions.machines import Machine, Running, holder, with_table
-from tests.transactions.test_model import STEPS, started, state_of
 from totora import ConfigurationError, Events, Table, TableView, Transactional, command, query
 from totora.core.rules import Rule
 from totora.machines.containers import rows

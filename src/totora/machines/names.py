@@ -9,7 +9,8 @@ from typing import Any, TypeVar, cast
 
 from ..core.rules import Rule
 from ..errors import ConfigurationError
-from .own import Metadata
+from .own import Group, Metadata
+from .running import running_here
 from .transaction import current
 
 T = TypeVar("T")
@@ -22,20 +23,30 @@ def object_here(replica: T) -> T:
     a copy that belongs to the tested object, so that the test leaves nothing in the service.
     """
     transaction, found = current(), cast(Any, replica)
-    if transaction is None or transaction.own is None or transaction.rules < Rule.OWN_VIEWS:
-        return replica
     own: Metadata = found.__totora__
-    if transaction.group is not None:
-        if own.group is transaction.group:
+    if transaction is None:  # A command of a plain class may call a transactional one.
+        running = running_here()
+        if running is None or running.rules < Rule.OWN_VIEWS or not found.__totora_transactional__:
             return replica
-        here = transaction.group.objects.get(own.name)
-        return here if isinstance(here, type(replica)) else replica
+        return _in_group(running.group, replica)
+    if transaction.own is None or transaction.rules < Rule.OWN_VIEWS:
+        return replica
+    if transaction.group is not None:
+        return _in_group(transaction.group, replica)
     if transaction.own.is_adopted or not own.is_adopted:
         return replica
     copies = transaction.own.test_copies
     if own.name not in copies:
         copies[own.name] = found.__totora_test_copy__()
     return cast(T, copies[own.name])
+
+
+def _in_group(group: Group | None, replica: T) -> T:
+    own: Metadata = cast(Any, replica).__totora__
+    if group is None or own.group is group or own.is_scratch:
+        return replica
+    here = group.objects.get(own.name)
+    return here if isinstance(here, type(replica)) else replica
 
 
 def object_to_change(replica: T, what: str) -> T:

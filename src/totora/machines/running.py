@@ -41,6 +41,7 @@ class Running(Protocol):
 
     rules: the rules that it follows (`core.rules.RULES`).
     moment: None: it executes neither a command nor a migration.
+    group: its objects (`own.Group`); None: they are not known.
     """
 
     @property
@@ -48,6 +49,9 @@ class Running(Protocol):
 
     @property
     def moment(self) -> Moment | None: ...
+
+    @property
+    def group(self) -> Any: ...
 
     def is_here(self) -> bool:
         """Whether the current thread is that thread."""

@@ -185,7 +185,12 @@ class Transactional(Replicated):
 
         def __setattr__(self, name: str, value: object) -> None:
             store = stores_of(self).get(name)
-            if store is None:
+            if name == "__dict__":  # `|=` assigns what it has changed.
+                if value is not dict_of(self) and type(value) is not InstanceDict:
+                    raise ConfigurationError(
+                        f"{type(self).__name__}.__dict__ cannot be replaced: use its update()"
+                    )
+            elif store is None:
                 _require_outside_of_calls(self, name)
                 _require_declared(type(self), name, value)
                 super().__setattr__(name, value)

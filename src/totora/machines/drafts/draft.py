@@ -61,6 +61,12 @@ class RowStore(Protocol):
     def checked(self, key: Any) -> Any: ...
 
 
+class Watcher(Protocol):
+    """Gets each value that a draft hands out, because it must not be changed."""
+
+    def add(self, store: RowStore, key: Any, value: Any) -> None: ...
+
+
 class Lent:
     """The values that a command has given to a query, with their content at that time."""
 
@@ -113,7 +119,7 @@ class Draft:
         "written",
     )
 
-    def __init__(self, store: RowStore, rows: Rows, keeps_all: bool, lent: Lent | None) -> None:
+    def __init__(self, store: RowStore, rows: Rows, keeps_all: bool, lent: Watcher | None) -> None:
         self.store, self.rows, self.count, self.lent = store, rows, rows.count, lent
         self._keeps_scans, self._keeps = keeps_all, keeps_all or store.codec.may_change
         self.values: dict[Any, Any] = {}
@@ -181,9 +187,12 @@ class Draft:
                 if (len(self.removed) == removed and not self.is_cleared) or self.has(key):
                     yield key
                     if self._added != added:
-                        raise RuntimeError(
-                            f"a key was added to {self.store.label} during an iteration: iterate over a list of the keys"
-                        )
+                        raise self.added_in_loop()
+
+    def added_in_loop(self) -> RuntimeError:
+        return RuntimeError(
+            f"a key was added to {self.store.label} during an iteration: iterate over a list of the keys"
+        )
 
     def scan(self, start: Any, stop: Any, *, reverse: bool) -> Iterator[tuple[Any, Any]]:
         """The items in a range, for a draft that is only read."""

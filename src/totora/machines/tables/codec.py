@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from copy import deepcopy
 from functools import cached_property
 from typing import Any, Final
 
@@ -13,6 +14,8 @@ from ...schema.models import encode
 from ...schema.schema_reader import schema_of
 from ...schema.translation import FromStored, ToStored
 from ...schema.type_info import fields_of
+from ..encoding.layout import Layout
+from ..encoding.unset_fields import completed
 from ..encoding.values import in_order
 from ..written import before_rules_7
 from ..written.check import Check, Checks, Unstorable, encode_written, failure_of
@@ -42,8 +45,9 @@ class RowCodec:
         from_stored, decode = FromStored(schema), decoder_of(hint)
         finish = (lambda row, _: to_stored(row)) if to_stored.is_needed else None
         self._check: Final = Check(decode, comparison.difference, finish)
+        read = (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
         self.decode: Final[Callable[[bytes], Any]] = (
-            (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
+            (lambda row: deepcopy(completed(read(row)))) if _shares_defaults(self._layout) else read
         )
         self.mutable: Final = frozenset(each.kind for each in self._layout.values() if each.is_mutable)
         self.may_change: Final = any(each.may_change for each in self._layout.values())
@@ -116,3 +120,12 @@ class RowCodec:
     def with_sorted_sets(self, row: bytes) -> bytes:
         """An equal row that does not depend on the hash seed."""
         return self._to_stored(encode(in_order(self.decode(row))))
+
+
+def _shares_defaults(layout: Layout) -> bool:
+    """Whether all rows that are older than a field would get one mutable object for it, which is that of the class."""
+    changing = {each.kind for each in layout.within() if each.may_change} - {list, dict, set, bytearray}
+    records = (each.info for each in layout.within() if each.info is not None)
+    return any(
+        type(field.default) in changing and field.default != () for info in records for field in info.fields
+    )

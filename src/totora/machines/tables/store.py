@@ -5,7 +5,7 @@ from __future__ import annotations
 import reprlib
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -20,7 +20,7 @@ from ..transaction import CURRENT, Transaction, current, writing
 from ..written.check import Checks, Unstorable
 from .codec import RowCodec
 from .keys import KeyType
-from .set_up import SetUp
+from .outside import Copies, OutsideDraft
 
 ONLY_KEY: Final = 0
 """The key of the one row of an attribute that is no table."""
@@ -54,8 +54,8 @@ class Store:
     """
 
     __slots__ = (
+        "_copies",
         "_own",
-        "_set_up",
         "codec",
         "decode_keys",
         "first_rows",
@@ -89,7 +89,7 @@ class Store:
         self.rows = Rows()
         self.first_rows: Rows | None = None
         self.summed = Summed(Rows(), {})
-        self._set_up: SetUp | None = None
+        self._copies: Copies | None = None
         self.new_draft: type[Draft] = Draft
 
     def name_of(self, key: Any) -> str:
@@ -117,18 +117,18 @@ class Store:
         """Begin again with these rows, and free the former ones."""
         self.rows, self.new_draft = rows, Draft
         self.summed = Summed(Rows(), {})
-        self._set_up = None
+        self._copies = None
 
     def settled(self) -> Rows:
-        """The rows, with the changes in place of the set-up. Raises InvalidRequest if one cannot be stored."""
-        if self._set_up is not None:
-            self._set_up.store()
+        """The rows. Raises ConfigurationError if a copy of one was changed before the object is in use."""
+        if self._copies is not None:
+            self._copies.require_unchanged(self)
         return self.rows
 
     def end_set_up(self) -> None:
-        """From now on, a value that is read outside of a call is only a copy."""
+        """The object is in use from now on."""
         self.settled()
-        self._set_up = None
+        self._copies = None
         if self.first_rows is None:
             self.first_rows = self.rows.copy()
 
@@ -150,7 +150,7 @@ class Store:
                 raise ConfigurationError(
                     f"{self.label} belongs to an object that this node does not have: add that object to objects="
                 )
-        if self._set_up is not None or self.first_rows is None:
+        if self.first_rows is None:
             self.settled()
             if running_here() is not None:
                 self.end_set_up()
@@ -170,21 +170,17 @@ class Store:
                     f"{self.label} belongs to a transactional object, and is used by a command of a plain one: "
                     "call a method of that object with .direct(...)"
                 )
-        elif self._set_up is not None or (self.first_rows is None and not is_in_use(self._own)):
-            return self._set_up_draft()
-        return self.new_draft(self, self.rows, False, None)
-
-    def _set_up_draft(self) -> Draft:
-        self._set_up = self._set_up or SetUp(self.new_draft(self, self.rows, True, None))
-        return self._set_up.draft()
+        elif self.first_rows is None and not is_in_use(self._own):
+            self._copies = self._copies or Copies()
+        return (OutsideDraft if self.new_draft is Draft else self.new_draft)(
+            self, self.rows, False, self._copies
+        )
 
     @property
     def is_only_read(self) -> bool:
-        """Whether nothing is stored that the caller changes, and no key changes meanwhile."""
+        """Whether the current call is a query of its own, so that no row changes meanwhile."""
         transaction = current()
-        return (
-            self._set_up is None if transaction is None else not transaction.writes and not transaction.lent
-        )
+        return transaction is not None and not transaction.writes and not transaction.lent
 
     def get(self, key: Any) -> Any:
         """The value of a row. Raises KeyError, and TypeError for a key of another type."""
@@ -196,25 +192,31 @@ class Store:
         if transaction is not None and transaction.is_running and transaction.writes:
             return transaction.drafts.get(self) or self._first_draft(transaction)
         writing(f"an assignment to {self.label}")
-        self._outside()  # The command of a plain object gets better advice there.
+        draft = self._outside()
         if running_here() is not None or is_in_use(self._own):
             raise ConfigurationError(f"only a command can change {self.label}: call a method with @command")
-        return self._set_up_draft()
+        return draft
+
+    def _changed(self, draft: Draft) -> None:
+        """Outside of a call, each change is stored at once."""
+        if current() is None:
+            try:
+                draft.commit(draft.encoded(Checks.EITHER))
+            finally:
+                draft.drop()
 
     def put(self, key: Any, value: Any) -> None:
         """Assign a row. Raises TypeError for a key of another type."""
         draft = self._for_change()
         if type(key) is not self.plain:
             key = self.checked(key)
-        is_new = self.keys is not None and not draft.has(key)
-        if is_new:
-            key = _accepted(cast(KeyType, self.keys).new, key)
-        if self._set_up is not None and current() is None:
-            self.encode(key, value, Checks.EITHER)  # The error belongs to this line, not to the next call.
-        if is_new:
-            draft.add(key, value)
-        else:
+        if self.keys is None or draft.has(key):
             draft.put(key, value)
+        else:
+            draft.add(_accepted(self.keys.new, key), value)
+        if self._copies is not None:
+            self._copies.assigned(value)
+        self._changed(draft)
 
     def remove(self, key: Any) -> None:
         """Delete a row. Raises KeyError, and TypeError for a key of another type."""
@@ -222,10 +224,12 @@ class Store:
         if not draft.has(key := draft.checked(key)):
             raise KeyError(key)
         draft.remove(key)
+        self._changed(draft)
 
     def clear(self) -> None:
         """Delete all rows, without reading them."""
-        self._for_change().clear()
+        (draft := self._for_change()).clear()
+        self._changed(draft)
 
 
 def _accepted(check: Callable[[Any], Any], key: Any) -> Any:

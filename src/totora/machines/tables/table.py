@@ -27,6 +27,7 @@ class TableView(Mapping[K, V]):
     """
 
     __slots__ = ("_start", "_stop", "_store")
+    __totora_rows__: ClassVar[bool] = True
 
     _store: Store
     _start: Any

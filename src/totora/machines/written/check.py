@@ -64,6 +64,8 @@ def _plain(value: Any) -> Any:
     is_collection = isinstance(value, Mapping | Sequence | AbstractSet) and not isinstance(value, str | bytes)
     if not is_collection or is_model(type(value)):
         return model_data(value)
+    if hasattr(value, "__totora_rows__"):  # Its transaction has ended by now.
+        raise TypeError("a table cannot be inside a value: store its copy()")
     if len(value) > CONVERTED_ITEMS_MAX:
         raise ValueError(f"a {type(value).__name__} has at most {CONVERTED_ITEMS_MAX:,} items")
     return dict(value) if isinstance(value, Mapping) else list(islice(value, CONVERTED_ITEMS_MAX))

@@ -194,6 +194,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             _ignore if local.objects is None else _effects_applier(local, local.objects)
         )
         self._run = Execution(self.warn, around.may_have_older_members)
+        self._run.group = local.objects
         self._turn = partial(around.guard, self._slice)
         self.calls = Calls(lambda name: self.warn("wake_missed", object=name))
         self.long_calls: Final = LongCalls(local, self._clock, lambda: self.applied_index)
