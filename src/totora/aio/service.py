@@ -104,8 +104,9 @@ class Service:
                 bookings.hold.wait("A1")
 
         Meanwhile no service of this process or of a new child process uses its configured cluster.
-        A command gives a RuntimeWarning if it reads a real clock, draws random numbers, or changes the state and
-        then raises an exception. So does a timer whose command raises one.
+        A RuntimeWarning reports a timer whose command raises an exception, and a command that changes an attribute that is
+        not stored. If every node executes commands, it also reports one that reads a real clock, draws random numbers, or
+        changes a plain object and then raises an exception.
 
         Raises ConfigurationError within another such block of this service.
         """

@@ -1,8 +1,8 @@
 """Finds mistakes in calls while they run, for `Service.testing` and `totora run --dev`. Other nodes do not load this.
 
-A command must not read a real clock or draw random numbers. The other mistakes are those that transactional objects
-cannot undo or prevent: changes of plain objects by a query or by a command that fails, and data in attributes that are
-not stored.
+A command that every node executes must not read a real clock or draw random numbers. The other mistakes are those that
+transactional objects cannot undo or prevent: changes of plain objects by a query or by a command that fails, and data in
+attributes that are not stored.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from ...machines.replicated import Call, Replicated
 from ...machines.snapshots.cycles import SpanningTree, has_cycle
 from ...machines.snapshots.unsaved import observe
 from ...machines.steps import finish
+from ...machines.transaction import NEW_COMMAND
 from ...schema.decoding import decoder_of
 from ...schema.models import encode
 from ...types import NodeId
@@ -160,6 +161,16 @@ class _Checks:
                 self._note(_mistake_in(kind, _changing_query(kind.message.__name__, changed)))
 
     def _run_command(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
+        unstored = _unstored(kind.replica)
+        try:
+            is_at_leader_alone = NEW_COMMAND.get() is not None
+            return run(*values) if is_at_leader_alone else self._run_on_every_node(kind, run, values)
+        finally:
+            for attribute, seen in _unstored(kind.replica).items():
+                if seen != unstored.get(attribute):
+                    self._note(_mistake_in(kind, _unstored_change(kind.message.__name__, attribute)))
+
+    def _run_on_every_node(self, kind: CallType, run: Callable[..., Any], values: tuple[Any, ...]) -> Any:
         """The functions are replaced only during the command, because tools such as freezegun replace them too."""
         name, thread, outer = kind.message.__name__, threading.get_ident(), sys._getframe().f_code
 
@@ -171,7 +182,6 @@ class _Checks:
             return None
 
         before, timers = dict(self._state()), (self._timers.last, len(self._timers.dues))
-        unstored = _unstored(kind.replica)
         try:
             with intercepted(listen, self._owners):
                 return run(*values)
@@ -185,10 +195,6 @@ class _Checks:
             if changed and line:
                 self._note(_mistake_at(line, _partial_change(name, changed, error)))
             raise
-        finally:
-            for attribute, seen in _unstored(kind.replica).items():
-                if seen != unstored.get(attribute):
-                    self._note(_mistake_in(kind, _unstored_change(name, attribute)))
 
     def _changed_since(self, before: Mapping[tuple[str, Attribute], bytes]) -> list[str]:
         return [key[0] for key, after in self._state() if _differ(key[1], before.get(key), after)]
