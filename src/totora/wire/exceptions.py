@@ -24,6 +24,9 @@ from .texts import escaped
 ANY_EXCEPTION: Final = "*"
 """In a set of packages: exceptions of all other imported modules keep their class too."""
 
+OWN_PROGRAM: Final = "**"
+"""In a set of packages: the receiver is a node, which has the program of the sender. All classes that it has defined are used."""
+
 FRAMES_MAX: Final = 8
 
 _STANDARD_LIBRARY: Final = walk_tb.__code__.co_filename.rpartition("traceback")[0]
@@ -108,7 +111,26 @@ def _slots_of(value: object) -> dict[str, Any]:
     return state[1] if isinstance(state, tuple) else {}
 
 
-def _tagged(value: Any, owner: Exception, is_nested: bool) -> Any:
+def encode_typed(value: object) -> bytes | None:
+    """A value with its types, for a receiver that has no annotation for it. None: it is plain data, or cannot be described."""
+    try:
+        return None if _is_plain(value) else _ENCODE(_tagged(value, None, False))
+    except Exception:  # The encoder may raise anything for an object of the user.
+        return None
+
+
+def decode_typed(data: bytes) -> object:
+    """The reverse of `encode_typed`, on a node."""
+    return _untagged(msgspec.msgpack.decode(data), frozenset((OWN_PROGRAM,)))
+
+
+def _is_plain(value: Any) -> bool:
+    if type(value) is dict:
+        return all(map(_is_plain, value)) and all(map(_is_plain, value.values()))
+    return all(map(_is_plain, value)) if type(value) is list else type(value) in _PLAIN
+
+
+def _tagged(value: Any, owner: Exception | None, is_nested: bool) -> Any:
     """A plain value as it is, and any other as a pair of its type and its content."""
     kind: type = type(value)
     if kind in _PLAIN:
@@ -187,10 +209,10 @@ def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
     """
     error: Exception = RemoteError(raised.text)
     packages |= _KNOWN_PACKAGES
-    kind = _imported(raised.kind)
+    kind = _class_of(raised.kind, packages, Exception)
     # Without attributes, only its constructor can create it.
     is_allowed = ANY_EXCEPTION in packages and (raised.typed or raised.fields)
-    if kind is not None and issubclass(kind, Exception) and (is_allowed or _package_of(kind) in packages):
+    if kind is not None and issubclass(kind, Exception) and (is_allowed or _is_in(kind, packages)):
         with suppress(Exception):  # The class may differ from that of the node.
             error = _recreated(kind, raised, packages)
     if raised.frames:
@@ -200,6 +222,25 @@ def decode_exception(raised: Raised, packages: frozenset[str]) -> Exception:
 
 def _package_of(kind: type) -> str:
     return kind.__module__.partition(".")[0]
+
+
+def _is_in(kind: type, packages: frozenset[str]) -> bool:
+    return OWN_PROGRAM in packages or _package_of(kind) in packages
+
+
+def _class_of(name: str, packages: frozenset[str], base: type = object) -> type | None:
+    """A node also finds a class that a function has created. As with any name, its latest definition counts."""
+    found = _imported(name)
+    if found is not None or OWN_PROGRAM not in packages:
+        return found
+    module, _, path = name.partition(":")
+    classes, seen = [base], set[int]()
+    for kind in classes:
+        if kind.__qualname__ == path and kind.__module__ == module:
+            found = kind
+        classes += (each for each in type.__subclasses__(kind) if id(each) not in seen)
+        seen.update(map(id, type.__subclasses__(kind)))
+    return found
 
 
 def _imported(name: str) -> type | None:
@@ -221,6 +262,9 @@ def _recreated(kind: type[Exception], raised: Raised, packages: frozenset[str]) 
         arguments, attributes = msgspec.msgpack.decode(raised.typed)
         packages |= set(map(_package_of, (kind, *_declared_in(kind))))
         arguments = [_untagged(each, packages) for each in arguments]
+    elif raised.arguments is None and OWN_PROGRAM in packages:  # Its text stands for the arguments.
+        arguments = [raised.text.partition(": ")[2]]
+        attributes = {} if raised.fields is None else msgspec.msgpack.decode(raised.fields)
     else:
         arguments = msgspec.msgpack.decode(raised.arguments or b"")
         if raised.fields is None:
@@ -270,14 +314,16 @@ def _untagged(value: Any, packages: frozenset[str], owner: Exception | None = No
     if name == "exception":
         return decode_exception(msgspec.convert(content, Raised), packages)
     if name == "class":
-        return _imported(content) or content
+        return _class_of(content, packages, Exception) or content
     if name == "text":
-        return _text(_imported(content[0]), content[1], _untagged(content[2], packages, owner), packages)
-    return _decoded(_imported(name), content, packages)
+        return _text(
+            _class_of(content[0], packages, str), content[1], _untagged(content[2], packages, owner), packages
+        )
+    return _decoded(_class_of(name, packages), content, packages)
 
 
 def _text(kind: type | None, text: str, attributes: dict[str, Any], packages: frozenset[str]) -> str:
-    if kind is not None and issubclass(kind, str) and _package_of(kind) in packages:
+    if kind is not None and issubclass(kind, str) and _is_in(kind, packages):
         text = str.__new__(kind, text)
         for name, value in attributes.items():
             object.__setattr__(text, name, value)
@@ -285,7 +331,7 @@ def _text(kind: type | None, text: str, attributes: dict[str, Any], packages: fr
 
 
 def _decoded(kind: type | None, content: bytes, packages: frozenset[str]) -> Any:
-    if kind is not None and (issubclass(kind, Enum) or _package_of(kind) in packages):
+    if kind is not None and (issubclass(kind, Enum) or _is_in(kind, packages)):
         with suppress(NameError, TypeError, ValueError):
             return decoder_of(kind)(content)
     return msgspec.msgpack.decode(content)

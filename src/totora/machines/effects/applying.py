@@ -6,7 +6,7 @@ from typing import Any, Final, assert_never, cast
 
 import msgspec
 
-from ...wire.results import RecordedFailure, Results, listed
+from ...wire.results import RecordedFailure, Results, TypedResult, listed
 from ..builtin.queues import Job, Queue
 from ..changes import (
     Change,
@@ -113,7 +113,11 @@ class EffectsApplier:
 def _outcome_of(effects: Effects) -> Any:
     if effects.raised is not None:
         return RecordedFailure.of(effects.raised)
-    return msgspec.Raw(effects.result) if type(effects.result) is bytes else effects.result
+    if not isinstance(effects.result, bytes):
+        return effects.result
+    return (
+        msgspec.Raw(effects.result) if effects.typed is None else TypedResult(effects.result, effects.typed)
+    )
 
 
 def _results_of(effects: Effects) -> Results:

@@ -10,7 +10,7 @@ from ...errors import InvalidRequest
 from ...ports import CallInterrupted
 from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ...schema.models import encode
-from ...wire.exceptions import Raised, encode_exception
+from ...wire.exceptions import Raised, encode_exception, encode_typed
 from ...wire.texts import escaped
 from ..builtin.delays import Delays
 from ..builtin.queues import Queue
@@ -148,7 +148,11 @@ class Recorder:
 
     def _execute(self, call: bytes) -> Effects:
         self._begin(self._name, 0)
-        return self._with_result(self._objects.start_command(self._decoded(call)))
+        result = self._objects.start_command(self._decoded(call))
+        effects = self._with_result(result)
+        if result is not None and self._objects.stored.commands[self._name].returns is Any:
+            effects.typed = encode_typed(result)
+        return effects
 
     def _import(self, call: bytes) -> Effects | None:
         if self._failure is not None:

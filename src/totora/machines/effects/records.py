@@ -17,16 +17,20 @@ from ...wire.exceptions import Raised
 from ...wire.results import listed
 from ..changes import Change
 
+GROUP_MAX: Final = 256
+"""One list of effects is for at most so many proposals, and so for at most so many batches."""
+
 _FIRST: Final = 1
 _LAST: Final = 2
 
 
 class Effects(msgspec.Struct, array_like=True, gc=False):
-    """result: bytes are its encoding. raised: the error in its place."""
+    """result: bytes are its encoding. raised: the error in its place. typed: see `TypedResult`."""
 
     changes: list[Change]
     result: int | bytes | None = None
     raised: Raised | None = None
+    typed: bytes | None = None
 
 
 encode_effects: Final = msgspec.msgpack.Encoder().encode
@@ -43,6 +47,11 @@ def pieces_of(items: Sequence[bytes], piece_bytes: int) -> Iterator[bytes]:
     for start in range(0, len(whole), step):
         flags = (0 if start else _FIRST) | (0 if start + step < len(whole) else _LAST)
         yield bytes((flags,)) + whole[start : start + step]
+
+
+def is_first_piece(piece: bytes) -> bool:
+    """An empty piece counts too, because nothing before it matters."""
+    return not piece or bool(piece[0] & _FIRST)
 
 
 def is_last_piece(piece: bytes) -> bool:
@@ -84,7 +93,7 @@ class EffectsReader:
 
     def _add(self, piece: bytes) -> None:
         """An empty piece only says that the earlier effects are void."""
-        if not piece or piece[0] & _FIRST:
+        if is_first_piece(piece):
             self.clear()
         if not piece:
             return

@@ -21,6 +21,7 @@ from ....core.rules import Rule
 from ....core.version_numbers import library_of
 from ....machines.effects.leader_state import LeaderState
 from ....machines.effects.recorder import Recorder, Role, roles_of
+from ....machines.effects.records import GROUP_MAX
 from ....machines.objects import Objects
 from ....machines.own import name_of_call
 from ....machines.running import Moment
@@ -36,9 +37,6 @@ from .runner import Runner
 WAITING_MAX: Final = 65_536
 WAITING_BYTES_MAX: Final = 64 << 20
 """Further proposals are refused as overloaded."""
-
-GROUP_MAX: Final = 256
-"""So many proposals are given to one job."""
 
 RETRY_NS: Final = 10_000_000
 """While it cannot go on, it looks again at this interval, and whenever entries are applied."""
