@@ -4,4 +4,7 @@ from support.waiting import HANG_S
 from tests.transactions.shop import objects
 from totora import Service, Settings
 
-service = Service(*objects(), settings=Settings(request_timeout_s=HANG_S, election_min_s=6, election_max_s=8))
+SETTINGS = Settings(request_timeout_s=HANG_S, election_min_s=6, election_max_s=8)
+service = Service(
+    *objects(), settings=SETTINGS, execute_on="all"
+)  # Only then can a command differ between them.
