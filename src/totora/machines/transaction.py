@@ -63,6 +63,8 @@ class Transaction:
         self.staged: dict[object, Any] = {}
         self.lent: Lent | None = None
         self._failure: tuple[str, BaseException] | None = None
+        if writes and self.group is not None and not self.is_recorded:
+            self.group.equal_rows.end()  # Also if it fails here, because it may succeed on another node.
 
     @property
     def checks(self) -> Checks:

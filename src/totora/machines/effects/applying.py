@@ -23,6 +23,7 @@ from ..changes import (
     TimerSet,
 )
 from ..encoding.state import declarations_of
+from ..equal_rows import ALL
 from ..events import EventLog
 from ..objects import Objects
 from ..steps import Steps, advance, finish
@@ -107,6 +108,8 @@ class EffectsApplier:
                 rows.put(key, row)
             elif rows.get(key) is not None:
                 rows.remove(key)
+        if store.keys is None:  # All nodes now have the leader's bytes of its only row.
+            self._objects.equal_rows.extend((change.owner, change.attribute), ALL)
         return len(keys)
 
 

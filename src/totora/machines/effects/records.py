@@ -2,6 +2,7 @@
 
 The calls stay in their batches, as their callers have encoded them. Batches of the kind `EFFECTS` come directly before them.
 Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.
+Such batches can also hold a list of pages, which belongs to no call.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ GROUP_MAX: Final = 256
 
 _FIRST: Final = 1
 _LAST: Final = 2
+_PAGES: Final = 4
 
 
 class Effects(msgspec.Struct, array_like=True, gc=False):
@@ -33,20 +35,36 @@ class Effects(msgspec.Struct, array_like=True, gc=False):
     typed: bytes | None = None
 
 
+class Page(msgspec.Struct, array_like=True, gc=False):
+    """All rows of an attribute between two keys (`pages`).
+
+    start, stop: each an encoded list with one key; empty: there is no limit. keys, rows: encoded lists.
+    """
+
+    owner: str
+    attribute: str
+    is_table: bool
+    start: bytes
+    stop: bytes
+    keys: bytes
+    rows: bytes
+
+
 encode_effects: Final = msgspec.msgpack.Encoder().encode
 
 EVERYWHERE: Final = encode_effects(None)
 """The item for a call of totora's own objects, which every node executes itself."""
 
 _DECODE: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
+_DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page]).decode
 
 
-def pieces_of(items: Sequence[bytes], piece_bytes: int) -> Iterator[bytes]:
+def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_pages: bool = False) -> Iterator[bytes]:
     """The entries of the `EFFECTS` batches for these encoded items. Each has at most `piece_bytes`."""
     whole, step = memoryview(listed(items)), piece_bytes - 1
     for start in range(0, len(whole), step):
         flags = (0 if start else _FIRST) | (0 if start + step < len(whole) else _LAST)
-        yield bytes((flags,)) + whole[start : start + step]
+        yield bytes((flags | (_PAGES if are_pages else 0),)) + whole[start : start + step]
 
 
 def is_first_piece(piece: bytes) -> bool:
@@ -65,6 +83,7 @@ class EffectsReader:
     interrupted, and the remaining calls are not in the log.
 
     is_waiting: it has effects whose calls have not come yet. They are no part of the state, so no snapshot may begin here.
+    pages: those that the last batch has completed.
     """
 
     def __init__(self) -> None:
@@ -72,9 +91,11 @@ class EffectsReader:
         self._items: deque[Effects | None] = deque()
         self._term = 0
         self.is_waiting = False
+        self.pages: Sequence[Page] = ()
 
     def read(self, batch: Batch) -> list[Effects | None] | None:
         """The effects of the calls in this batch; None: every node executes all of them. Raises ValueError."""
+        self.pages = ()
         if batch.term != self._term or batch.kind not in (Kind.ENTRIES, Kind.EFFECTS):
             self.clear()
         if batch.kind == Kind.EFFECTS:
@@ -98,13 +119,17 @@ class EffectsReader:
         if not piece:
             return
         data: bytes | bytearray = piece[1:]
-        if piece[0] != _FIRST | _LAST:
+        if piece[0] & ~_PAGES != _FIRST | _LAST:
             if piece[0] & _FIRST:
                 self._pieces = bytearray()
             if self._pieces is None:
                 raise ValueError("the first piece of these effects is missing")
             self._pieces += data
             data = self._pieces
+        if piece[0] & _LAST and piece[0] & _PAGES:
+            self.pages = _DECODE_PAGES(data)
+            self.clear()
+            return
         if piece[0] & _LAST:
             self._items, self._pieces = deque(_DECODE(data)), None
         self.is_waiting = True

@@ -26,6 +26,7 @@ from ..builtin.plain import Counter, Members
 from ..encoding.state import state_of
 from ..encoding.unset_fields import completed
 from ..encoding.values import in_order
+from ..own import group_of
 from ..replicated import Replicated
 from ..running import running_here
 from ..steps import Steps, collect, drain
@@ -220,7 +221,11 @@ class RowSource(Source):
         return chain.from_iterable(zip(map(pack, keys), rows, repeat(0)) for keys, rows in spans)
 
     def prepared(self, record: Record, version: int) -> Callable[[], object]:
-        return partial(self.store.rows.put, *self.new_row(record, version))
+        return partial(self._put, *self.new_row(record, version))
+
+    def _put(self, key: Any, row: bytes) -> None:
+        group_of(self.store.replica).equal_rows.end()  # This node has encoded the row.
+        self.store.rows.put(key, row)
 
     def new_row(self, record: Record, version: int) -> tuple[Any, bytes]:
         """Check a new record, and return its key and its row."""

@@ -19,15 +19,16 @@ from ...schema.models import encode, is_model
 from ..containers.buckets import Buckets
 from ..encoding.large_dicts import PIECE_ITEMS, dict_pieces, large_part
 from ..encoding.state import PART, Attribute, state_of
+from ..equal_rows import ALL, Extents
 from ..own import is_ready_made
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute
 from ..tables.store import ONLY_KEY, Store, stores_of
-from .checksums import STRICT, Checksums, add_checksums
+from .checksums import OF_ROW, STRICT, Checksums, add_checksums
 from .corrections import FACTORIES, Path, encode_corrections
 from .cycles import MARKER, SpanningTree, has_cycle, tree_suffix
 from .scan import Scan
-from .tables import TableCapture
+from .tables import EqualTableCapture, TableCapture
 
 
 class Capture:
@@ -35,13 +36,20 @@ class Capture:
 
     sort_sets: the parts must not depend on the hash seed. This is much slower.
     is_ordered: the order of lists counts in the checksums.
+    equal: these rows keep their bytes. If all rows of an attribute do, its checksum covers the bytes, and they are not decoded.
     """
 
     def __init__(
-        self, objects: Mapping[str, Replicated], *, sort_sets: bool = False, is_ordered: bool = True
+        self,
+        objects: Mapping[str, Replicated],
+        *,
+        sort_sets: bool = False,
+        is_ordered: bool = True,
+        equal: Extents | None = None,
     ) -> None:
         self.objects = objects
         self._sort_sets, self._is_ordered = sort_sets, is_ordered
+        self._equal: Final = dict(equal or {})
         self._head: list[bytes] = []
         self._parts = deque[Iterable[bytes]]([self._head])
         self._scan = Scan()
@@ -56,7 +64,7 @@ class Capture:
         self._uncompared: set[Path] = set()
         """The attributes that differ between replicas (`preparing`)."""
         self._table_parts: dict[int, tuple[bytes, Callable[[], None]]] = {}
-        """The parts of tables that are not verified yet, by their IDs, each with the function for its checksums."""
+        """The parts of tables and equal rows that await verification, by their IDs, each with the function for its checksums."""
         self._has_tables = self._is_after_marker = False
         self._steps = self._capture()
         self.losses: Final = self._scan.losses
@@ -187,19 +195,30 @@ class Capture:
     def _capture_rows(self, attribute: RowAttribute, path: Path, store: Store) -> None:
         """Rows were checked when they were written, and cannot change. So they need no scan, and nothing can fail."""
         self._scan.has_models |= attribute.has_models
+        extent = self._equal.get((str(path[0]), attribute.stored))
+        sort_sets = self._sort_sets and extent is None
         if attribute.keys is None:
             row = store.settled().get(ONLY_KEY)
             assert row is not None, "an attribute always has its row"
-            if self._sort_sets and not attribute.has_one_encoding:
+            if sort_sets and not attribute.has_one_encoding:
                 row = store.codec.with_sorted_sets(row)
-            self.sums[path] = {".".join(path): 0}
-            self._parts.append([encode((*path, msgspec.Raw(row)))])
+            label, part = ".".join(path), encode((*path, msgspec.Raw(row)))
+            self._parts.append([part])
+            if extent == ALL:
+                self.sums[path] = {label + OF_ROW: crc32(row)}
+                self._table_parts[id(part)] = part, lambda: None
+            else:
+                self.sums[path] = {label: 0}
         else:
-            table = TableCapture(path[0], attribute, store, sort_sets=self._sort_sets)
+            table = (
+                EqualTableCapture(path[0], attribute, store)
+                if extent == ALL
+                else TableCapture(path[0], attribute, store, sort_sets=sort_sets)
+            )
             self.sums[path], self._has_tables = table.checksums, True
             self._parts.append(self._each_table_part(table))
 
-    def _each_table_part(self, table: TableCapture) -> Iterator[bytes]:
+    def _each_table_part(self, table: TableCapture | EqualTableCapture) -> Iterator[bytes]:
         for part, add_to_checksums in table.parts():
             self._table_parts[id(part)] = part, add_to_checksums
             yield part

@@ -40,6 +40,10 @@ _MASK: Final = 0xFFFF_FFFF
 STRICT: Final = "~"
 """The names of strict checksums begin with this. So they come last, and are cut off first."""
 
+OF_ROW: Final = "@row"
+OF_ROWS: Final = "@rows"
+"""The names of the checksums of bytes end with this, for an attribute and for a table (`equal_rows`)."""
+
 _ENCODE: Final = msgspec.msgpack.Encoder(enc_hook=as_text).encode
 
 
@@ -70,6 +74,11 @@ def differing(
             and sum(theirs[key(name)] - checksum for name, checksum in sums.items()) & _MASK
         )
     return sorted(names)
+
+
+def shown(name: str) -> str:
+    """The name of a checksum in a message."""
+    return name.removeprefix(STRICT).removesuffix(OF_ROWS).removesuffix(OF_ROW)
 
 
 def fingerprint(result: Any, others: Iterable[Any] = ()) -> int:

@@ -19,6 +19,7 @@ from ..conversion import follow_conversion
 from ..encoding.builder import Builder
 from ..encoding.state import PART, read_part, state_of
 from ..encoding.unset_fields import set_added_fields
+from ..equal_rows import Extents
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
@@ -74,11 +75,19 @@ def used_attributes(replica: Replicated) -> Iterator[str]:
     return (name for name, attribute in attributes if not attribute.is_at_beginning(getattr(replica, name)))
 
 
-def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sort_sets: bool) -> Capture:
+def capture(
+    objects: Mapping[str, Replicated],
+    version: int,
+    newest: int,
+    *,
+    sort_sets: bool,
+    equal: Extents | None = None,
+) -> Capture:
     """Begin a snapshot of the objects.
 
     version: the version in force.
     newest: the latest version that this program knows.
+    equal: see `Capture`.
 
     Raises SnapshotFailed if the snapshot would be incomplete.
     """
@@ -96,7 +105,7 @@ def capture(objects: Mapping[str, Replicated], version: int, newest: int, *, sor
     }
     for replica in known.values():
         require_saved(replica)
-    taken = add_uncompared(Capture(known, sort_sets=sort_sets))
+    taken = add_uncompared(Capture(known, sort_sets=sort_sets, equal=equal))
     if program_of(newest) > program:
         taken.prepend(_ENCODE((next(iter(known)), _WRITER, program_of(newest))))
     return taken

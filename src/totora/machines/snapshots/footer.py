@@ -19,6 +19,7 @@ from ..own import is_ready_made
 from ..replicated import Replicated
 from .capture import Capture
 from .checksums import differing
+from .equal_part import extents_of
 from .stored_types import formerly_recursive
 
 _PREFIX: Final = "="
@@ -40,10 +41,14 @@ def read_footer(last_part: bytes) -> tuple[int, dict[str, int]]:
     return _DECODE(stored.removeprefix(_PREFIX)) if stored.startswith(_PREFIX) else (0, {})
 
 
+def _captured(objects: Mapping[str, Replicated]) -> Capture:
+    return Capture(objects, equal=extents_of(objects)).verify_all()
+
+
 def changed_since(objects: Mapping[str, Replicated], last_part: bytes) -> list[str]:
     """The attributes and fields that have other checksums than when this program saved them."""
     try:
-        return differing(read_footer(last_part)[1], Capture(objects).verify_all().checksums)
+        return differing(read_footer(last_part)[1], _captured(objects).checksums)
     except Exception:  # The next checkpoint reports a state that cannot be saved.
         return []
 
@@ -73,7 +78,7 @@ def check_restored(
     if not (writer and objects):
         return []
     try:
-        capture = Capture(objects).verify_all()
+        capture = _captured(objects)
     except SnapshotFailed as error:
         raise ConfigurationError(
             f"this program cannot save the state that it has restored: {error.why}"

@@ -1,4 +1,4 @@
-"""`TableCapture`: the parts and the checksums of one table in one snapshot."""
+"""`TableCapture` and `EqualTableCapture`: the parts and the checksums of one table in one snapshot."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from functools import partial
 from itertools import chain, compress, islice, pairwise
 from operator import is_not
 from typing import Any, Final, cast
+from zlib import crc32
 
 from ...errors import SnapshotFailed
 from ...schema.models import encode
@@ -15,13 +16,37 @@ from ..conversion import order_of
 from ..encoding.pieces import collection_head
 from ..tables.attribute import RowAttribute
 from ..tables.store import Store, Summed
-from .checksums import add_checksums, subtract_checksums
+from .checksums import OF_ROWS, add_checksums, subtract_checksums
 
 PART_BYTES: Final = 128 << 10
 """A part ends with the row that reaches this size."""
 
 DECODED_ROWS_MAX: Final = 1_024
 """Changed rows are collected up to this number or `PART_BYTES`, because each update of the checksums has a fixed cost."""
+
+
+class EqualTableCapture:
+    """Like `TableCapture`, for a table whose bytes are equal on all replicas. No row is decoded.
+
+    Its checksum covers all keys and rows in their order, however they are divided into parts. It is computed anew each time, so
+    it also shows damage to the memory of a row that no command has changed.
+    """
+
+    def __init__(self, owner: str, attribute: RowAttribute, store: Store) -> None:
+        self._name: Final = f"{owner}.{attribute.stored}{OF_ROWS}"
+        self._head: Final = encode((owner, attribute.stored, None))[:-1]
+        self._rows: Final = store.settled().copy()
+        self.checksums: Final = {self._name: 0}
+        store.summed = Summed(Rows(), {})  # That copy would keep old rows in memory.
+
+    def parts(self) -> Iterator[tuple[bytes, Callable[[], None]]]:
+        for keys, rows in _short_spans(self._rows.spans()) if self._rows.count else [([], [])]:
+            part = _part_of(self._head, keys, rows)
+            start = len(self._head) + len(collection_head(True, len(keys)))
+            yield part, partial(self._add, memoryview(part)[start:])
+
+    def _add(self, items: memoryview) -> None:
+        self.checksums[self._name] = crc32(items, self.checksums[self._name])
 
 
 class TableCapture:
@@ -63,9 +88,7 @@ class TableCapture:
     def _part(self, keys: list[Any], rows: list[bytes]) -> bytes:
         if self._sort_sets:
             rows = list(map(self._store.codec.with_sorted_sets, rows))
-        items = [self._head, collection_head(True, len(keys))] * (len(keys) + 1)
-        items[2::2], items[3::2] = map(encode, keys), rows
-        return b"".join(items)
+        return _part_of(self._head, keys, rows)
 
     def _compare(self, span: Span, start: Any, stop: Any) -> None:
         """Update the checksums with the rows between two keys that differ from those of the base."""
@@ -127,6 +150,12 @@ class _Changed:
         rows, self._rows, self._size_bytes = self._rows, {}, 0
         if rows:
             self._update(rows)
+
+
+def _part_of(head: bytes, keys: list[Any], rows: list[bytes]) -> bytes:
+    items = [head, collection_head(True, len(keys))] * (len(keys) + 1)
+    items[2::2], items[3::2] = map(encode, keys), rows
+    return b"".join(items)
 
 
 def _in_order(table: Rows, order: Iterable[Any]) -> Iterator[Span]:

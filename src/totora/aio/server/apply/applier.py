@@ -35,6 +35,7 @@ from ....errors import (
 )
 from ....machines import nesting
 from ....machines.effects.applying import EffectsApplier
+from ....machines.effects.pages import apply_pages
 from ....machines.effects.records import Effects, EffectsReader
 from ....machines.local_failures import is_local
 from ....machines.running import RUNNING, Moment, marked_steps
@@ -433,6 +434,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             effects = self._effects.read(batch)
         except ValueError as error:
             raise RuntimeError(f"the effects at entry {batch.first_index} are damaged") from error
+        if self._effects.pages and self.local.objects is not None and not self.is_unusable:
+            apply_pages(self.local.objects, self._effects.pages)
+            self.changed_index = batch.last_index
         if effects is not None and None in effects:
             calls = zip(effects, batch.each_payload(), strict=True)
             self._recorded = (each or call for each, call in calls)

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 from ....core.batch import HEADER_BYTES
 from ....core.events import EffectsProposed
 from ....core.roles import Leader
-from ....machines.effects.records import is_last_piece, pieces_of
+from ....machines.effects.records import Page, encode_effects, is_last_piece, pieces_of
 from ....session.engine import Engine
 from ....session.groups import LENGTH_BYTES
 from ....types import LogIndex, Term
@@ -28,18 +28,19 @@ Basis: TypeAlias = tuple[Term, int, int]
 
 @dataclass(slots=True)
 class _Outgoing:
-    """after: the last piece in the log; 0: there is none."""
+    """after: the last piece in the log; 0: there is none. pages: what the pieces hold if there are no works."""
 
     works: Sequence[Work]
     basis: Basis
     pieces: Iterator[bytes]
     after: LogIndex = 0
+    pages: Sequence[Page] = ()
 
 
 class Appender:
     """Call `begin`, and then `step` until it is no longer busy. Each proposal has got its response or its entries by then.
 
-    last_index: the last call that it has appended.
+    last_index: the last call that it has appended. pages_index: the last piece of pages.
     """
 
     def __init__(self, engine: Engine, batch_limit_bytes: int) -> None:
@@ -47,6 +48,7 @@ class Appender:
         self._piece_bytes: Final = min(PIECE_BYTES, batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
         self._outgoing: _Outgoing | None = None
         self.last_index: LogIndex = 0
+        self.pages_index: LogIndex = 0
 
     @property
     def is_busy(self) -> bool:
@@ -63,12 +65,19 @@ class Appender:
         items = [item for work in works for item in work.items]
         self._outgoing = _Outgoing(works, basis, pieces_of(items, self._piece_bytes))
 
+    def begin_pages(self, pages: Sequence[Page], basis: Basis) -> None:
+        pieces = pieces_of(list(map(encode_effects, pages)), self._piece_bytes, are_pages=True)
+        self._outgoing = _Outgoing((), basis, pieces, pages=pages)
+
     def step(self) -> bool:
         """Append the next pieces, and after the last one the calls. Returns False if the core has refused a proposal."""
         outgoing, log = self._outgoing, self._state.log
         assert outgoing is not None, "it has begun"
         if outgoing.after not in (0, log.last_index):  # For example, the members have changed in between.
-            self.begin(outgoing.works, outgoing.basis)
+            if outgoing.pages:
+                self.begin_pages(outgoing.pages, outgoing.basis)
+            else:
+                self.begin(outgoing.works, outgoing.basis)
             return True
         if not self.can_step:
             return True
@@ -77,7 +86,9 @@ class Appender:
             pieces.append(next(outgoing.pieces))
         proposals = [work.proposal for work in outgoing.works] if is_last_piece(pieces[-1]) else []
         expected = log.last_index + len(pieces) + sum(each.count for each in proposals)
-        if proposals:
+        if outgoing.pages:
+            self.pages_index = expected
+        if is_last_piece(pieces[-1]):
             self._outgoing = None
         self._engine.append(EffectsProposed(outgoing.basis, outgoing.after, pieces, proposals))
         outgoing.after = log.last_index

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from ....config import Settings
 from ....errors import ConfigurationError
 from ....machines.objects import Objects
-from ..replica.context import Context
+from ..replica.confirmation import Confirmation
+from ..replica.replica import Replica
 from .executor import Executor
 
 
@@ -22,9 +23,12 @@ def runs_once(objects: Objects, settings: Settings) -> bool:
     return not plain and settings.execute_on != "all"
 
 
-def executor_for(context: Context | None, on_slow: Callable[[str, int], None]) -> Executor | None:
+def executor_for(replica: Replica | None, on_slow: Callable[[str, int], None]) -> Executor | None:
     """None: every node executes the commands that this one appends. Raises ConfigurationError."""
-    objects = None if context is None else context.applier.local.objects
-    if context is None or objects is None or not runs_once(objects, context.settings):
+    if replica is None:
         return None
-    return None if context.threads is None else Executor(context, objects, context.threads, on_slow)
+    context, objects = replica.context, replica.context.applier.local.objects
+    if objects is None or not runs_once(objects, context.settings) or context.threads is None:
+        return None
+    confirmation = Confirmation(context, replica.auditor, replica.checkpoints)
+    return Executor(context, objects, context.threads, confirmation, on_slow)

@@ -28,10 +28,12 @@ from ....machines.running import Moment
 from ....ports import CallThreads, Timer
 from ....types import LogIndex
 from ..apply.applier import SLOW_NS
+from ..replica.confirmation import Confirmation
 from ..replica.context import Context
 from .appender import Appender, Basis
 from .attempts import Attempts
 from .job import Failure, Job, Work
+from .page_writer import PageWriter
 from .runner import Runner
 
 WAITING_MAX: Final = 65_536
@@ -54,7 +56,12 @@ class Executor:
     """
 
     def __init__(
-        self, context: Context, objects: Objects, threads: CallThreads, on_slow: Callable[[str, int], None]
+        self,
+        context: Context,
+        objects: Objects,
+        threads: CallThreads,
+        confirmation: Confirmation,
+        on_slow: Callable[[str, int], None],
     ) -> None:
         self._context, self._engine, self._applier = context, context.engine, context.applier
         self._state: Final = context.raft.state
@@ -64,6 +71,7 @@ class Executor:
         self._on_slow: Final = on_slow
         self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
         self._appender: Final = Appender(self._engine, context.settings.batch_limit_bytes)
+        self._pages: Final = PageWriter(context, objects, self._appender, confirmation, self._work_if_needed)
         self._waiting: Final[deque[Work]] = deque()
         self._taken: Final[deque[Work]] = deque()
         """Those that a job has got, and that are not appended yet."""
@@ -138,8 +146,14 @@ class Executor:
             self._recorder.state.settle()
             if self._is_worn(self._recorder):
                 self._drop_state()
-        if self._waiting and not self._is_soon:
+        self._work_if_needed()
+
+    def _work_if_needed(self) -> None:
+        if not self._is_soon and (self._waiting or self._are_pages_due()):
             self._context.guard(self._work)
+
+    def _are_pages_due(self) -> bool:
+        return not self._taken and self._is_wanted and self._pages.is_due()
 
     def abandon(self) -> None:
         """This node no longer leads. Nothing of the waiting proposals is in a log."""
@@ -148,6 +162,7 @@ class Executor:
     def stop(self) -> None:
         """The node stops."""
         self._runner.stop()
+        self._pages.stop()
         if self._timer is not None:
             self._timer.cancel()
 
@@ -186,7 +201,7 @@ class Executor:
     def _run_next(self) -> bool:
         """Begin a job. Returns whether there was one."""
         leader = self._state.role
-        if not self._sessions or not isinstance(leader, Leader):
+        if not isinstance(leader, Leader) or not (self._sessions or self._are_pages_due()):
             return False
         if leader.is_leaving or leader.upgrade is not None or self._applier.refusal is not None:
             self._refuse_all("transfer")  # A leader whose state is wrong would give that state to all.
@@ -198,6 +213,9 @@ class Executor:
             return False
         if (recorder := self._current_recorder()) is None:
             return False
+        if self._are_pages_due():
+            self._pages.begin(recorder.state, self._current_basis()[0])
+            return True
         if not self._taken and leader.uncommitted_bytes <= UNCOMMITTED_BYTES_MAX:
             self._take()
         if not self._taken:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from ....core.batch import Kind
 from ....core.messages import StateView
-from ....machines.snapshots.checksums import STRICT
+from ....machines.snapshots.checksums import STRICT, shown
 from ....types import LogIndex
 from ..apply.notes import Note, differing_names, has_name, note_in, pack
 from .checkpoints import Checkpoints
@@ -157,6 +157,7 @@ class Comparer:
 
     def _described(self, note: Note, names: Sequence[str]) -> str:
         first, last = max(self.confirmed_index, self._applier.restored_index) + 1, note.mark_index
+        names = list(map(shown, names))
         entries = f"entries {first:,} to {last:,}{self._commands(first, last, names)}"
         return f"{entries} leave other values in {_listed(names)}"
 

@@ -208,6 +208,12 @@ class Auditor:
         return self._checkpoints.quarantine is not None or self.is_contradicted
 
     @property
+    def is_in_doubt(self) -> bool:
+        """Whether this state may differ from that of a majority, as far as the node knows."""
+        differs = self.difference is not None or bool(self._difference) or self._checkpoints.is_disputed
+        return differs or self.is_verifying
+
+    @property
     def is_busy(self) -> bool:
         """Whether somebody waits for `tick`."""
         return self.is_verifying or self._request is not None or self.repair.source is not None
@@ -442,7 +448,23 @@ class Auditor:
     def poll(self) -> None:
         """Ask all members for their reports. Those that they sent by themselves may be outdated, or still to come."""
         self._reports.polled.clear()
+        self.ask_members()
+
+    def ask_members(self) -> None:
         self._reports.ask_all(self._report())
+
+    def compare_after(self, index: LogIndex) -> None:
+        """Have the leader write a mark after this entry."""
+        self._recheck_index = max(self._recheck_index, index)
+
+    def agrees_with_majority(self, index: LogIndex) -> bool:
+        """Whether the reports show that a majority had this node's state at its last mark, which is not before `index`."""
+        raft, view = self._context.raft, self._state_view
+        if view is None or view.checksum or self.comparer.confirmed_index < index:
+            return False
+        views = {id: self._reports.view_of(id, view.index) for id in self._reports.latest} | {raft.id: view}
+        agreeing = {id for id, each in views.items() if each is not None and not each.checksum}
+        return has_quorum(raft.configuration, agreeing.__contains__)
 
     def polled(self) -> dict[NodeId, StateReport | None]:
         """The reports of this node and the connected members since `poll`. None: it has not answered."""

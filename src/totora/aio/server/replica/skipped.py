@@ -11,7 +11,7 @@ from functools import partial
 from itertools import chain
 
 from ....core.summary import Snapshot
-from ....machines.snapshots.checksums import STRICT, Checksums, differing
+from ....machines.snapshots.checksums import Checksums, differing, shown
 from ....storage.checkpoints import CheckpointFiles, state_of
 from ....types import LogIndex
 from .comparing import NAMES_MAX
@@ -77,7 +77,7 @@ class SkippedCheckpoint:
             self._end(f"the state cannot be compared with the last checkpoint: {job.failure}")
         elif names := differing(recorded, job.checksums):
             self._end(
-                f"the entries up to {self._index:,} leave other values in {names[0].removeprefix(STRICT)} "
+                f"the entries up to {self._index:,} leave other values in {shown(names[0])} "
                 "than in the last checkpoint, which this program cannot restore"
             )
         else:
@@ -95,4 +95,4 @@ def _dropped(recorded: dict[str, int], mine: dict[str, int]) -> list[str]:
     former = mine.former.values() if isinstance(mine, Checksums) else ()
     # The checksum of events is named after their number, which a release may change.
     names = (name for name in recorded.keys() - set(chain(mine, *former)) if "[" not in name)
-    return sorted(name.removeprefix(STRICT) for name in names)[:NAMES_MAX]
+    return sorted(map(shown, names))[:NAMES_MAX]

@@ -1,0 +1,88 @@
+"""`PageWriter`: decides when the leader appends its rows as pages (docs/design/divergence.md#checksums-of-bytes)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ....machines.effects.leader_state import LeaderState
+from ....machines.effects.pages import next_pages, unequal_tables
+from ....machines.equal_rows import Name
+from ....machines.objects import Objects
+from ....machines.tables.store import Store
+from ....ports import Timer
+from ..replica.confirmation import Confirmation
+from ..replica.context import Context
+from .appender import Appender, Basis
+
+ASK_NS: Final = 250_000_000
+"""While the leader waits for a confirmation, it asks at this interval."""
+
+
+class PageWriter:
+    """Pages replace the rows of all members. So a majority must first confirm the leader's state, unless it is the initial one.
+
+    The next pages wait until the previous ones are applied. So commands continue in between, and the state tells where to go on.
+
+    on_confirmed: pages may have become due, although no entry was applied.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        objects: Objects,
+        appender: Appender,
+        confirmation: Confirmation,
+        on_confirmed: Callable[[], None],
+    ) -> None:
+        self._context, self._applier, self._raft = context, context.applier, context.raft
+        self._objects, self._appender = objects, appender
+        self._confirmation, self._on_confirmed = confirmation, on_confirmed
+        self._tables: dict[Name, Store] = {}
+        self._tables_of: tuple[int, int] | None = None
+        """The changes of `EqualRows` and the version for which those were listed."""
+        self._asked_for: tuple[int, ...] | None = None
+        self._timer: Timer | None = None
+
+    def is_due(self) -> bool:
+        """Whether this node should append pages now. It begins to ask for a confirmation if that is missing."""
+        applier, equal, log = self._applier, self._objects.equal_rows, self._raft.log
+        if applier.is_restoring or self._raft.role_name != "leader":
+            return False
+        version = log.summary.machine_version
+        if self._tables_of != (equal.change_count, version):
+            self._tables_of = equal.change_count, version
+            self._tables = unequal_tables(self._objects, version)
+        if not self._tables or applier.applied_index < min(self._appender.pages_index, log.last_index):
+            return False
+        return equal.is_untouched or self._is_confirmed()
+
+    def _is_confirmed(self) -> bool:
+        """A confirmation holds until the nodes execute something themselves."""
+        context, applier = self._context, self._applier
+        if applier.time.term < self._raft.current_term:  # The entries of earlier leaders are not applied yet.
+            return False
+        asked_for = self._raft.current_term, applier.restore_count, self._objects.equal_rows.end_count
+        if asked_for != self._asked_for:
+            self._asked_for = asked_for
+            self._confirmation.restart()
+        if not self._confirmation.is_given and self._timer is None:
+            self._timer = context.clock.call_at(
+                context.clock.now_ns() + ASK_NS, partial(context.guard, self._ask)
+            )
+        return self._confirmation.is_given
+
+    def _ask(self) -> None:
+        self._timer = None
+        if self._raft.role_name == "leader":
+            self._confirmation.ask()
+            self._on_confirmed()
+
+    def begin(self, state: LeaderState, basis: Basis) -> None:
+        """Give the next pages to the appender. All commands that were executed on `state` must be in the log."""
+        self._appender.begin_pages(next_pages(self._objects, self._tables, state.rows), basis)
+
+    def stop(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()

@@ -1,0 +1,43 @@
+"""`EqualRows`: the attributes whose rows have the same bytes on all replicas (docs/design/divergence.md#checksums-of-bytes)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, TypeAlias
+
+Name: TypeAlias = tuple[str, str]
+"""The name of an object, and the stored name of its attribute."""
+
+Extents: TypeAlias = Mapping[Name, bytes]
+"""How much of each attribute is equal: `ALL`, or the rows before an encoded key."""
+
+ALL: Final = b""
+
+
+class EqualRows:
+    """A part of the state of a group. Entries of the log change it, so the replicas agree on it at each entry.
+
+    extents: they may name attributes that only another release has.
+    is_untouched: this node has begun with the initial state, and has executed no command on it.
+    change_count: rises with each change of those. end_count: rises with each call of `end`.
+    """
+
+    def __init__(self) -> None:
+        self.extents: dict[Name, bytes] = {}
+        self.is_untouched = True
+        self.change_count = self.end_count = 0
+
+    def replace(self, extents: Extents, *, is_untouched: bool = False) -> None:
+        self.extents, self.is_untouched = dict(extents), is_untouched
+        self.change_count += 1
+
+    def extend(self, name: Name, extent: bytes) -> None:
+        if self.extents.get(name) != extent:
+            self.extents[name] = extent
+            self.change_count += 1
+
+    def end(self) -> None:
+        """This node may encode rows itself. That concerns all attributes, because other nodes may write other ones."""
+        self.end_count += 1
+        if self.extents or self.is_untouched:
+            self.replace({})
