@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime, timedelta
 from typing import Annotated, Literal
-from uuid import UUID
+from uuid import UUID, uuid4
 
 from fastapi import FastAPI, Header, Request
 from fastapi.responses import JSONResponse
@@ -57,10 +57,8 @@ class Bookings(totora.Transactional):
     def hold(self, order: Order) -> Booking:
         if order.seat in self.by_seat:
             raise SeatTaken(f"seat {order.seat} is taken")
-        ctx = totora.Context(self)  # Its time and IDs are equal on all nodes.
-        booking = Booking(
-            id=ctx.uuid(), seat=order.seat, confirm_by=ctx.now + timedelta(seconds=order.hold_s)
-        )
+        ctx = totora.Context(self)  # Timers run by its time.
+        booking = Booking(id=uuid4(), seat=order.seat, confirm_by=ctx.now + timedelta(seconds=order.hold_s))
         ctx.at(booking.confirm_by, self.expire, booking.id)
         self.by_id[booking.id] = booking
         self.by_seat[booking.seat] = booking.id

@@ -89,6 +89,13 @@ def test_release_is_held_taken_back_and_finalized_and_a_record_corrected(termina
     terminal.run(f"{call}transfer ann bob 100")
     eventually_in_thread("the mail is sent", lambda: "bob has received" in (tmp_path / "mails").read_text())
 
+    for source, cents in (patched(old, block(page, "diff", "bonus")), 500), (old, 0):
+        bank.write_text(source)
+        deploy()
+        terminal.run(f"{call}open new-{cents} 0")
+        assert terminal.run(f"{call}balance new-{cents}") == f"{cents}\n"
+    assert terminal.run(f"{call}balance new-500") == "500\n", "going back keeps the effects of earlier calls"
+
     bank.write_text(new)
     terminal.run(block(page, "sh", "check-upgrade"))
     deploy("--hold")
@@ -105,7 +112,7 @@ def test_release_is_held_taken_back_and_finalized_and_a_record_corrected(termina
 
     export, dry_run, write = block(page, "sh", "totora export").splitlines()
     terminal.run(export)
-    ann, bob = map(json.loads, (tmp_path / "records.jsonl").read_text().splitlines())
+    ann, bob, *_ = map(json.loads, (tmp_path / "records.jsonl").read_text().splitlines())
     assert ann["value"] == {"cents": 800, "note": "new"}
     bob["value"]["cents"] = 250
     (tmp_path / "records.jsonl").write_text(f"{json.dumps(ann)}\n{json.dumps(bob)}\n")

@@ -59,7 +59,8 @@ class Service:
     tls_cert, tls_key, tls_ca: PEM files. Default: TOTORA_TLS_CERT, TOTORA_TLS_KEY and TOTORA_TLS_CA.
     insecure_plaintext: allow unencrypted traffic to other hosts. Default: TOTORA_INSECURE_PLAINTEXT.
     settings: for the clients and the node.
-    execute_on: where commands are executed, see `Settings`.
+    execute_on: "leader", or "all" for every node, which needs deterministic commands. Default: the leader, if all your
+        classes are transactional.
 
     Calls raise ConfigurationError if no cluster is configured. So does reading or assigning the state of an
     object outside of its commands and queries.

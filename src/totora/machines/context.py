@@ -28,14 +28,16 @@ DELAY_MAX_S: Final = 100 * 365 * 86_400
 
 
 class Context:
-    """What a command may use in place of the clock, `uuid4` and `random`. It is equal on all replicas and in every replay::
+    """The timers of a command, and the time by which they run::
 
         @command
-        def hold(self, seat: str) -> UUID:
+        def hold(self, seat: str) -> None:
             ctx = Context(self)
             self.held[seat] = ctx.now
             ctx.after(600, self.release, seat)
-            return ctx.uuid()
+
+    If every node executes commands, they use `now`, `uuid` and `random` in place of the clock, `uuid4` and `random`,
+    because these are equal on all replicas and in every replay.
 
     Create it in each command or migration that needs it, and do not keep it. Raises ConfigurationError in other
     places, such as queries. In a unit test without a cluster, it is 1 January 2000, and timers never run.

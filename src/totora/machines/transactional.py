@@ -58,8 +58,10 @@ class Transactional(Replicated):
     other attribute. A call decodes the rows that it uses, so put whatever grows into a `Table`. Only the fields of a record are
     stored, not other attributes that a command gives it. A list, dictionary or set that is no state needs `Final` or `ClassVar`.
 
-    Only the state and the arguments may decide what a command does: no clock, no random numbers, no order of a set.
-    `Context(self)` has a time, IDs and random numbers that are the same on all replicas, and timers.
+    The leader alone executes a command, so it may use clocks and random numbers, and an edit of it needs no mark. It takes
+    effect at most once, but may run again or without an effect, so leave mails to jobs. Later commands wait for it, for up to
+    `Settings.command_timeout_s`. `Context(self)` sets timers. If the program also has a plain class, or `execute_on="all"`,
+    every node executes each command, and the rules of `Replicated` apply.
 
     If the class derived from `Replicated` before, declare the version of your program that converts it:
     `class Ledger(Transactional, converted=2)`. Until that version is in force, a failed command keeps its changes and a table has
