@@ -237,7 +237,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         """The number of snapshots that another thread has yet to restore."""
         self._on_replaced: Callable[[], None] | None = None
         """See `lend`; None: the state machine is not lent."""
-        self._due: list[tuple[LogIndex, Callable[[], None]]] = []
+        self._due: list[tuple[LogIndex, Callable[[], None], Callable[[Batch], None]]] = []
         self._logged = RateLimiter(WARN_EVERY_NS)
 
     def start(self, applied_index: LogIndex, observer: ApplyObserver | None = None) -> None:
@@ -271,9 +271,14 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     # -- snapshots
 
-    def at(self, index: LogIndex, begin: Callable[[], None]) -> None:
-        """Call `begin` between two batches, as soon as the entries up to `index` are executed."""
-        self._due.append((index, begin))
+    def at(
+        self, index: LogIndex, begin: Callable[[], None], on_later: Callable[[Batch], None] = _ignore
+    ) -> None:
+        """Call `begin` between two batches, as soon as the entries up to `index` are executed.
+
+        on_later: gets each later batch that must be applied first, because `index` is between effects and their last call.
+        """
+        self._due.append((index, begin, on_later))
         self.wake()
 
     def pause(self) -> None:
@@ -430,6 +435,9 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         return 1
 
     def _read_effects(self, batch: Batch) -> None:
+        for index, _, on_later in self._due:
+            if index < batch.first_index and self._effects.is_waiting:
+                on_later(batch)
         try:
             effects = self._effects.read(batch)
         except ValueError as error:

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 
 from ....core import effects as fx
+from ....core.batch import Batch
 from ....core.messages import RequestChunk
 from ....core.rules import Rule
 from ....core.summary import LogSummary, Snapshot
@@ -74,7 +75,7 @@ class Snapshots:
         if self._machine is None:
             self._begin(due)
         else:
-            self._machine.at(due.index, partial(self._begin, due))
+            self._machine.at(due.index, partial(self._begin, due), partial(_extend, due))
 
     def _begin(self, at: fx.SnapshotDue) -> None:
         if self._taking is not at:
@@ -295,3 +296,11 @@ class Snapshots:
         """Runs last on the worker. Remove unfinished files."""
         if self._incoming is not None:
             self._incoming.abandon()
+
+
+def _extend(due: fx.SnapshotDue, batch: Batch) -> None:
+    """Let a snapshot include the next batch. All nodes do so up to the same one, so their files are still equal."""
+    if batch.first_index == due.index + 1:  # Otherwise the state was replaced.
+        due.index, due.term = batch.last_index, batch.term
+        due.summary.append(batch)
+        due.summary.settle(batch.last_index)
