@@ -14,6 +14,7 @@ from typing import Final
 from .bug import Bug
 from .bugs import (
     dictionary,
+    effects,
     elections,
     holding,
     leases,
@@ -49,6 +50,7 @@ AREAS: Final = {
     "holding": holding.BUGS,
     "timers": timers.BUGS,
     "transactions": transactions.BUGS,
+    "effects": effects.BUGS,
     "progress": progress.BUGS,
 }
 

@@ -50,3 +50,18 @@ def test_slow_queries_see_one_state_and_a_seed_replays_them() -> None:
 def test_slow_queries_hold_under_all_faults(seed: int) -> None:
     report = simulate(Plan(seed=seed, workload="reports", seconds=30))
     assert report.violation is None, f"at {report.at_s} s: {report.violation}"
+
+
+def test_random_receipts_are_kept_and_a_seed_replays_them() -> None:
+    plan = Plan(seed=4, workload="receipts", seconds=3, rate_per_s=20, faults=(), size=1)
+    report = simulate(plan)
+    assert report.violation is None, f"at {report.at_s} s: {report.violation}"
+    assert all(report.operations.get(outcome) for outcome in ("ok", "undone", "timer", "read", "put"))
+    assert simulate(plan) == report
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(by_level(quick=1, ci=5)))
+def test_commands_that_run_once_hold_under_all_faults(seed: int) -> None:
+    report = simulate(Plan(seed=seed, workload="receipts", seconds=30))
+    assert report.violation is None, f"at {report.at_s} s: {report.violation}"

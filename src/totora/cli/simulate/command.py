@@ -69,7 +69,9 @@ OF_A_REPLAY: Final = ("trace", "history")
 @click.option("--list-faults", is_flag=True, help="List the kinds of faults.")
 @click.option(
     "--workload",
-    type=click.Choice(["log", "kv", "dict", "holding", "timers", "tally", "accounts", "reports", "all"]),
+    type=click.Choice(
+        ["log", "kv", "dict", "holding", "timers", "tally", "accounts", "reports", "receipts", "all"]
+    ),
     show_default="all; log with --replay",
     help="Requests of the clients. all: each seed with each workload.",
 )

@@ -5,7 +5,7 @@ compare the log -> start the node -> add empty nodes under the old IDs -> compar
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, cast
 
@@ -130,7 +130,7 @@ class NewCluster:
         for batch in self._batches:
             effects = reader.read(batch)
             if batch.kind != Kind.EFFECTS:
-                _execute(machine, time, codec, batch, effects or [None] * batch.count)
+                _execute(machine, time, codec, batch, iter(effects or ()))
         return machine
 
 
@@ -146,7 +146,7 @@ def _execute(
     time: MachineTime,
     codec: EntryCodec[Any],
     batch: Batch,
-    effects: Sequence[Effects | None],
+    effects: Iterator[Effects | None],
 ) -> None:
     with marked():
         if batch.machine_version > time.version:
@@ -155,10 +155,8 @@ def _execute(
         if skips_to(batch) == batch.last_index + 1:
             time.skip_numbers(batch.last_index + 1)
     with marked(moment=Moment(batch, time.age_ns)):
-        for payload, recorded in (
-            zip(batch.payloads(), effects, strict=True) if batch.kind == Kind.ENTRIES else ()
-        ):
-            if recorded is not None:
+        for payload in batch.payloads() if batch.kind == Kind.ENTRIES else ():
+            if (recorded := next(effects, None)) is not None:
                 complete(EffectsApplier(cast(Objects, machine)).start, recorded)
                 continue
             with suppress(Exception):  # The error is the result of the command.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast
 
@@ -278,6 +278,7 @@ class AccountsWorkload:
         self._handles: dict[Gate, Bank] = {}
         self._last_number = self._until_ns = 0
         self.entry_type: Any = self.machine().signature.command
+        world.settings = replace(world.settings, execute_on="all")
 
     def machine(self) -> _Machine:
         return _Machine(self.world.abort_on_error(self._check_replica))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
 
@@ -123,6 +124,7 @@ class ReportsWorkload:
         self._runs: Counter[int] = Counter()
         self._acknowledged = self._last_number = self._until_ns = 0
         self.entry_type: Any = self.machine().signature.command
+        world.settings = replace(world.settings, execute_on="all")
         for host in world.hosts.values():
             host.query_ns = partial(pick, world.fork(), DURATIONS_NS)
 

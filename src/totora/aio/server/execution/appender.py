@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
+from ....config import Settings
 from ....core.batch import HEADER_BYTES
 from ....core.events import EffectsProposed
 from ....core.roles import Leader
@@ -43,9 +44,12 @@ class Appender:
     last_index: the last call that it has appended. pages_index: the last piece of pages.
     """
 
-    def __init__(self, engine: Engine, batch_limit_bytes: int) -> None:
+    def __init__(self, engine: Engine, settings: Settings) -> None:
         self._engine, self._state = engine, engine.raft.state
-        self._piece_bytes: Final = min(PIECE_BYTES, batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
+        self._piece_bytes: Final = min(
+            settings.threshold(PIECE_BYTES), settings.batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES
+        )
+        self._step_bytes, self._uncommitted_bytes = map(settings.threshold, (STEP_BYTES, UNCOMMITTED_BYTES))
         self._outgoing: _Outgoing | None = None
         self.last_index: LogIndex = 0
         self.pages_index: LogIndex = 0
@@ -58,7 +62,7 @@ class Appender:
     def can_step(self) -> bool:
         """Whether it is busy, and need not wait for a commit."""
         role = self._state.role
-        is_full = isinstance(role, Leader) and role.uncommitted_bytes > UNCOMMITTED_BYTES
+        is_full = isinstance(role, Leader) and role.uncommitted_bytes > self._uncommitted_bytes
         return self._outgoing is not None and not (self._outgoing.after and is_full)
 
     def begin(self, works: Sequence[Work], basis: Basis) -> None:
@@ -82,7 +86,7 @@ class Appender:
         if not self.can_step:
             return True
         pieces = [next(outgoing.pieces)]
-        while not is_last_piece(pieces[-1]) and len(pieces) * self._piece_bytes < STEP_BYTES:
+        while not is_last_piece(pieces[-1]) and len(pieces) * self._piece_bytes < self._step_bytes:
             pieces.append(next(outgoing.pieces))
         proposals = [work.proposal for work in outgoing.works] if is_last_piece(pieces[-1]) else []
         expected = log.last_index + len(pieces) + sum(each.count for each in proposals)

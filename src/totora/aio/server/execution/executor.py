@@ -70,8 +70,9 @@ class Executor:
         self._roles: Final = roles_of(self._objects)
         self._on_slow: Final = on_slow
         self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
-        self._appender: Final = Appender(self._engine, context.settings.batch_limit_bytes)
+        self._appender: Final = Appender(self._engine, context.settings)
         self._pages: Final = PageWriter(context, objects, self._appender, confirmation, self._work_if_needed)
+        self._group_max, self._renew_bytes = map(context.settings.threshold, (GROUP_MAX, RENEW_BYTES))
         self._waiting: Final[deque[Work]] = deque()
         self._taken: Final[deque[Work]] = deque()
         """Those that a job has got, and that are not appended yet."""
@@ -228,7 +229,7 @@ class Executor:
     def _take(self) -> None:
         """Choose the next proposals. The core answers those that it would not append."""
         sequences: dict[int, int] = {}
-        while self._waiting and len(self._taken) < GROUP_MAX:
+        while self._waiting and len(self._taken) < self._group_max:
             proposal = self._waiting[0].proposal
             if self._taken and proposal.condition is not None:
                 return
@@ -276,7 +277,7 @@ class Executor:
         return (self._state.current_term, summary.machine_version, summary.rules), self._applier.restore_count
 
     def _is_worn(self, recorder: Recorder) -> bool:
-        return self._calls >= RENEW_CALLS or recorder.state.size_bytes >= RENEW_BYTES
+        return self._calls >= RENEW_CALLS or recorder.state.size_bytes >= self._renew_bytes
 
     def _needs_new_state(self, recorder: Recorder) -> bool:
         if not self._taken:

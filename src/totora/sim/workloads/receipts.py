@@ -1,0 +1,395 @@
+"""A simulated workload for commands that only the leader executes: a ledger whose receipts are random, and name the previous one.
+
+No model can predict such a state. But each execution of a command gives another receipt, so one that a replica has, or that a
+caller sees, shows whether exactly that execution was committed, and on which state it ran.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import secrets
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final, cast
+from uuid import UUID, uuid4
+
+import msgspec
+
+from ...errors import CommandInterrupted, NodeStopped, NotAppended, OutcomeUnknown, RaftError, Unavailable
+from ...machines.context import Context
+from ...machines.effects.records import Effects
+from ...machines.objects import Objects
+from ...machines.replicated import command, query
+from ...machines.running import require_moment
+from ...machines.steps import STEP_ITEMS, Steps, Unfinished, advance
+from ...machines.tables.table import Table
+from ...machines.transaction import Transaction
+from ...machines.transactional import Transactional
+from ...objects.events import Events
+from ...objects.queues import Queue
+from ...session.requests import Stale
+from ...trace.history.operations import Operation
+from ...types import Entry, LogIndex, NodeId, Term
+from ..env.clock import MS, S
+from ..env.gate import Gate, spend_command_time
+from ..env.sampling import pick
+from ..world import Host, World
+from .load import run_inside
+
+NAME: Final = "Till"
+HISTORY: Final = 8
+DELAY_MAX_S: Final = 4.0
+POLL_S: Final = 0.05
+TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0)
+COMMAND_TIMEOUT_S: Final = 2.0
+
+DURATIONS_NS: Final = (*[0] * 40, *[10 * MS] * 6, 200 * MS, 200 * MS, 1 * S, 3_600 * S)
+"""How long a group of commands, or a query, takes. The last one stands for code that never ends."""
+
+COPIES: Final = (*[0] * 20, 3, 3, 40, 40, 40, 1_200)
+"""How many further rows a command writes. Their effects need several pieces, and the last ones several steps."""
+
+
+class Order(msgspec.Struct, frozen=True, array_like=True):
+    """The argument of a command.
+
+    number: unique to a call and its repetitions. Its timer has the negative one.
+    delay_s: that of its timer and of its job; 0: it sets no timer.
+    cancels: the ID of a timer that it cancels.
+    """
+
+    number: int
+    copies: int = 0
+    delay_s: float = 0.0
+    cancels: int = 0
+    fails: bool = False
+
+
+class Receipt(msgspec.Struct, frozen=True, array_like=True):
+    """What a command did. position: counts the receipts from 1. job, timer: their IDs; 0: there is none."""
+
+    position: int
+    id: UUID
+    previous: UUID | None
+    order: Order
+    code: str
+    at_s: float
+    job: int
+    timer: int
+    has_cancelled: bool
+
+
+class Declined(Exception):
+    """Its argument is the position of the latest receipt and its ID, so it reveals what the command has read."""
+
+
+class Till(Transactional):
+    """The first release. copies: all of them have the position of one receipt."""
+
+    __totora_like_user__ = True
+
+    receipts: Table[int, Receipt]
+    copies: Table[int, int]
+    issued = Events(UUID, history=HISTORY)
+
+    def __init__(self, mails: Queue[str]) -> None:
+        self._mails = mails
+        super().__init__(NAME)
+
+    def _code(self) -> str:
+        return secrets.token_hex(4)
+
+    def _last(self) -> Receipt | None:
+        return self.receipts.get(len(self.receipts))
+
+    @command
+    def pay(self, order: Order) -> Receipt:
+        spend_command_time()
+        context, last, id = Context(self), self._last(), uuid4()
+        later = Order(-order.number, fails=random.random() < 0.1)
+        receipt = self.receipts[len(self.receipts) + 1] = Receipt(
+            len(self.receipts) + 1,
+            id,
+            None if last is None else last.id,
+            order,
+            self._code(),
+            time.time(),
+            self._mails.put.direct(str(id), delay_s=order.delay_s) if random.random() < 0.5 else 0,
+            context.after(order.delay_s, self.pay, later) if order.delay_s else 0,
+            context.cancel(order.cancels),
+        )
+        self.issued.emit(id)
+        if order.copies:
+            self.copies.clear()
+            self.copies.update(dict.fromkeys(range(order.copies), receipt.position))
+        if order.fails:
+            raise Declined(f"{receipt.position - 1} {receipt.previous}")
+        return receipt
+
+    @query
+    def latest(self) -> Receipt | None:
+        positions = Counter(self.copies.values())
+        assert len(positions) <= 1, "a query sees no part of a command"
+        for position, count in positions.items():
+            assert self.receipts[position].order.copies == count, "a query sees no part of a command"
+        return self._last()
+
+
+class EditedTill(Till):
+    """The second release. It has another behaviour, and no mark."""
+
+    __totora_like_user__ = True
+
+    def _code(self) -> str:
+        return f"edited {random.randrange(1_000)}"
+
+
+class _Machine(Objects):
+    """The objects of one node. check: is called after each command with effects, and each restore."""
+
+    def __init__(self, release: type[Till], check: Callable[[_Machine], None]) -> None:
+        self._check = check
+        self.mails = Queue(str, "mails")
+        self.till = release(self.mails)
+        super().__init__([self.till, self.mails])
+
+    def around_effects(self, start: Callable[[Effects], object], effects: Effects) -> object:
+        return advance(self._checked(start, effects))
+
+    def _checked(self, start: Callable[[Effects], object], effects: Effects) -> Steps[object]:
+        try:
+            outcome = start(effects)
+        except Unfinished as unfinished:
+            yield STEP_ITEMS
+            outcome = yield from unfinished.steps
+        self._check(self)
+        return outcome
+
+    def restore(self, parts: Iterator[bytes]) -> None:
+        super().restore(parts)
+        self._check(self)
+
+    def read(self, function: Callable[[], Any]) -> Any:
+        return Transaction(self.till.__totora__, writes=False).run(function)
+
+    def job(self, id: int) -> str | None:
+        job = self.mails.machine.jobs.get(id)
+        return None if job is None else job.value.decode()
+
+
+class _Book:
+    """The receipts in the order in which the first replica has applied them. Its methods raise AssertionError.
+
+    entries: the last index and the term of the batch of each. timers: the number of the order of each pending timer.
+    """
+
+    def __init__(self, is_committed: Callable[[LogIndex, Term], bool]) -> None:
+        self._is_committed = is_committed
+        self.receipts: list[Receipt] = []
+        self._entries: list[tuple[LogIndex, Term]] = []
+        self.numbers: set[int] = set()
+        self.timers: dict[int, int] = {}
+
+    def _id_at(self, position: int) -> UUID | None:
+        return self.receipts[position - 1].id if position else None
+
+    def applied(self, receipt: Receipt) -> None:
+        """This is the latest receipt of a replica."""
+        if receipt.position == len(self.receipts) + 1:
+            self._add(receipt)
+        assert self.receipts[receipt.position - 1 : receipt.position] == [receipt], (
+            f"a command runs on the effects of all earlier ones: a replica has {receipt}"
+        )
+
+    def _add(self, receipt: Receipt) -> None:
+        order, batch = receipt.order, require_moment("a receipt").batch
+        assert receipt.previous == self._id_at(receipt.position - 1), (
+            f"a command runs on the effects of all earlier ones: {receipt} follows another one"
+        )
+        assert not order.fails, f"a failed command has no effect: {order}"
+        assert order.number not in self.numbers, f"a call takes effect once: {order}"
+        if order.number < 0:
+            due = [id for id, number in self.timers.items() if number == order.number]
+            assert due, f"only a pending timer runs: {order}"
+            del self.timers[due[0]]
+        if receipt.has_cancelled:
+            assert self.timers.pop(order.cancels, 0), f"only a pending timer can be cancelled: {receipt}"
+        if receipt.timer:
+            assert receipt.timer not in self.timers, f"each timer has its own ID: {receipt}"
+            self.timers[receipt.timer] = -order.number
+        self.numbers.add(order.number)
+        self.receipts.append(receipt)
+        self._entries.append((batch.last_index, batch.term))
+
+    def seen(self, position: int, id: str) -> None:
+        """A caller has learnt of this receipt. position: 0: of the empty ledger."""
+        is_known = position <= len(self.receipts) and str(self._id_at(position)) == id
+        is_committed = is_known and (not position or self._is_committed(*self._entries[position - 1]))
+        assert is_committed, f"a caller sees only what is committed: receipt {position}, {id}"
+
+
+class ReceiptsWorkload:
+    """Clients that together send about `rate_per_s` groups of calls per second. Each start of a node chooses its release."""
+
+    patience_s: float = max(TIMEOUTS_S) + 2 * DELAY_MAX_S
+    history: Sequence[Operation] = ()
+
+    def __init__(self, world: World, *, clients: int = 6, rate_per_s: float = 5.0) -> None:
+        self.world = world
+        self.counts: Counter[str] = Counter()
+        self._clients, self._pause_s = clients, clients / rate_per_s
+        self._rng = world.fork()
+        self._book = _Book(lambda index, term: world.is_committed is None or world.is_committed(index, term))
+        self._handles: dict[Gate, _Machine] = {}
+        self._keyed: list[Order] = []
+        self._outcomes: dict[int, Receipt | str] = {}
+        self._not_appended: set[int] = set()
+        self._jobs: dict[int, str] = {}
+        self._acknowledged = self._last_number = self._until_ns = 0
+        self.entry_type: Any = self.machine().signature.command
+        world.settings = replace(world.settings, command_timeout_s=COMMAND_TIMEOUT_S)
+        for host in world.hosts.values():
+            host.query_ns = self._duration_ns
+
+    def _duration_ns(self) -> int:
+        return pick(self._rng, DURATIONS_NS) if self.world.loop.now_ns < self._until_ns else 0
+
+    def machine(self) -> _Machine:
+        return _Machine(pick(self._rng, (Till, EditedTill)), self.world.abort_on_error(self._check_replica))
+
+    def _check_replica(self, machine: _Machine) -> None:
+        last: Receipt | None = machine.read(machine.till._last)
+        if last is None or self.world.loop.is_closed():  # A restored cluster has another history.
+            return
+        self._book.applied(last)
+        latest = self._book.receipts[max(0, last.position - HISTORY) : last.position]
+        assert Till.issued.events(machine.till)[-HISTORY:] == [each.id for each in latest], (
+            f"a command runs on the effects of all earlier ones: other events at receipt {last.position}"
+        )
+        assert not last.job or machine.job(last.job) == str(last.id), f"each job has its own ID: {last}"
+
+    # -- clients
+
+    def begin(self, seconds: float) -> None:
+        self._until_ns = self.world.loop.now_ns + round(seconds * S)
+        self._tasks = [self.world.task(self._client(self.world.fork())) for _ in range(self._clients)]
+
+    async def _client(self, rng: random.Random) -> None:
+        while self.world.loop.now_ns < self._until_ns:
+            if (host := self.world.any_member(rng)) is not None:
+                if host.gate not in self._handles:
+                    self._handles[host.gate] = _Machine(Till, lambda _: None)
+                    self._handles[host.gate].bind(host.running)
+                await run_inside(host, partial(self._send_group, rng, self._handles[host.gate]), POLL_S)
+            await self.world.sleep(5 * self._pause_s * rng.random() ** 4)
+
+    async def _send_group(self, rng: random.Random, handle: _Machine) -> None:
+        """Calls of one turn of the event loop are in one proposal."""
+        kinds = (*[self._pay] * 5, self._pay_with_key, self._pay_with_key, self._ask, self._put, self._take)
+        timeout_s = pick(rng, TIMEOUTS_S)
+        calls = [pick(rng, kinds)(rng, handle, timeout_s) for _ in range(pick(rng, (1, 1, 1, 2, 4)))]
+        await asyncio.gather(*map(self._count_outcome, calls))
+
+    async def _count_outcome(self, call: Awaitable[str]) -> None:
+        try:
+            outcome = await call
+        except (NotAppended, OutcomeUnknown, NodeStopped, Unavailable) as error:
+            outcome = type(error).__name__
+        self.counts[outcome] += 1
+
+    def _next_number(self) -> int:
+        self._last_number += 1
+        return self._last_number
+
+    def _order(self, rng: random.Random) -> Order:
+        delay_s = DELAY_MAX_S * (0.001 + rng.random() ** 3) if rng.random() < 0.3 else 0.0
+        cancels = pick(rng, [0, *sorted(self._book.timers)[-2:]]) if rng.random() < 0.2 else 0
+        return Order(self._next_number(), pick(rng, COPIES), delay_s, cancels, rng.random() < 0.15)
+
+    async def _pay(self, rng: random.Random, handle: _Machine, timeout_s: float) -> str:
+        order, before = self._order(rng), self._acknowledged
+        try:
+            return await self._check_call(order, handle.till.pay.using(timeout_s=timeout_s)(order), before)
+        except (NotAppended, CommandInterrupted) as error:
+            self._not_appended.add(order.number)
+            return type(error).__name__
+
+    async def _pay_with_key(self, rng: random.Random, handle: _Machine, timeout_s: float) -> str:
+        if not self._keyed or rng.random() < 0.4:
+            self._keyed.append(self._order(rng))
+        order = pick(rng, self._keyed[-3:])
+        try:
+            pay = handle.till.pay.using(timeout_s=timeout_s, key=str(order.number))
+            return await self._check_call(order, pay(order), 0)
+        except CommandInterrupted:
+            return "CommandInterrupted"
+
+    async def _check_call(self, order: Order, call: Awaitable[Receipt], before: int) -> str:
+        """before: the call must see this receipt."""
+        outcome: Receipt | str
+        try:
+            outcome = await call
+            assert outcome.order == order, f"a command returns its result: {order} gave {outcome}"
+            position, id = outcome.position, str(outcome.id)
+        except Declined as error:
+            outcome = str(error)
+            position, id = int(outcome.split()[0]), outcome.split()[1]
+        self._saw(position, id, before)
+        first = self._outcomes.setdefault(order.number, outcome)
+        assert outcome == first, f"a key gives the first outcome: {outcome} after {first}"
+        return "undone" if isinstance(outcome, str) else "ok"
+
+    def _saw(self, position: int, id: str, before: int) -> None:
+        self._book.seen(position, id)
+        assert position >= before, f"a call sees all acknowledged receipts: {position} instead of {before}"
+        self._acknowledged = max(self._acknowledged, position)
+
+    async def _ask(self, rng: random.Random, handle: _Machine, timeout_s: float) -> str:
+        read, before = (Stale(60), 0) if rng.random() < 0.5 else (None, self._acknowledged)
+        last = await handle.till.latest.using(timeout_s=timeout_s, read=read)()
+        self._saw(0 if last is None else last.position, str(last and last.id), before)
+        return "read"
+
+    async def _put(self, rng: random.Random, handle: _Machine, timeout_s: float) -> str:
+        """Every node executes this call, and the leader counts its ID."""
+        text = f"mail {self._next_number()}"
+        put = handle.mails.put.using(timeout_s=timeout_s, key=text if rng.random() < 0.3 else None)
+        id = await put(text, delay_s=pick(rng, (0, 0, 0.5)))
+        assert self._jobs.setdefault(id, text) == text, f"each job has its own ID: {text} got {id}"
+        return "put"
+
+    async def _take(self, rng: random.Random, handle: _Machine, timeout_s: float) -> str:
+        """These calls pass the commands that wait, and set timers of their own."""
+        try:
+            if (task := await handle.mails.try_take.using(timeout_s=timeout_s)()) is not None:
+                await task.give_back(delay_s=rng.random())
+        except RaftError as error:
+            return type(error).__name__
+        return "taken"
+
+    # -- after the faults
+
+    def farewell(self, id: NodeId) -> Any:
+        return Till.pay.messages[f"{NAME}.pay"](Order(self._next_number()))
+
+    def check(self, log: Sequence[Entry[Any]], hosts: Sequence[Host]) -> None:
+        book = self._book
+        assert not (both := sorted(book.numbers & self._not_appended)), (
+            f"a refused call has no effect: {both}"
+        )
+        self.counts["timer"] = sum(number < 0 for number in book.numbers)
+        self.counts["edited"] = sum(each.code.startswith("edited") for each in book.receipts)
+        jobs = [*self._jobs.items(), *((each.job, str(each.id)) for each in book.receipts if each.job)]
+        for host in hosts:
+            self._check_final(cast(_Machine, host.machine), jobs)
+        checksums = [cast(_Machine, host.machine).checksums() for host in hosts]
+        assert all(each == checksums[0] for each in checksums), f"all replicas are equal: {checksums}"
+
+    def _check_final(self, machine: _Machine, jobs: Sequence[tuple[int, str]]) -> None:
+        receipts = machine.read(lambda: list(machine.till.receipts.values()))
+        assert receipts == self._book.receipts, "every acknowledged result is in the state"
+        assert all(machine.job(id) == text for id, text in jobs), "each job has its own ID"
