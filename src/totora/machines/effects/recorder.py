@@ -155,8 +155,7 @@ class Recorder:
         return effects
 
     def _import(self, call: bytes) -> Effects | None:
-        if self._failure is not None:
-            raise self._failure.error
+        self._begin(self._name, 0)
         entry = self._decoded(call)
         conflicts = record_import(self.state, entry.version, entry.names, entry.changes, entry.is_forced)
         return None if conflicts is None else self._with_result(conflicts)
