@@ -8,7 +8,7 @@ import pytest
 
 from tests import probe
 from tests.sim.releases import back_up_and_restore, logged
-from totora import Settings, Table, Transactional, command, query
+from totora import Replicated, Settings, Table, Transactional, command, query
 from totora.machines import Objects
 from totora.machines.effects import pages
 from totora.machines.equal_rows import ALL
@@ -250,6 +250,48 @@ def test_releases_with_other_code_and_added_attributes_have_equal_checksums():
         await cluster.compare()
 
     Shops().run(scenario)
+
+
+class AsTable(Transactional):
+    prices: Table[str, int]
+
+    @command
+    def change(self) -> None:
+        pass
+
+
+class AsRow(Transactional):
+    prices: dict[str, int]
+    change = AsTable.change
+
+
+class AsPlain(Replicated):
+    prices: dict[str, int]
+    change = AsTable.change
+
+
+class Without(Transactional):
+    change = AsTable.change
+
+
+@pytest.mark.parametrize(
+    ("kinds", "stays"),
+    [
+        ((AsRow, AsRow), True),
+        ((AsTable, Without, AsTable), True),
+        ((AsRow, Without, AsRow), False),
+        ((AsRow, AsTable, AsRow), False),
+        ((AsRow, AsPlain, AsRow), False),
+        ((AsTable, AsPlain, AsTable), False),
+    ],
+)
+def test_attribute_stays_equal_only_if_each_release_keeps_its_bytes(kinds, stays):
+    before, *later = (Objects([kind("Prices")]) for kind in kinds)
+    before.equal_rows.extend(("Prices", "prices"), ALL)
+    for machine in later:
+        machine.restore(before.capture().parts())
+        before = machine
+    assert bool(before.equal_rows.extents) == stays
 
 
 def test_restored_backup_keeps_it():

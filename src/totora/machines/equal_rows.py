@@ -36,6 +36,11 @@ class EqualRows:
             self.extents[name] = extent
             self.change_count += 1
 
+    def forget(self, name: Name) -> None:
+        """This node has other bytes of one attribute than the leader."""
+        if self.extents.pop(name, None) is not None:
+            self.change_count += 1
+
     def end(self) -> None:
         """This node may encode rows itself. That concerns all attributes, because other nodes may write other ones."""
         self.end_count += 1

@@ -68,7 +68,10 @@ def apply_pages(objects: Objects, pages: Iterable[Page]) -> None:
         name = page.owner, page.attribute
         if (store := tables.get(name)) is not None:
             if page.is_table != (store.keys is not None):
-                continue  # The release of the leader has one row where this one has a table, or the reverse.
+                equal.forget(
+                    name
+                )  # The release of the leader has one row where this one has a table, or the reverse.
+                continue
             _replace(store, page)
         # A command that every node has executed may have ended the earlier pages.
         if not page.start or equal.extents.get(name) == page.start:

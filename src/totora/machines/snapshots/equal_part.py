@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 import msgspec
 
@@ -15,37 +15,47 @@ from ..tables.attribute import RowAttribute
 _PREFIX: Final = "&"
 """It is stored as the name of an attribute with this prefix and an empty value, which earlier releases ignore."""
 
-_DECODE: Final = msgspec.json.Decoder(list[tuple[Name, bytes]]).decode
+_Form: TypeAlias = Literal["table", "row", "plain", "missing"]
+"""How a program keeps an attribute."""
+
+_DECODE: Final = msgspec.json.Decoder(list[tuple[Name, bytes, _Form]]).decode
 
 
-def equal_part(owner: str, extents: Extents) -> bytes:
+def equal_part(owner: str, objects: Mapping[str, Replicated], extents: Extents) -> bytes:
     """owner: an object that all members know."""
-    text = msgspec.json.encode(sorted(extents.items())).decode()
-    return msgspec.msgpack.encode((owner, _PREFIX + text, None))
+    items = [(name, extent, _form_of(objects, name)) for name, extent in sorted(extents.items())]
+    return msgspec.msgpack.encode((owner, _PREFIX + msgspec.json.encode(items).decode(), None))
 
 
 def without_equal_part(
     parts: Iterable[bytes], objects: Mapping[str, Replicated], extents: dict[Name, bytes]
 ) -> Iterator[bytes]:
-    """The other parts. extents: has those of the restored state after the last part."""
-    saved: dict[Name, bytes] = {}
-    present: set[Name] = set()
+    """The other parts. extents: gets those that hold for the restored state."""
     for part in parts:
-        owner, stored, _ = read_part(part)
-        if stored.startswith(_PREFIX):
-            saved.update(_DECODE(stored.removeprefix(_PREFIX)))
-        else:
-            present.add((owner, stored))
+        stored = read_part(part)[1]
+        if not stored.startswith(_PREFIX):
             yield part
-    extents.update(
-        (name, extent) for name, extent in saved.items() if name in present or not _is_one_row(objects, name)
-    )
+            continue
+        extents.update(
+            (name, extent)
+            for name, extent, saved in _DECODE(stored.removeprefix(_PREFIX))
+            if _stays_equal(saved, _form_of(objects, name))
+        )
 
 
-def _is_one_row(objects: Mapping[str, Replicated], name: Name) -> bool:
-    """Without a part, such an attribute gets its initial value in the encoding of this node. A table is empty."""
+def _stays_equal(saved: _Form, now: _Form) -> bool:
+    """A table without parts is empty. Another attribute gets its initial value, which this node encodes itself.
+
+    The bytes of a dictionary that has been a table, or plain, depend on the releases that the node has run.
+    """
+    return now == saved != "plain" or now == "missing" or (saved, now) == ("missing", "table")
+
+
+def _form_of(objects: Mapping[str, Replicated], name: Name) -> _Form:
     attribute = state_of(type(objects[name[0]])).stored.get(name[1]) if name[0] in objects else None
-    return isinstance(attribute, RowAttribute) and attribute.keys is None
+    if isinstance(attribute, RowAttribute):
+        return "row" if attribute.keys is None else "table"
+    return "missing" if attribute is None else "plain"
 
 
 def extents_of(objects: Mapping[str, Replicated]) -> Extents:
