@@ -79,6 +79,10 @@ EVENTS: Final[Mapping[str, str]] = {
         "got {cause} in entry {index} ({command}): free memory or disk space, and start it again. If this command stops "
         "every node, start all with Settings(skip_entries=({index},))"
     ),
+    "command_not_skipped": (
+        "applied entry {index:,} although it is in skip_entries: the leader has executed it, so this node runs no code "
+        "for it, and later commands have read its effects. To undo it, send a command that corrects the data"
+    ),
     "command_skipped": "did not execute entry {index:,} because of skip_entries",
     "shared_authority": "has etcd users, but also accepts their CA on its own port, where a certificate that names no user has "
     "full access: use another CA for etcd's clients (--etcd-cert, --etcd-key, --etcd-ca)",

@@ -593,6 +593,10 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             elif self.is_unusable:
                 self._outcomes.append(None)
             else:
+                if (
+                    self._skipped and self.applied_index + 1 in self._skipped
+                ):  # Later effects depend on these.
+                    self._around.log("warning", "command_not_skipped", index=self.applied_index + 1)
                 RUNNING[self._run] = None
                 try:
                     self._outcomes.append(self._apply_effects(entry))
