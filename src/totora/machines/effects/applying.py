@@ -115,7 +115,7 @@ class EffectsApplier:
 
 def _outcome_of(effects: Effects) -> Any:
     if effects.raised is not None:
-        return RecordedFailure.of(effects.raised)
+        return RecordedFailure(effects.raised)
     if not isinstance(effects.result, bytes):
         return effects.result
     return (
