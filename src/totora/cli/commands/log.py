@@ -9,6 +9,8 @@ from typing import Any
 
 import click
 
+from ...aio.api.steps import Steps
+from ...aio.api.watching import Pages, Watch
 from ...aio.client import Client
 from ...core.batch import Kind
 from ...errors import Compacted
@@ -55,7 +57,7 @@ from ..support.user_code import import_objects
 @click.option(
     "--key",
     metavar="KEY",
-    help="Only calls with this idempotency key or argument. Write one that is no text as JSON.",
+    help="Only calls with this idempotency key, argument or key of a changed row. Write one that is no text as JSON.",
 )
 @cluster_options(5.0, nodes_required=False)
 def log(
@@ -71,7 +73,8 @@ def log(
     key: str | None,
 ) -> None:
     """Print the committed entries: index, term and content, with control characters escaped. Entries that are not text are
-    printed as JSON, and with --objects as calls with decoded arguments.
+    printed as JSON, and with --objects as calls with decoded arguments. If the leader alone has executed a call, its effects and
+    its outcome follow in indented lines.
 
     Indexes may skip, because the cluster adds entries of its own. If a snapshot has replaced the beginning of the log, --from an
     earlier index fails and names the first entry that is kept.
@@ -82,7 +85,7 @@ def log(
     --data prints everything in the data directory of a stopped node, committed or not.
 
     --json: objects with index, term and value. A call of an object also has call, with object, command, and if it has them
-    arguments, key and timer.
+    arguments, key and timer. If the leader alone has executed it, there are also outcome and effects.
     """
     if first is not None and last is not None and last < first:
         raise click.UsageError(f"--to {last} is before --from {first}")
@@ -111,9 +114,13 @@ def _print_files(source: Path, printer: EntryPrinter, first: LogIndex | None, la
         first, last = first or past.first_index, past.last_index if last is None else last
         is_text = past.fingerprint in (plain_types(str).fingerprint, plain_types(bytes).fingerprint)
         show = printer.print_text if is_text and not printer.needs_calls else printer.print_encoded
-        for batch in past.batches(first, last):
+        # The effects of a call come before it.
+        for batch in past.batches(first if is_text else past.first_index, last):
             if batch.first_index > last:
                 break
+            printer.effects.add(batch)
+            if batch.last_index < first:
+                continue
             payloads = batch.payloads() if batch.kind == Kind.ENTRIES else ()
             for index, payload in enumerate(payloads, batch.first_index):
                 if first <= index <= last:
@@ -133,14 +140,20 @@ def _print_cluster(
             start = first or 1
             if follow:
                 start = max(start, await client.read_index() + 1)
-            async for entry in client.entries(first):
+            backend = client._backend()
+            await printer.effects.begin_at(backend, first or 1, None)
+            pages = Pages(client._backend, client._codec, first, None)
+            pages.on_batch = printer.effects.add
+            async for entry in Steps(pages.read):
                 if last is not None and entry.index > last:
                     break
                 show(entry.index, entry.term, entry.value)
                 start = max(start, entry.index + 1)
             if follow:
                 sys.stdout.flush()
-                async for entry in client.watch(start):
+                watch = Watch(backend, client._codec, start)
+                watch.on_batch = printer.effects.add
+                async for entry in Steps(watch.read):
                     show(entry.index, entry.term, entry.value)
                     sys.stdout.flush()
         except Compacted as error:

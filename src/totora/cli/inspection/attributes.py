@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple, get_args
 
 import msgspec
@@ -26,9 +25,7 @@ from ...schema.translation import FromStored
 from ...wire.entries import EntryReader
 from ...wire.results import Results
 from .calls import CallReader
-from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, shown_as, values_of
-
-_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+from .values import UNTYPED, WantedKey, decode_untyped, decoded_by, key_text, shown_as, time_of, values_of
 
 
 class View(NamedTuple):
@@ -137,7 +134,7 @@ class AttributeReader:
             case Timers(), "calls":
                 return lambda data: self._calls.read(data) or decode_untyped(data)
             case Timers(), "dues":
-                return _time_of
+                return time_of
             case Keys(), "keys":
                 return lambda kept: {"fingerprint": kept[0].hex(), "age_ns": kept[1]}
             case Keys() as keys, "outcomes":
@@ -176,10 +173,3 @@ def _with_value(decode: Callable[[bytes], Any] | None) -> Callable[[Any], dict[s
         return fields | {"value": None if is_gone else (decode or UNTYPED.shown)(record.value)}
 
     return show
-
-
-def _time_of(utc_ns: int) -> object:
-    try:
-        return msgspec.to_builtins(_EPOCH + timedelta(microseconds=utc_ns // 1_000))
-    except OverflowError:
-        return utc_ns

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 import msgspec
 
+from ...machines.effects.records import Effects
 from ...machines.objects import Objects
 from ...types import LogIndex, Term
 from ..support.exits import Failed
-from ..support.text import escape, is_colorful, to_json
+from ..support.text import count, escape, is_colorful, to_json
 from .calls import Call, CallReader
+from .effects import Effect, EffectsFormat, effect_text, outcome_text
 from .names import is_selected, require_known
+from .pairing import EffectsOfCalls
 from .values import WantedKey, decode_untyped
+
+EFFECTS_SHOWN_MAX: Final = 20
+"""The text shows so many effects of a call, and all rows that --key selects. JSON has all of them."""
 
 
 class EntryPrinter:
@@ -22,6 +28,7 @@ class EntryPrinter:
 
     whole: the user's objects, if they are given.
     owners, commands, key: with one of these, only the calls that match all are printed.
+    effects: it needs the batches of the entries.
     """
 
     def __init__(
@@ -40,6 +47,8 @@ class EntryPrinter:
                 "--command", commands, {name: None for owner, _, name in tags if is_selected(owner, owners)}
             )
         self._calls: Final = CallReader(whole)
+        self.effects: Final = EffectsOfCalls()
+        self._format: Final = EffectsFormat(whole, self._calls)
         self._has_objects, self._as_json = whole is not None, as_json
         self._owners, self._commands = owners, commands
         self._has_read_call = False
@@ -66,28 +75,56 @@ class EntryPrinter:
                 "this log has no calls of objects: leave out --objects, --object, --command and --key"
             )
         self._has_read_call = True
-        if not self._is_selected(call):
+        effects = self.effects.of(index)
+        if not self._is_selected(call, effects):
             return
         if self._as_json:
             entry = {"index": index, "term": term, "value": _without_type(data)}
-            line = to_json(entry if call is None else entry | {"call": call})
+            if call is not None:
+                entry["call"] = call
+            if effects is not None:
+                entry["outcome"] = self._format.outcome(call, effects)
+                entry["effects"] = list(self._format.effects(effects))
+            line = to_json(entry)
         elif call is not None and (self._has_objects or call.key is not None):
             line = self._line(index, term, str(call))
         else:
             value = _without_type(data)
             line = self._line(index, term, value if isinstance(value, str) else to_json(value))
         sys.stdout.write(f"{line}\n")
+        if effects is not None and not self._as_json:
+            for text in list(self._details(call, effects)) or ["changed nothing"]:
+                sys.stdout.write(f"{'':18}{escape(text)}\n")
+
+    def _details(self, call: Call | None, effects: Effects) -> Iterator[str]:
+        left_out = 0
+        for position, effect in enumerate(self._format.effects(effects)):
+            if position < EFFECTS_SHOWN_MAX or self._has_key(effect):
+                yield effect_text(effect)
+            else:
+                left_out += 1
+        if left_out:
+            yield f"and {count(left_out, 'more effect')}, which --json shows"
+        if (text := outcome_text(self._format.outcome(call, effects))) is not None:
+            yield text
+
+    def _has_key(self, effect: Effect) -> bool:
+        return self._key is not None and "key" in effect and self._key.matches(effect["key"])
 
     def _line(self, index: LogIndex, term: Term, text: str) -> str:
         return f"{self._prefix.format(index, term)}{escape(text)}"
 
-    def _is_selected(self, call: Call | None) -> bool:
+    def _is_selected(self, call: Call | None, effects: Effects | None) -> bool:
         if call is None:
             return not (self._owners or self._commands or self._key)
         return (
             is_selected(call.object, self._owners)
             and (not self._commands or call.command in self._commands)
-            and (self._key is None or call.has(self._key))
+            and (
+                self._key is None
+                or call.has(self._key)
+                or (effects is not None and any(map(self._has_key, self._format.effects(effects))))
+            )
         )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 import msgspec
@@ -16,6 +17,7 @@ from ...wire.entries import EntryCodec
 from ..support.text import to_json
 
 UNTYPED: Final = JsonForm(Any)
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 def shown_as(hint: Any) -> Callable[[Any], Any]:
@@ -54,6 +56,14 @@ def values_of(replica: Replicated) -> Callable[[bytes], Any] | None:
     """Returns a function that decodes the values of a dictionary, a set or a queue; None: the object is none of these."""
     own = (replica.queue if isinstance(replica, DeadLetters | Delays) else replica).__totora__
     return None if own.values is None else decoded_by(EntryCodec(own.value_hint).decode, own.value_hint)
+
+
+def time_of(utc_ns: int) -> object:
+    """The JSON form of the time of a timer."""
+    try:
+        return msgspec.to_builtins(_EPOCH + timedelta(microseconds=utc_ns // 1_000))
+    except OverflowError:
+        return utc_ns
 
 
 def key_text(key: Any) -> str:

@@ -1,0 +1,193 @@
+"""`EffectsFormat`: decodes what a call did at the leader, for `totora log`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import cache
+from typing import Any, Final, assert_never, cast, get_args
+
+import msgspec
+
+from ...aio.api.machine_api import ValueDecoder
+from ...machines.changes import (
+    Change,
+    EventEmitted,
+    JobAdded,
+    KeyUsed,
+    QueriesWoken,
+    RecordsImported,
+    RowsWritten,
+    TableCleared,
+    TimerCancelled,
+    TimeRead,
+    TimerFired,
+    TimerSet,
+)
+from ...machines.effects.records import Effects
+from ...machines.encoding.state import Attribute, declarations_of, state_of
+from ...machines.events import EventLog
+from ...machines.objects import Objects
+from ...machines.tables.attribute import RowAttribute
+from ..support.text import to_json
+from .calls import Call, CallReader
+from .values import UNTYPED, decode_untyped, decoded_by, shown_as, time_of, values_of
+
+Effect = dict[str, Any]
+"""One effect as JSON. Its `kind` decides the other fields (docs/reference/commands.md)."""
+
+_DECODE_ROWS: Final = msgspec.msgpack.Decoder(list[bytes | None]).decode
+
+
+class EffectsFormat:
+    """whole: the user's objects. Without them, or if they lack a name, values are decoded without their types."""
+
+    def __init__(self, whole: Objects | None, calls: CallReader) -> None:
+        self._whole, self._calls = whole, calls
+        self._results: Final = cache(self._result_reader)
+        self._attributes: Final = cache(self._attribute_reader)
+        self._jobs: Final = cache(self._job_reader)
+
+    def outcome(self, call: Call | None, effects: Effects) -> dict[str, Any] | None:
+        """The result or the error as JSON. None: each node decides it when it applies the entry."""
+        if any(type(each) is RecordsImported for each in effects.changes):
+            return None
+        if any(type(each) is KeyUsed and not each.is_new for each in effects.changes):
+            return {"repeated": True}
+        if (raised := effects.raised) is not None:
+            name = raised.kind.rpartition(":")[2] or "DecodeFailed"
+            return {"error": name, "message": raised.text, "traceback": raised.frames}
+        if not isinstance(effects.result, bytes):
+            return {"result": effects.result}
+        return {"result": self._results(call and f"{call.object}.{call.command}")(effects.result)}
+
+    def effects(self, effects: Effects) -> Iterator[Effect]:
+        """The changes that users can see, with one item for each row."""
+        for change in effects.changes:
+            if type(change) is RowsWritten:
+                yield from self._rows(change)
+            elif (effect := self._effect(change)) is not None:
+                yield effect
+
+    def _effect(self, change: Change) -> Effect | None:
+        match change:
+            case TableCleared():
+                name = self._attributes(change.owner, change.attribute).name
+                return {"kind": "clear", "object": change.owner, "attribute": name}
+            case JobAdded():
+                value = self._jobs(change.queue)(change.value)
+                return {"kind": "job", "object": change.queue, "id": change.id, "value": value}
+            case EventEmitted():
+                reader = self._attributes(change.owner, change.stream)
+                place = {"object": change.owner, "attribute": reader.name, "position": change.position}
+                return {"kind": "event", **place, "value": reader.value(change.event)}
+            case TimerSet():
+                call = self._calls.read(change.call)
+                return {"kind": "timer", "id": change.id, "due": time_of(change.due_ns), "call": call}
+            case TimerCancelled():
+                return {"kind": "cancel", "id": change.id}
+            case TimerFired():
+                return {"kind": "fire", "id": change.id}
+            case RecordsImported():
+                return {"kind": "import"}
+            case RowsWritten() | TimeRead() | QueriesWoken() | KeyUsed():
+                return None
+            case _:
+                assert_never(change)
+
+    def _rows(self, change: RowsWritten) -> Iterator[Effect]:
+        reader = self._attributes(change.owner, change.attribute)
+        place = {"object": change.owner, "attribute": reader.name}
+        for key, row in zip(reader.keys(change.keys), _DECODE_ROWS(change.rows), strict=True):
+            where = {**place, "key": key} if reader.has_keys else place
+            if row is None:
+                yield {"kind": "delete", **where}
+            else:
+                yield {"kind": "write", **where, "value": reader.value(row)}
+
+    def _result_reader(self, command: str | None) -> Callable[[bytes], Any]:
+        kind = None if self._whole is None else self._whole.stored.commands.get(command or "")
+        if kind is None:
+            return decode_untyped
+        decoder = ValueDecoder(are_stored=True)
+        return _shown_by(lambda data: decoder.decode(data, kind.returns), kind.returns)
+
+    def _job_reader(self, queue: str) -> Callable[[bytes], Any]:
+        replica = None if self._whole is None else self._whole.objects.get(queue)
+        return (None if replica is None else values_of(replica)) or decode_untyped
+
+    def _attribute_reader(self, owner: str, stored: str) -> _Reader:
+        replica = None if self._whole is None else self._whole.objects.get(owner)
+        if replica is None:
+            return _Reader(stored)
+        if isinstance(log := declarations_of(type(replica)).get(stored), EventLog):
+            events = cast(Any, log)
+            return _Reader(events.name, _shown_by(events.codec.decode, events.event_type))
+        attributes: list[Attribute] = list(state_of(type(replica)).attributes.values())
+        found = next((each for each in attributes if each.stored == stored), None)
+        if not isinstance(found, RowAttribute):
+            return _Reader(stored)
+        row = found.hint if found.keys is None else get_args(found.hint)[1]
+        return _Reader(found.public, _shown_by(found.codec.decode, row), found)
+
+
+class _Reader:
+    """Gives the JSON form of the keys and values of an attribute. table: None: its types are not known."""
+
+    def __init__(
+        self, name: str, value: Callable[[bytes], Any] = decode_untyped, table: RowAttribute | None = None
+    ) -> None:
+        self.name, self.value = name, value
+        self.has_keys: Final = table is None or table.keys is not None
+        self._keys: Final = None if table is None else table.keys
+        self._show: Final = shown_as(get_args(table.hint)[0]) if table and table.keys else UNTYPED.shown
+
+    def keys(self, encoded: msgspec.Raw) -> Iterator[Any]:
+        try:
+            if self._keys is not None:
+                return map(self._show, self._keys.decode_list(encoded))
+        except ValueError:
+            pass  # The objects are those of another release.
+        return map(UNTYPED.shown, msgspec.msgpack.decode(encoded))
+
+
+def _shown_by(decode: Callable[[bytes], Any], hint: Any) -> Callable[[bytes], Any]:
+    def checked(data: bytes) -> Any:
+        try:
+            return decode(data)
+        except Exception as error:  # `__post_init__` may raise anything.
+            raise ValueError(str(error)) from error
+
+    return decoded_by(checked, hint)
+
+
+def outcome_text(outcome: dict[str, Any] | None) -> str | None:
+    """An outcome as a line that is not escaped yet. None: there is nothing to say."""
+    match outcome:
+        case {"repeated": True}:
+            return "was not executed, because its key was used before"
+        case {"message": message}:
+            return f"raised {message}"
+        case {"result": result} if result is not None:
+            return f"returned {to_json(result)}"
+        case _:
+            return None
+
+
+def effect_text(effect: Effect) -> str:
+    """An effect as a line that is not escaped yet."""
+    place = f"{effect.get('object')}.{effect.get('attribute')}"
+    place += f"[{to_json(effect['key'])}]" if "key" in effect else ""
+    return _TEXTS[effect["kind"]].format_map(effect | {"place": place, "value": to_json(effect.get("value"))})
+
+
+_TEXTS: Final = {
+    "write": "{place} = {value}",
+    "delete": "deleted {place}",
+    "clear": "cleared {place}",
+    "job": "put job {id} into {object}: {value}",
+    "event": "emitted event {position} of {place}: {value}",
+    "timer": "set timer {id} for {due}: {call}",
+    "cancel": "cancelled timer {id}",
+    "fire": "ran timer {id}",
+    "import": "if no record of a ready-made object has changed meanwhile:",
+}
