@@ -91,9 +91,9 @@ class Deployment:
 
 
 @cache
-def history(releases, ending):
+def history(releases, ending, execute_on=None):
     """The disks of a cluster that ran these releases, and its acknowledged state."""
-    cluster = Deployment()
+    cluster = Deployment(settings=replace(SETTINGS, execute_on=execute_on))
 
     async def scenario(world):
         await cluster.start(releases[0], 1, 2, 3)
@@ -121,9 +121,9 @@ def after(ending, *, goes_back=False):
 
     def decorate(scenario):
         @wraps(scenario)
-        def run(releases):
-            disks, acknowledged = history(releases[:-1], ending)
-            cluster = Deployment(disks)
+        def run(releases, execute_on=None):
+            disks, acknowledged = history(releases[:-1], ending, execute_on)
+            cluster = Deployment(disks, settings=replace(SETTINGS, execute_on=execute_on))
             objects_of(releases[-1])  # An invalid program is no refusal.
 
             async def outcome(world):

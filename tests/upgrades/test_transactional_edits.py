@@ -27,12 +27,24 @@ def test_guide_lists_all_own_edits():
     assert listed == {name: list(SITUATIONS) for name in OWN_EDITS}
 
 
-@pytest.mark.parametrize(("name", "record", "how"), COMMON[:: by_level(quick=47, ci=1)])
-def test_edit_has_the_outcome_of_a_plain_class(name, record, how):
+def expected(outcome, execute_on):
+    return "kept" if outcome == "detected" and execute_on == "leader" else outcome
+
+
+def in_both_ways(cases, step):
+    return [(*case, way) for case in cases for way in ("all", "leader")][:: by_level(quick=step, ci=1)]
+
+
+@pytest.mark.parametrize(("name", "record", "how", "execute_on"), in_both_ways(COMMON, 67))
+def test_edit_has_the_outcome_of_a_plain_class(name, record, how, execute_on):
     releases = tuple(map(transactional, EDITS[name].releases(record)))
-    assert SITUATIONS[how](releases) == documented()[name][how]
+    if name == "remove a field with `removed=`" and execute_on == "leader":  # New rows lack it on all nodes.
+        releases = tuple(each.replace('read(row, "paid")', 'price(read(row, "seats"))') for each in releases)
+    assert SITUATIONS[how](releases, execute_on) == expected(documented()[name][how], execute_on)
 
 
-@pytest.mark.parametrize(("name", "how"), OWN[:: by_level(quick=7, ci=1)])
-def test_own_edit_has_documented_outcome(name, how):
-    assert SITUATIONS[how](OWN_EDITS[name]) == documented(TITLE)[name][how]
+@pytest.mark.parametrize(("name", "how", "execute_on"), in_both_ways(OWN, 13))
+def test_own_edit_has_documented_outcome(name, how, execute_on):
+    # By default, commands run once as soon as the program allows it.
+    outcome = SITUATIONS[how](OWN_EDITS[name], "all" if execute_on == "all" else None)
+    assert outcome == expected(documented(TITLE)[name][how], execute_on)

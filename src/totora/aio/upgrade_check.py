@@ -11,7 +11,7 @@ import errno
 import random
 import shutil
 import time
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from os import PathLike
@@ -21,8 +21,10 @@ from types import UnionType
 from typing import Any, Final, NoReturn, Self, TypeAlias
 
 from ..config import Settings
-from ..core.batch import Kind
+from ..core.batch import Batch, Kind
 from ..errors import ConfigurationError, NodeStopped, ReplayMismatch, SnapshotFailed, StorageError
+from ..machines.effects.recorder import may_run_commands
+from ..machines.effects.records import EffectsReader
 from ..machines.objects import Handle
 from ..machines.replicated import Replicated
 from ..ports import Ports, StateMachine, StreamHandler
@@ -91,6 +93,7 @@ def check_upgrade(
 
     Raises ConfigurationError, which lists all missing declarations as code, and StorageError, OSError.
     """
+    execute_on = objects.settings.execute_on if isinstance(objects, Service) else None
     with TemporaryDirectory(prefix="totora-check-") as folder:
         copy = Path(folder, "data")
         id, index = _copy(Path(source), copy)
@@ -100,7 +103,7 @@ def check_upgrade(
             objects=objects.objects if isinstance(objects, Service) else objects,
             machine=machine,
             entry_type=entry_type,
-            settings=_SETTINGS,
+            settings=replace(_SETTINGS, execute_on=execute_on),
             ports=lambda: _ports(copy),
         )
         with frozen(RealDisk(str(copy), read_only=True), random.SystemRandom()) as found:
@@ -168,13 +171,23 @@ def _unchecked(found: Frozen, local: AnyLocalMachine | None) -> str | None:
     else:
         covered = [note.first_index + len(note.digests) - 1 for note in notes]
     later = found.batches(max(covered, default=0) + 1, recovered.last_index)
-    first = next((batch.first_index for batch in later if batch.kind == Kind.ENTRIES), None)
+    first = next(_executed_again(later, local), None)
     if first is None:
         return None
     return (
         f"it executes the commands from entry {first:,} on again, and no checksum of their effect was recorded: "
         "run the previous program, and take a backup or stop it normally"
     )
+
+
+def _executed_again(batches: Iterable[Batch], local: AnyLocalMachine) -> Iterator[LogIndex]:
+    """The first index of each batch whose effect depends on the code of the program."""
+    reader = EffectsReader()
+    for batch in batches:
+        if reader.read(batch) is not None or batch.kind != Kind.ENTRIES:
+            continue
+        if local.objects is None or local.objects.plain_classes or may_run_commands(local.objects, batch):
+            yield batch.first_index
 
 
 def _restores_exactly(found: Frozen, local: AnyLocalMachine) -> bool:

@@ -9,6 +9,8 @@ from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
+from .snapshots.agreed_types import Agreed
+
 TTL_NS_MAX: Final = 2**62
 
 
@@ -116,6 +118,14 @@ class RecordsImported(_Change, tag=20):
     conflicts: list[int]
 
 
+class TypeAgreed(_Change, tag=30):
+    """From now on, the leader writes values of this type."""
+
+    owner: str
+    attribute: str
+    agreed: Agreed
+
+
 Change: TypeAlias = (
     RowsWritten
     | TableCleared
@@ -127,5 +137,6 @@ Change: TypeAlias = (
     | EventEmitted
     | QueriesWoken
     | KeyUsed
+    | TypeAgreed
     | RecordsImported
 )

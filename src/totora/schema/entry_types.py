@@ -92,6 +92,16 @@ class EntryTypes:
         return Catalog(dict(self.commands), dict(self.objects), program_of(self.version), self.baseline)
 
     @cached_property
+    def stored_digest(self) -> int:
+        """A digest of the types of all attributes and values. Never 0."""
+        schemas = sorted(
+            (name, stored, schema.digest)
+            for name, types in self.objects.items()
+            for stored, schema in (*types.attributes.items(), *(("", each.schema) for each in types.values))
+        )
+        return int.from_bytes(hashlib.sha256(msgspec.msgpack.encode(schemas)).digest()[:7], "big") | 1
+
+    @cached_property
     def first_forms(self) -> dict[str, Command]:
         """The encoding that each command had when it was added. Release 0.2.0 knows no other."""
         return {

@@ -27,8 +27,8 @@ _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 # The first bytes of arrays and maps in MessagePack, with the size of each header.
-_ARRAYS: Final = dict.fromkeys(range(0x90, 0xA0), 1) | {0xDC: 3, 0xDD: 5}
-_MAPS: Final = dict.fromkeys(range(0x80, 0x90), 1) | {0xDE: 3, 0xDF: 5}
+ARRAYS: Final = dict.fromkeys(range(0x90, 0xA0), 1) | {0xDC: 3, 0xDD: 5}
+MAPS: Final = dict.fromkeys(range(0x80, 0x90), 1) | {0xDE: 3, 0xDF: 5}
 
 
 class Rewriter:
@@ -88,7 +88,7 @@ class Rewriter:
 
     def _member(self, kind: Kind, data: bytes) -> bytes | None:
         """Rewrite a value as this member of a union; None: it is of another one, or stays as it is."""
-        is_array, is_map = data[0] in _ARRAYS, data[0] in _MAPS
+        is_array, is_map = data[0] in ARRAYS, data[0] in MAPS
         if isinstance(kind, int):
             record = self._schema.records[kind]
             if record.in_order:
@@ -99,17 +99,14 @@ class Rewriter:
                 return self._dictionary(kind, data) if is_map else None
             if not is_array:
                 return None
-            return _array(self._arranged(kind, map(self.rewrite, cycle(kind.of), map(bytes, _ITEMS(data)))))
+            return array_of(self._arranged(kind, map(self.rewrite, cycle(kind.of), map(bytes, _ITEMS(data)))))
         if not is_array and not is_map:
             self._check(kind, decode_wide(data) or _DECODE(data))
         return None
 
     def _dictionary(self, kind: Compound, data: bytes) -> bytes:
-        # Keys may have any type, so keys and values are read as one array.
-        size = _MAPS[data[0]]
-        count = int.from_bytes(data[1:size], "big") if size > 1 else data[0] & 0x0F
-        items = _ITEMS(struct.pack(">BI", 0xDD, min(2 * count, len(data))) + data[size:])
-        return b"".join(chain((data[:size],), map(self.rewrite, cycle(kind.of), map(bytes, items))))
+        items = map(self.rewrite, cycle(kind.of), map(bytes, keys_and_values(data)))
+        return b"".join(chain((data[: MAPS[data[0]]],), items))
 
     def _named(self, record: Record, data: bytes) -> bytes | None:
         found = _FIELDS(data)
@@ -125,10 +122,17 @@ class Rewriter:
         items = map(bytes, found)
         tag = list(islice(items, int(record.tag is not None)))
         values = self._edit(record, dict(zip((field.name for field in record.fields), items, strict=False)))
-        return _array(chain(tag, values.values(), () if record.removed else items))
+        return array_of(chain(tag, values.values(), () if record.removed else items))
 
 
-def _array(items: Iterable[bytes]) -> bytes:
+def keys_and_values(data: bytes) -> list[msgspec.Raw]:
+    """The content of a map as one list, because keys may have any type."""
+    size = MAPS[data[0]]
+    count = int.from_bytes(data[1:size], "big") if size > 1 else data[0] & 0x0F
+    return _ITEMS(struct.pack(">BI", 0xDD, min(2 * count, len(data))) + data[size:])
+
+
+def array_of(items: Iterable[bytes]) -> bytes:
     return _ENCODE(list(map(msgspec.Raw, items)))
 
 
@@ -234,9 +238,9 @@ class FromStored(_Translation):
 
 def is_default(field: Field, value: bytes) -> bool:
     """Whether a value may be left out. 0, 0.0 and False are equal, but some types tell them apart."""
-    if field.default and value[0] in _ARRAYS and field.default[0] in _ARRAYS and _has_set(field.kind):
+    if field.default and value[0] in ARRAYS and field.default[0] in ARRAYS and _has_set(field.kind):
         return set(map(bytes, _ITEMS(value))) == set(map(bytes, _ITEMS(field.default)))
-    is_reordered = value[0] in _MAPS and len(value) == len(field.default or b"")
+    is_reordered = value[0] in MAPS and len(value) == len(field.default or b"")
     return (
         are_equal(value, field.default) if field.kind == "float" or is_reordered else value == field.default
     )

@@ -61,6 +61,7 @@ class _Envelope(msgspec.Struct, frozen=True):
     wall_ns: Number = 0
     held_version: Number | None = None
     program: Number = 0
+    stored_types: Number = 0
 
 
 class _Refusal(msgspec.Struct, frozen=True):
@@ -141,6 +142,7 @@ class Datagram:
             wall_ns=envelope.wall_ns,
             held_version=envelope.held_version,
             program=envelope.program,
+            stored_types=envelope.stored_types,
         )
 
     def message(self) -> Message | None:
@@ -212,6 +214,7 @@ def encode_datagram(hello: Hello, hears: bool, content: Message | Refusal | None
             hello.wall_ns,
             hello.held_version,
             hello.program,
+            hello.stored_types,
         )
     )
     rest = memoryview(text)[1:]

@@ -85,6 +85,7 @@ class NodeLinks:
         self.peers.refusals.pop(peer, None)
         if handshake.program:
             self.peers.programs[peer] = handshake.program
+        self.peers.stored_types[peer] = handshake.stored_types
         self.peers.note_start(peer, handshake.start_id)
         self._log("info", "link_up", peer=peer)
         self._node.guard(

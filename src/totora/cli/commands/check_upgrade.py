@@ -9,10 +9,11 @@ import click
 
 from ...aio import upgrade_check
 from ...aio.missing_declarations import Conflicts
+from ...aio.service import Service
 from ..support.exits import Failed
 from ..support.options import json_option
 from ..support.text import count, escape, to_json
-from ..support.user_code import import_objects, objects_option
+from ..support.user_code import import_named, objects_in, objects_option
 from .state import source_option
 
 
@@ -33,8 +34,10 @@ def check_upgrade(source: Path, name: str, allow_unchecked: bool, as_json: bool)
     --json: an object with index, unchecked (a reason or null) and warnings. If the data does not allow some changes: with
     conflicts, version (that of the declarations) and code.
     """
+    found = import_named(name)
+    program = found if isinstance(found, Service) else objects_in(found)
     try:
-        report = upgrade_check.check_upgrade(source, import_objects(name), allow_unchecked=allow_unchecked)
+        report = upgrade_check.check_upgrade(source, program, allow_unchecked=allow_unchecked)
     except Conflicts as found:
         if as_json:
             click.echo(

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import Any, Final, assert_never, cast
 
 import msgspec
 
+from ...core.batch import Batch
+from ...errors import ConfigurationError
+from ...schema.fitting import Fitting, Unfit
+from ...schema.schema import Schema
+from ...schema.translation import keys_and_values
 from ...wire.results import RecordedFailure, Results, TypedResult, listed
 from ..builtin.queues import Job, Queue
 from ..changes import (
@@ -21,17 +27,23 @@ from ..changes import (
     TimeRead,
     TimerFired,
     TimerSet,
+    TypeAgreed,
 )
-from ..encoding.state import declarations_of
+from ..encoding.pieces import collection_head
+from ..encoding.state import declarations_of, state_of
 from ..equal_rows import ALL
 from ..events import EventLog
 from ..objects import Objects
 from ..steps import Steps, advance, finish
+from ..tables.store import ONLY_KEY, Store
+from .agreement import event_schema, without_removed
 from .imports import apply_import
+from .recorder import may_run_commands
 from .records import Effects
 from .tables import tables_of
 
 _DECODE_ROWS: Final = msgspec.msgpack.Decoder(list[bytes | None]).decode
+_DECODE_KEYS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -41,6 +53,7 @@ class EffectsApplier:
     def __init__(self, objects: Objects) -> None:
         self._objects: Final = objects
         self._tables: Final = tables_of(objects)
+        self._readers: Final[dict[tuple[str, str], tuple[Schema, Fitting]]] = {}
 
     def start(self, effects: Effects) -> object:
         """Apply the effects, and return the outcome of their call. Raises `steps.Unfinished` if there are many."""
@@ -78,9 +91,9 @@ class EffectsApplier:
                 queue = cast(Queue, objects[change.queue])
                 queue.insert(Job(change.id, change.value), change.is_delayed)
             case EventEmitted():
-                replica = objects[change.owner]
-                log = cast(EventLog, declarations_of(type(replica))[change.stream])
-                log.add(replica, log.codec.decode(change.event), len(change.event), change.position)
+                self._emit(change)
+            case TypeAgreed():
+                self._objects.agreed[change.owner, change.attribute] = change.agreed
             case TimerSet():
                 timers.insert(change.id, change.due_ns, change.call, change.lag_ns)
             case TimerCancelled():
@@ -92,8 +105,7 @@ class EffectsApplier:
             case QueriesWoken():
                 objects[change.owner].__totora__.waiters.wake(change.key)
             case TableCleared():
-                store = self._tables[change.owner, change.attribute]
-                store.rows = store.rows.emptied()
+                self._clear(change)
             case KeyUsed() | RecordsImported():
                 raise AssertionError("it decides the outcome of a call")
             case _:
@@ -101,8 +113,17 @@ class EffectsApplier:
         return 1
 
     def _write(self, change: RowsWritten) -> int:
-        store = self._tables[change.owner, change.attribute]
-        rows, keys = store.rows, store.decode_keys(change.keys)
+        place = change.owner, change.attribute
+        if (store := self._tables.get(place)) is None:
+            return self._pass_over(*place)
+        agreed = self._objects.agreed.get(place)
+        try:
+            if agreed is not None and agreed.is_table is (store.keys is None):
+                self._objects.equal_rows.forget(place)
+                return _write_other_form(store, change)
+            rows, keys = store.rows, store.decode_keys(change.keys)
+        except ValueError as error:
+            raise _unreadable(f"a key of {store.label}") from error
         for key, row in zip(keys, _DECODE_ROWS(change.rows), strict=True):
             if row is not None:
                 rows.put(key, row)
@@ -111,6 +132,75 @@ class EffectsApplier:
         if store.keys is None:  # All nodes now have the leader's bytes of its only row.
             self._objects.equal_rows.extend((change.owner, change.attribute), ALL)
         return len(keys)
+
+    def _clear(self, change: TableCleared) -> None:
+        if (store := self._tables.get((change.owner, change.attribute))) is None:
+            self._pass_over(change.owner, change.attribute)
+        elif store.keys is None:
+            self._objects.equal_rows.forget((change.owner, change.attribute))
+            store.rows.put(ONLY_KEY, _ENCODE({}))
+        else:
+            store.rows = store.rows.emptied()
+
+    def _emit(self, change: EventEmitted) -> None:
+        """Events are kept decoded. So this program must read all of one, unlike of a row."""
+        replica, place = self._objects.objects[change.owner], (change.owner, change.stream)
+        if (log := cast("EventLog | None", declarations_of(type(replica)).get(change.stream))) is None:
+            self._pass_over(*place)
+            return
+        try:
+            if (agreed := self._objects.agreed.get(place)) is not None:
+                if place not in self._readers or self._readers[place][0] is not agreed.schema:
+                    own = event_schema(state_of(type(replica)).stored[change.stream].schema)
+                    source = without_removed(event_schema(agreed.schema), own)
+                    self._readers[place] = agreed.schema, Fitting(source, own)
+                if not log.codec.types.is_plain:
+                    self._readers[place][1](change.event)
+            event = log.codec.decode(change.event)
+        except (Unfit, ValueError) as error:
+            raise _unreadable(f"an event of {'.'.join(place)}") from error
+        log.add(replica, event, len(change.event), change.position)
+
+    def _pass_over(self, owner: str, attribute: str) -> int:
+        """This program lacks an attribute. Raises ConfigurationError unless it declares it as removed."""
+        if attribute not in state_of(type(self._objects.objects[owner])).removed:
+            raise _unreadable(f"a value of {owner}.{attribute}")
+        return 1
+
+
+def end_agreement(objects: Objects, batch: Batch) -> None:
+    """Every node executes this batch. If it may run a command of the user, the stored values may get other types."""
+    if may_run_commands(objects, batch):
+        objects.agreed = {}
+
+
+def _unreadable(what: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"the log holds {what} that this program would lose: start the release that has stored it, or declare what "
+        "this one lacks with removed="
+    )
+
+
+def _write_other_form(store: Store, change: RowsWritten) -> int:
+    """The attribute is a table in one of the two releases, and a dictionary in the other."""
+    rows = _DECODE_ROWS(change.rows)
+    if store.keys is not None:
+        items = keys_and_values(rows[0] or b"")
+        store.rows = store.rows.emptied()
+        for key, row in zip(store.decode_keys(_ENCODE(items[::2])), items[1::2], strict=True):
+            store.rows.put(key, bytes(row))
+        return len(items)
+    items = list(keys_and_values(store.rows.get(ONLY_KEY) or b""))
+    whole = dict(zip(map(bytes, items[::2]), map(bytes, items[1::2]), strict=True))
+    for key, new in zip(map(bytes, _DECODE_KEYS(change.keys)), rows, strict=True):
+        if new is None:
+            whole.pop(key, None)
+        else:
+            whole[key] = new
+    store.rows.put(
+        ONLY_KEY, b"".join((collection_head(True, len(whole)), *chain.from_iterable(whole.items())))
+    )
+    return len(whole)
 
 
 def _outcome_of(effects: Effects) -> Any:

@@ -5,7 +5,7 @@ It never changes the applied state. So queries and snapshots know nothing of it,
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from heapq import heappop, heappush
 from types import SimpleNamespace
 from typing import Any, Final
@@ -23,6 +23,7 @@ from ..objects import Objects
 from ..own import Metadata
 from ..timers import COUNTERS as TIMER_COUNTERS
 from ..transaction import Transaction
+from .agreement import Agreement
 from .tables import tables_of
 
 EFFECTS_BYTES_MAX: Final = 1 << 30
@@ -63,8 +64,13 @@ class LeaderState:
         self._new_timers: Final[list[tuple[int, int]]] = []
         self.keys: Final[set[str]] = set()
         self.changes: list[Change] = []
+        self._agreement: Agreement | None = None
         self.size_bytes, self.room_bytes = 0, EFFECTS_BYTES_MAX
         self.is_uncertain = False
+
+    def check_types(self, version: int, do_members_agree: Callable[[], bool]) -> None:
+        """Store only values of the agreed types from now on. See `Agreement`."""
+        self._agreement = Agreement(self.objects, version, do_members_agree, self.rows)
 
     def settle(self) -> None:
         """All its commands are applied, so the applied state has their timers and keys."""
@@ -83,6 +89,10 @@ class LeaderState:
         due_ns, call = applied.dues.get(id), applied.calls.get(id)
         return None if due_ns is None or call is None else (due_ns, call)
 
+    def postpone_timer(self, id: int, due_ns: int, call: bytes) -> None:
+        """Set a timer again that the current call has removed."""
+        self.commit([TimerSet(id, due_ns, call, 0)], [], {})
+
     def earliest_timer(self, id: int, due_ns: int) -> int:
         """This timer, which is the earliest applied one, or an earlier one that a command has set since."""
         new = self._new_timers
@@ -93,8 +103,13 @@ class LeaderState:
     def commit(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
     ) -> None:
-        """Add a transaction. Raises EntryTooLarge, and then changes nothing."""
+        """Add a transaction. Raises EntryTooLarge or VersionTooNew, and then changes nothing."""
         written: list[Change] = []
+        if (agreement := self._agreement) is not None:
+            encoded = [
+                (draft, agreement.rows(self._names[draft.store], draft, rows)) for draft, rows in encoded
+            ]
+            agreement.check(changes)
         size_bytes = len(_ENCODE(changes)) if changes else 0
         for draft, rows in encoded:
             size_bytes += self._describe(draft, rows, written)
@@ -111,6 +126,9 @@ class LeaderState:
                 self.timers[change.id] = None
         if staged:
             self.counters.update((key, value) for key, value in staged.items() if key in self.counters)
+        if agreement is not None and agreement.pending:
+            self.changes += agreement.pending
+            agreement.pending.clear()
         self.changes += written
         self.changes += changes
 

@@ -6,7 +6,8 @@ import enum
 from collections.abc import Callable
 from typing import Any, Final
 
-from ...errors import InvalidRequest
+from ...core.batch import Batch
+from ...errors import InvalidRequest, VersionTooNew
 from ...ports import CallInterrupted
 from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ...schema.models import encode
@@ -28,6 +29,9 @@ from .imports import record_import
 from .leader_state import LeaderState
 from .records import EVERYWHERE, Effects, encode_effects
 
+POSTPONE_NS: Final = 5_000_000_000
+"""A timer whose command needs a later release on other members is tried again after this time."""
+
 
 class Role(enum.Enum):
     """What the leader must do with a call."""
@@ -46,6 +50,19 @@ class Role(enum.Enum):
 def roles_of(objects: Objects) -> dict[str, Role]:
     """The role of each command, by its name."""
     return {kind.message.__name__: _role_of(kind) for kind in objects.command_types}
+
+
+def may_run_commands(objects: Objects, batch: Batch) -> bool:
+    """Whether a batch without effects may run a command of the user. A leader that runs commands once appends no such batch."""
+    for call in batch.each_payload():
+        try:
+            name = name_of_call(bytes(call))
+        except ValueError:
+            continue
+        kind = objects.stored.commands.get(name)
+        if name.rpartition(".")[0] in (KEYS, TIMERS) or (kind is not None and kind.schema is not None):
+            return True
+    return False
 
 
 def _role_of(kind: CallType) -> Role:
@@ -188,8 +205,13 @@ class Recorder:
         if role is not Role.USER:
             self._count_job(role)
             return None
-        state.changes.append(KeyUsed(once.key, fingerprint, self._name, is_new=True))
-        return self._with_result(self._objects.start_command(message))
+        state.changes.append(used := KeyUsed(once.key, fingerprint, self._name, is_new=True))
+        try:
+            return self._with_result(self._objects.start_command(message))
+        except VersionTooNew:  # The same call will succeed later.
+            state.keys.remove(once.key)
+            state.changes.remove(used)
+            raise
 
     def _fire(self, id: int) -> Effects:
         """Like `Timers.fire`."""
@@ -197,7 +219,7 @@ class Recorder:
         if (found := state.timer(id)) is None:
             return Effects(state.changes)
         reading = state.new_transaction(timers.__totora__)
-        if found[0] > reading.run(timers.read_time, (self._moment,)):
+        if found[0] > (now_ns := reading.run(timers.read_time, (self._moment,))):
             return Effects(state.changes)
         id = state.earliest_timer(id, found[0])
         call = (state.timer(id) or found)[1]
@@ -205,7 +227,11 @@ class Recorder:
         state.timers[id] = None
         state.changes.append(TimerFired(id, is_executed=is_user))
         if is_user:
-            self._execute_timer(id, call)
+            try:
+                self._execute_timer(id, call)
+            except VersionTooNew:
+                state.postpone_timer(id, now_ns + POSTPONE_NS, call)
+                raise
         return Effects(state.changes)
 
     def _execute_timer(self, id: int, call: bytes) -> None:

@@ -23,6 +23,7 @@ from ..equal_rows import Extents
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
+from .agreed_types import Agreed, Place
 from .capture import Capture
 from .corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
 from .cycles import MARKER
@@ -47,12 +48,16 @@ class Edits:
     unchanged: those that the snapshot itself describes with the schema that they have now.
     unmarked_conversions: a sentence for each class that has become transactional without a new version.
     version: the program version that was in force.
+    rewritten: the attributes whose stored bytes this program has changed, by their stored names.
+    agreed: the agreed types in the snapshot.
     """
 
     extended: set[tuple[str, str]] = field(default_factory=set)
     unchanged: set[tuple[str, str]] = field(default_factory=set)
     unmarked_conversions: list[str] = field(default_factory=list)
     version: int | None = None
+    rewritten: set[Place] = field(default_factory=set)
+    agreed: dict[Place, Agreed] = field(default_factory=dict)
 
 
 def removals(objects: Mapping[str, Replicated]) -> list[int]:

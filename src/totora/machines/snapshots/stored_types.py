@@ -96,12 +96,19 @@ def checked(
         elif adapter := adapters.get((name, stored)):
             if adapter.has_added_fields:
                 edits.extended.add((name, adapter.attribute))
-            yield _ENCODE((name, stored, msgspec.Raw(adapter.adapt(bytes(value)))))
+            # Only members that execute a command themselves can have values that no other member needs.
+            adapter.is_later &= (name, stored) not in edits.agreed
+            adapter.keeps_removed = (name, stored) in edits.agreed
+            if (adapted := adapter.adapt(bytes(value))) != bytes(value):
+                edits.rewritten.add((name, stored))
+            yield _ENCODE((name, stored, msgspec.Raw(adapted)))
         elif name not in objects or not _is_gone(objects[name], stored, former):
             yield part
         elif _may_be_renamed(objects[name], stored, value, former, own):
             raise attribute_gone(type(objects[name]).__name__, stored, max(version + 1, own.version))
         elif not _is_discarded(objects[name], stored, value, former):
+            if (name, stored) in edits.agreed and has_data(value):
+                raise attribute_gone(type(objects[name]).__name__, stored, max(version + 1, own.version))
             yield part
 
 
@@ -309,6 +316,7 @@ class _Adapter(Rewriter):
     the snapshots of one that has added a field. If a default has changed or is gone, omitted fields get the former one.
 
     is_later: a program with a later version has written the values. Its new fields are discarded, like its new attributes.
+    keeps_removed: removed fields stay until their version is in force, because a leader writes rows for all members.
 
     version: the one that was in force. next_version: the one to suggest.
     report: gets each change that the values do not allow.
@@ -324,7 +332,10 @@ class _Adapter(Rewriter):
         *,
         is_later: bool = False,
     ) -> None:
-        self._is_later = is_later
+        self.is_later, self.keeps_removed, self._version = is_later, False, version
+        self._pending = {
+            name for each in attribute.schema.records for name, at in each.removed if at > version
+        }
         self._label, self._next_version, self._report = attribute.label, next_version, report
         self._comparison = SchemaComparison(
             former, attribute.schema, Use.STATE, next_version, in_force=version
@@ -368,7 +379,7 @@ class _Adapter(Rewriter):
 
     def _selects(self, kind: Record | Compound | str) -> bool:
         if isinstance(kind, Record):
-            return kind in self._comparison.dropped or kind in self._omitted
+            return kind in self._comparison.dropped or kind in self._omitted or bool(kind.removed)
         is_int = (kind if isinstance(kind, str) else kind.kind) == "int"
         return bool(self._comparison.rounded) if is_int else kind in self._comparison.lost
 
@@ -383,14 +394,20 @@ class _Adapter(Rewriter):
         dropped, outer = self._comparison.dropped.get(record, {}), self._rounding
         for name, default in self._omitted.get(record, {}).items():
             values.setdefault(name, default)
+        for name, since in record.removed:
+            if since <= self._version:
+                values.pop(name, None)
         for field in record.fields:
-            if field.name not in values:
+            is_kept = (
+                self.keeps_removed and field.name in self._pending and dropped.get(field.name, True) is None
+            )
+            if field.name not in values or is_kept:
                 continue
             if field.name not in dropped:
                 self._rounding = self._comparison.rounded.get(field)
                 values[field.name] = self.rewrite(field.kind, values[field.name])
                 continue
-            value, loss = values.pop(field.name), None if self._is_later else dropped[field.name]
+            value, loss = values.pop(field.name), None if self.is_later else dropped[field.name]
             if loss is not None and not (is_default(field, value) or are_equal(value, field.default)):
                 self._refuse(loss)
         self._rounding = outer

@@ -34,7 +34,7 @@ from ....errors import (
     Unavailable,
 )
 from ....machines import nesting
-from ....machines.effects.applying import EffectsApplier
+from ....machines.effects.applying import EffectsApplier, end_agreement
 from ....machines.effects.pages import apply_pages
 from ....machines.effects.records import Effects, EffectsReader
 from ....machines.local_failures import is_local
@@ -506,6 +506,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         self._is_in_batch, self._has_one_entry = True, batch.count == 1
         if self._recorded is None:
             self._payloads = _payloads_of(batch) if batch.count <= self._whole_count else batch.each_payload()
+            if self.local.objects is not None and self.local.objects.agreed:
+                end_agreement(self.local.objects, batch)
             self._report_replay(batch)
 
     def _report_replay(self, batch: Batch) -> None:

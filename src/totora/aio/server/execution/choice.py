@@ -23,7 +23,9 @@ def runs_once(objects: Objects, settings: Settings) -> bool:
     return not plain and settings.execute_on != "all"
 
 
-def executor_for(replica: Replica | None, on_slow: Callable[[str, int], None]) -> Executor | None:
+def executor_for(
+    replica: Replica | None, on_slow: Callable[[str, int], None], do_members_agree: Callable[[], bool]
+) -> Executor | None:
     """None: every node executes the commands that this one appends. Raises ConfigurationError."""
     if replica is None:
         return None
@@ -31,4 +33,4 @@ def executor_for(replica: Replica | None, on_slow: Callable[[str, int], None]) -
     if objects is None or not runs_once(objects, context.settings) or context.threads is None:
         return None
     confirmation = Confirmation(context, replica.auditor, replica.checkpoints)
-    return Executor(context, objects, context.threads, confirmation, on_slow)
+    return Executor(context, objects, context.threads, confirmation, on_slow, do_members_agree)

@@ -62,6 +62,7 @@ class Executor:
         threads: CallThreads,
         confirmation: Confirmation,
         on_slow: Callable[[str, int], None],
+        do_members_agree: Callable[[], bool],
     ) -> None:
         self._context, self._engine, self._applier = context, context.engine, context.applier
         self._state: Final = context.raft.state
@@ -69,6 +70,7 @@ class Executor:
         self._attempts: Final = Attempts(context.crash_note, context.log)
         self._roles: Final = roles_of(self._objects)
         self._on_slow: Final = on_slow
+        self._do_members_agree: Final = do_members_agree
         self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
         self._appender: Final = Appender(self._engine, context.settings)
         self._pages: Final = PageWriter(context, objects, self._appender, confirmation, self._work_if_needed)
@@ -296,6 +298,7 @@ class Executor:
         is_required = library_of(log.summary.machine_version) >= Rule.EFFECTS
         if self._recorder is None and is_required and applier.applied_index >= self._awaited_index:
             state = LeaderState(self._objects, log.summary.rules)
+            state.check_types(log.summary.machine_version, self._do_members_agree)
             self._recorder, self._calls = Recorder(state, self._roles, applier.migrator.commands.read), 0
         return self._recorder
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ....core.batch import Batch
+from ....core.batch import Batch, Kind
 from ....core.messages import Message, StateReport
 from ....core.rules import Rule
 from ....core.summary import Snapshot
@@ -56,6 +56,12 @@ class Replica:
         """
         context, recovered, comparer = self.context, self._opened.recovered, self.auditor.comparer
         self.restored()
+        if any(
+            each.kind == Kind.EFFECTS
+            for each in recovered.tail
+            if each.first_index > self._applier.applied_index
+        ):
+            self._refuse_plain_classes()
         context.guard(self.auditor.audit.discard_rejected)
         self.auditor.audit.write()
         self._arm()
@@ -99,7 +105,25 @@ class Replica:
         self.auditor.cannot_execute(batch.first_index, error)
         self.expedite()
 
+    def _require_same_way(self) -> None:
+        objects = self._applier.local.objects
+        if objects is not None and objects.agreed:
+            self._refuse_plain_classes()
+
+    def _refuse_plain_classes(self) -> None:
+        """The leader alone has executed commands, so they may not be deterministic. Only the user can tell."""
+        objects = self._applier.local.objects
+        if objects is not None and objects.plain_classes and self.context.settings.execute_on != "all":
+            self.context.fail(
+                ConfigurationError(
+                    f"{objects.plain_classes[0]} is a plain class, so every node would execute every command, and so far "
+                    "the leader alone has: derive it from Transactional, or make all commands deterministic and pass "
+                    "execute_on='all'"
+                )
+            )
+
     def restored(self) -> None:
+        self._require_same_way()
         for warning in restore_warnings(self._applier):
             self.context.log("warning", "not_restorable", cause=warning)
         if (difference := restore_difference(self._applier)) is not None:
@@ -116,6 +140,7 @@ class Replica:
 
     def applied(self, _: LogIndex) -> None:
         """More entries are executed."""
+        self._require_same_way()
         if self._is_expedited:
             self.auditor.review_check()
         self._write_note()

@@ -1,0 +1,240 @@
+"""`Agreement`: keeps the leader from storing a value that another release would lose, and from losing one itself."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from ...core.version_numbers import includes, program_of
+from ...errors import VersionTooNew
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.fitting import Fitting, Unfit
+from ...schema.models import encode
+from ...schema.schema import Compound, Schema
+from ..changes import Change, EventEmitted, JobAdded, TypeAgreed
+from ..containers.rows import Rows
+from ..drafts.draft import Draft, Encoded
+from ..objects import Objects
+from ..snapshots.agreed_types import JOBS, Agreed, Place
+from .tables import tables_of
+
+EARLIER_MAX: Final = 16
+"""See `Agreed.earlier`. The latest ones are kept."""
+
+_FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class _NotAgreed(Exception):
+    """The value needs a later type than the agreed one."""
+
+
+class Agreement:
+    """The agreed types at the end of the leader's log, and the checks of one `LeaderState`.
+
+    The agreed type becomes that of this program when a version comes into force, and when a command first needs it while
+    all members have it. Until then the previous release can read everything, so it can return.
+
+    version: the one in force.
+    do_members_agree: whether all members have the stored types of this program. Called in the thread for commands.
+    rows: those of the leader's state.
+    """
+
+    def __init__(
+        self, objects: Objects, version: int, do_members_agree: Callable[[], bool], rows: Mapping[Any, Rows]
+    ) -> None:
+        self._version: Final = program_of(version) or 1
+        self._latest: Final = program_of(objects.signature.version)
+        self._do_members_agree, self._rows = do_members_agree, rows
+        self._stores: Final = tables_of(objects)
+        self._own: Final = dict(_schemas_of(objects))
+        self._agreed: Final = dict(objects.agreed)
+        self._checks: Final[dict[Place, _Check | None]] = {}
+        self.pending: Final[list[TypeAgreed]] = []
+        """The changes of the agreed types that no call has taken yet."""
+        is_new_version = all(each.version < self._version for each in self._agreed.values())
+        for place in self._own:
+            agreed = self._agreed.get(place)
+            if is_new_version and includes(version, objects.objects[place[0]].__totora__.since):
+                self._adopt(place)
+            elif agreed is not None and agreed.is_table != self._is_table(place):
+                self._record(place, replace(agreed, is_table=not agreed.is_table))  # Each node can convert.
+
+    def rows(self, place: Place, draft: Draft, encoded: Encoded) -> Encoded:
+        """The rows of a transaction as they are to be stored. Raises VersionTooNew."""
+        if place in self._checks and self._checks[place] is None:
+            return encoded
+        former = self._rows[draft.store]
+        if place not in self._agreed and not draft.is_cleared:
+            is_changed = (not _is_only_read(draft, key, former.get(key)) for key, _ in encoded)
+            if draft.count == former.count and not any(is_changed):
+                return [(key, former.get(key) or row) for key, row in encoded]
+        elif place not in self._agreed and not (encoded or former.count):
+            return []
+        return self._fitted(place, lambda check: check.rows(draft, former, encoded)) or encoded
+
+    def check(self, changes: list[Change]) -> None:
+        """Give events and jobs the form in which they are stored. Raises VersionTooNew."""
+        for change in changes:
+            if type(change) is EventEmitted:
+                change.event = self._message((change.owner, change.stream), change.event)
+            elif type(change) is JobAdded:
+                change.value = self._message((change.queue, JOBS), change.value)
+
+    def _message(self, place: Place, data: bytes) -> bytes:
+        return self._fitted(place, lambda check: check.value(data, ".".join(filter(None, place)))) or data
+
+    def _fitted(self, place: Place, use: Callable[[_Check], Any]) -> Any:
+        """None: the values need no check."""
+        try:
+            return self._use_check(place, use)
+        except _NotAgreed as error:
+            if self._version < self._latest:
+                raise VersionTooNew(self._latest, f"{error} before that version is in force") from None
+            if not self._do_members_agree():
+                raise VersionTooNew(0, f"{error} until all members run this release") from None
+        self._adopt(place)
+        return self._use_check(place, use)
+
+    def _use_check(self, place: Place, use: Callable[[_Check], Any]) -> Any:
+        if place not in self._own:  # A queue of values without a schema.
+            return None
+        if place not in self._checks:
+            if place not in self._agreed:
+                raise _NotAgreed(f"{'.'.join(place)} is new, and cannot be changed")
+            check = _Check(place, self._own[place], self._agreed[place], self._version)
+            self._checks[place] = check if check.is_needed else None
+        return None if (found := self._checks[place]) is None else use(found)
+
+    def _is_table(self, place: Place) -> bool:
+        return place in self._stores and self._stores[place].keys is not None
+
+    def _adopt(self, place: Place) -> None:
+        schema, before = self._own[place].at(self._version), self._agreed.get(place)
+        former = () if before is None else (*before.earlier, before.schema)
+        earlier = tuple(each for each in former if _loses_fields(each, schema))[-EARLIER_MAX:]
+        self._record(
+            place, Agreed(schema, self._version, place in self._stores, self._is_table(place), earlier)
+        )
+
+    def _record(self, place: Place, agreed: Agreed) -> None:
+        self._agreed[place] = agreed
+        self._checks.pop(place, None)
+        self.pending.append(TypeAgreed(*place, agreed))
+
+
+class _Check:
+    """The checks for one place, whose agreed type differs from that of this program."""
+
+    def __init__(self, place: Place, own: Schema, agreed: Agreed, version: int) -> None:
+        def of_values(schema: Schema) -> Schema:
+            if agreed.is_table:
+                return _inner(schema, 1)
+            return schema if agreed.has_rows or place[1] == JOBS else event_schema(schema)
+
+        values = of_values(own)
+        self._write: Final = Fitting(values, of_values(agreed.schema))
+        lossy = (each for each in (*agreed.earlier, agreed.schema) if _loses_fields(each, own))
+        self._reads: Final = [Fitting(without_removed(of_values(each), values), values) for each in lossy]
+        removed = () if values.root is None or values.root.in_order else values.root.removed
+        self._carried: Final = {name for name, since in removed if since > version}
+        """Fields that members with the version in force still have."""
+        self.is_needed: Final = bool(self._write.is_needed or self._reads or self._carried)
+
+    def value(self, data: bytes, name: str) -> bytes:
+        try:
+            return self._write(data)
+        except Unfit as unfit:
+            raise _NotAgreed(f"{name}{unfit.path} cannot be stored with this value") from None
+
+    def rows(self, draft: Draft, former: Rows, encoded: Encoded) -> Encoded:
+        store = draft.store
+        if self._reads:
+            removed = (
+                (key for keys, _ in former.spans() for key in keys) if draft.is_cleared else draft.removed
+            )
+            self._require_read(draft, former, removed)
+        fitted: Encoded = []
+        for key, row in encoded:
+            old = former.get(key)
+            if old is not None and (old == row or _is_only_read(draft, key, old)):
+                fitted.append((key, old))
+                continue
+            self._require_read(draft, former, (key,))
+            try:
+                fitted.append((key, self._write(self._with_carried(row, old))))
+            except Unfit as unfit:
+                raise _NotAgreed(
+                    f"{store.name_of(key)}{unfit.path} cannot be stored with this value"
+                ) from None
+        return fitted
+
+    def _with_carried(self, row: bytes, old: bytes | None) -> bytes:
+        if old is None or not self._carried:
+            return row
+        return encode(
+            _FIELDS(row) | {name: each for name, each in _FIELDS(old).items() if name in self._carried}
+        )
+
+    def _require_read(self, draft: Draft, former: Rows, keys: Iterable[Any]) -> None:
+        """A row is neither replaced nor deleted if this program has ignored a part of it, which a command may have moved."""
+        for key in keys:
+            for read in self._reads if (row := former.get(key)) else ():
+                try:
+                    read(row or b"")
+                except Unfit as unfit:
+                    raise VersionTooNew(
+                        0,
+                        f"{draft.store.name_of(key)}{unfit.path} has a value that the release of the leader would lose: "
+                        "run a release that has this field, or declare it with removed=",
+                    ) from None
+
+
+def _is_only_read(draft: Draft, key: Any, row: bytes | None) -> bool:
+    """Whether the transaction has left this stored row as it was."""
+    codec = draft.store.codec
+    try:
+        return row is not None and codec.content_of(codec.decode(row)) == codec.content_of(draft.written[key])
+    except Exception:  # The command has replaced a row that this program cannot read.
+        return False
+
+
+def _schemas_of(objects: Objects) -> Iterator[tuple[Place, Schema]]:
+    for name, types in objects.signature.objects.items():
+        yield from (((name, stored), schema) for stored, schema in types.attributes.items())
+        yield from (((name, JOBS), each.schema) for each in types.values if each.is_compared)
+
+
+def _inner(schema: Schema, position: int) -> Schema:
+    """One parameter of a collection. Any other type stands for anything."""
+    kind = schema.kind
+    is_collection = isinstance(kind, Compound) and kind.kind != "union" and position < len(kind.of)
+    return Schema(
+        kind.of[position] if isinstance(kind, Compound) and is_collection else "any", schema.records
+    )
+
+
+def event_schema(attribute: Schema) -> Schema:
+    """The type of the events in the attribute of an `EventLog`."""
+    return _inner(_inner(attribute, 0), 0)
+
+
+def _loses_fields(former: Schema, now: Schema) -> bool:
+    """Whether a type lacks fields of a former one without a declaration."""
+    dropped = SchemaComparison(former, now, Use.STATE).dropped
+    return any(loss is not None for fields in dropped.values() for loss in fields.values())
+
+
+def without_removed(former: Schema, now: Schema) -> Schema:
+    """The former type without the fields that the new one declares as removed."""
+    dropped = SchemaComparison(former, now, Use.STATE).dropped
+    records = (
+        replace(
+            record,
+            fields=tuple(each for each in record.fields if dropped.get(record, {}).get(each.name, True)),
+        )
+        for record in former.records
+    )
+    return Schema(former.kind, tuple(records))

@@ -1,0 +1,80 @@
+"""The *agreed type* of a table, attribute or queue: every value that the leader writes to it fits this type.
+
+These types are a part of the state while commands run once (docs/design/execution.md#releases).
+"""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, TypeAlias
+
+import msgspec
+
+from ...schema.catalog import CATALOG_BYTES_MAX, ObjectTypes
+from ...schema.compatibility import SchemaComparison, Use
+from ...schema.schema import Schema
+from ..encoding.state import PART
+
+JOBS: Final = ""
+"""The name of the jobs of a queue, in place of an attribute."""
+
+_PREFIX: Final = "%"
+"""They are stored as the name of an attribute with this prefix and an empty value."""
+
+_NO_VALUE: Final = msgspec.msgpack.encode(None)
+
+
+class Agreed(msgspec.Struct, frozen=True, array_like=True):
+    """schema: that of the attribute, which is a dictionary for a table.
+
+    version: that of the program in force when a leader recorded it.
+    has_rows: False for events, which each node keeps decoded, and for jobs.
+    is_table: effects have a row for each item. False: they have one row with the whole value.
+    earlier: former agreed types with fields that this one lacks without a declaration. Rows may still have those.
+    """
+
+    schema: Schema
+    version: int
+    has_rows: bool
+    is_table: bool
+    earlier: tuple[Schema, ...] = ()
+
+
+Place: TypeAlias = tuple[str, str]
+"""The name of an object, and the stored name of one of its attributes."""
+
+_DECODE: Final = msgspec.msgpack.Decoder(list[tuple[Place, Agreed]]).decode
+
+
+def described(name: str, types: ObjectTypes, agreed: Mapping[Place, Agreed], version: int) -> ObjectTypes:
+    """The types for the catalog of a snapshot. Rows have the agreed ones, so a later release ignores unused additions.
+
+    types: those of the object in this program. version: that of the program in force.
+    """
+    attributes = dict(types.attributes)
+    for stored, own in types.attributes.items():
+        found = agreed.get((name, stored))
+        if found is not None and found.has_rows and found.version == version and not found.earlier:
+            comparison = SchemaComparison(found.schema, own, Use.STATE)
+            if not (comparison.conflicts or comparison.dropped or comparison.lost):
+                attributes[stored] = found.schema
+    return msgspec.structs.replace(types, attributes=attributes)
+
+
+def agreed_part(owner: str, agreed: Mapping[Place, Agreed]) -> bytes:
+    """owner: an object that all members know."""
+    data = zlib.compress(msgspec.msgpack.encode([(place, agreed[place]) for place in sorted(agreed)]))
+    return msgspec.msgpack.encode((owner, _PREFIX + base64.b64encode(data).decode(), None))
+
+
+def without_agreed(parts: Iterable[bytes], agreed: dict[Place, Agreed]) -> Iterator[bytes]:
+    """The other parts. agreed: gets the types, which come before all attributes."""
+    for part in parts:
+        stored = PART.decode(part)[1] if part.endswith(_NO_VALUE) else ""
+        if stored.startswith(_PREFIX):
+            data = base64.b64decode(stored.removeprefix(_PREFIX))
+            agreed.update(_DECODE(zlib.decompressobj().decompress(data, CATALOG_BYTES_MAX)))
+        else:
+            yield part

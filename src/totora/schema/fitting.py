@@ -1,0 +1,251 @@
+"""`Fitting`: writes a stored value so that a program with another type reads the same value, or finds out that it cannot."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from functools import cache, reduce
+from itertools import cycle
+from operator import or_
+from typing import Annotated, Any, Final
+from uuid import UUID
+
+import msgspec
+
+from .defaults import are_equal
+from .models import UNSET_KEY
+from .schema import Compound, Field, Kind, Record, Schema, members_of
+from .translation import ARRAYS, MAPS, ToStored, array_of, is_default, keys_and_values
+
+_ENCODE: Final = msgspec.msgpack.Encoder().encode
+_DECODE: Final = msgspec.msgpack.Decoder().decode
+_ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+_FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
+
+_SCALARS: Final[dict[str, Any]] = {"None": None, "Ext": msgspec.msgpack.Ext, "any": Any, "custom": Any} | {
+    each.__name__: each for each in (bool, int, float, bytes, datetime, time, date, timedelta, UUID, Decimal)
+}
+"""All other types without parameters are stored as text."""
+
+
+class Unfit(Exception):
+    """The other program would lose a part of the value, or could not read it. path: that part, such as ".order.note"."""
+
+    def __init__(self, path: str = "") -> None:
+        super().__init__()
+        self.path = path
+
+
+class Fitting:
+    """Converts values from the stored form of `source` to that of `target`. Raises Unfit.
+
+    A field that the target lacks is left out if it has its default. A default that the source leaves out is written, because
+    other programs may have another one. Whatever is not of the source type stays as it is.
+
+    is_needed: False: every value stays as it is.
+    """
+
+    def __init__(self, source: Schema, target: Schema) -> None:
+        self._source, self._target = source, target
+        self._unchanged: Final[dict[tuple[Kind, Kind], bool]] = {}
+        self._to_stored: Final = ToStored(source).rewrite
+        self.is_needed: Final = not self._stays(source.kind, target.kind)
+
+    def __call__(self, data: bytes) -> bytes:
+        return self._fit(self._source.kind, self._target.kind, data)
+
+    # -- types
+
+    def _stays(self, source: Kind, target: Kind) -> bool:
+        if (found := self._unchanged.get((source, target))) is None:
+            found = self._unchanged[source, target] = self._is_within(source, target, set())
+        return found
+
+    def _is_within(self, source: Kind, target: Kind, assumed: set[tuple[int, int]]) -> bool:
+        """assumed: the pairs of records that are compared already, because a type may contain itself."""
+        return target == "any" or all(
+            any(self._is_member_within(own, other, assumed) for other in members_of(target))
+            for own in members_of(source)
+        )
+
+    def _is_member_within(self, source: Kind, target: Kind, assumed: set[tuple[int, int]]) -> bool:
+        if isinstance(source, int):
+            return isinstance(target, int) and self._is_record_within(source, target, assumed)
+        if isinstance(target, int):
+            return False
+        own, other = _compound(source), _compound(target)
+        if own.kind != other.kind or len(own.of) != len(other.of):
+            return False
+        is_limited = not set(other.limits) <= set(own.limits) or not set(own.values) <= set(other.values)
+        inner = zip(own.of, other.of, strict=True)
+        return not is_limited and all(self._is_within(*pair, assumed) for pair in inner)
+
+    def _is_record_within(self, source: int, target: int, assumed: set[tuple[int, int]]) -> bool:
+        own, other = self._source.records[source], self._target.records[target]
+        if not _is_same_class(own, other):
+            return False
+        if (source, target) in assumed:
+            return True
+        assumed.add((source, target))
+        pairs = _paired(own, other)
+        return all(each.optional for each in _unpaired(other, pairs)) and all(
+            paired is not None
+            and not (own.omits_defaults and field.default)
+            and (paired.optional or not field.optional)
+            and self._is_within(field.kind, paired.kind, assumed)
+            for field, paired in pairs
+        )
+
+    # -- values
+
+    def _fit(self, source: Kind, target: Kind, data: bytes) -> bytes:
+        if self._stays(source, target) or not data:
+            return data
+        if data[0] not in ARRAYS and data[0] not in MAPS:
+            return _fit_scalar(source, target, data)
+        own, other = _member_for(self._source, source, data), _member_for(self._target, target, data)
+        if own is None:
+            return data
+        if isinstance(own, Record) and isinstance(other, Record):
+            return (self._positional if own.in_order else self._named)(own, other, data)
+        if isinstance(own, Record) or not isinstance(other, Compound):
+            raise Unfit
+        return self._collection(own, other, data)
+
+    def _collection(self, own: Compound, other: Compound, data: bytes) -> bytes:
+        is_map = data[0] in MAPS
+        items = list(map(bytes, keys_and_values(data) if is_map else _ITEMS(data)))
+        count = len(items) // 2 if is_map else len(items)
+        limits = _limits_of(other)
+        is_other_tuple = other.kind == "tuple" and count != len(other.of)
+        is_merged = other.kind == "set" != own.kind and len(set(items)) < count
+        if (
+            is_other_tuple
+            or is_merged
+            or not limits.get("min_length", 0) <= count <= limits.get("max_length", count)
+        ):
+            raise Unfit
+        items = list(map(self._fit, cycle(own.of or ("any",)), cycle(other.of or ("any",)), items))
+        return b"".join((data[: MAPS[data[0]]], *items)) if is_map else array_of(items)
+
+    def _named(self, own: Record, other: Record, data: bytes) -> bytes:
+        values = self._fields(own, other, {name: bytes(value) for name, value in _FIELDS(data).items()})
+        if UNSET_KEY in values:
+            unset = [name for name in _DECODE(values.pop(UNSET_KEY)) if name in values]
+            values |= {UNSET_KEY: _ENCODE(unset)} if unset else {}
+        return _ENCODE({name: msgspec.Raw(value) for name, value in values.items()})
+
+    def _positional(self, own: Record, other: Record, data: bytes) -> bytes:
+        items, start = list(map(bytes, _ITEMS(data))), int(own.tag is not None)
+        values = dict(zip((field.name for field in own.fields), items[start:], strict=False))
+        rest = items[start + len(own.fields) :]
+        return array_of((*items[:start], *self._fields(own, other, values).values(), *rest))
+
+    def _fields(self, own: Record, other: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        pairs = _paired(own, other)
+        for field, paired in pairs:
+            value = values.get(field.name)
+            if paired is None:
+                if value is not None and not (is_default(field, value) or are_equal(value, field.default)):
+                    raise Unfit(f".{field.attribute}")
+                values.pop(field.name, None)
+                continue
+            if value is None and field.default and (own.omits_defaults or not paired.optional):
+                value = self._to_stored(field.kind, field.default)
+            try:
+                if value is not None:
+                    values[field.name] = self._fit(field.kind, paired.kind, value)
+                elif not paired.optional:
+                    raise Unfit
+            except Unfit as unfit:
+                unfit.path = f".{field.attribute}{unfit.path}"
+                raise
+        for field in _unpaired(other, pairs):
+            if not field.optional and field.name not in values:
+                raise Unfit(f".{field.name}")
+        return values
+
+
+def _compound(kind: str | Compound) -> Compound:
+    return Compound(kind) if isinstance(kind, str) else kind
+
+
+def _is_same_class(one: Record, other: Record) -> bool:
+    return (one.in_order, one.tag_field, one.tag) == (other.in_order, other.tag_field, other.tag)
+
+
+def _paired(own: Record, other: Record) -> list[tuple[Field, Field | None]]:
+    """Each field of a record, with the one that reads it in the other."""
+    if own.in_order:
+        by_position = dict(enumerate(other.fields))
+        return [(field, by_position.get(position)) for position, field in enumerate(own.fields)]
+    by_name = {field.name: field for field in other.fields}
+    return [(field, by_name.get(field.name)) for field in own.fields]
+
+
+def _unpaired(other: Record, pairs: list[tuple[Field, Field | None]]) -> list[Field]:
+    names = {paired.name for _, paired in pairs if paired is not None}
+    return [field for field in other.fields if field.name not in names]
+
+
+def _member_for(schema: Schema, kind: Kind, data: bytes) -> Record | Compound | None:
+    """The member of a union that reads this array or map."""
+    is_map = data[0] in MAPS
+    for member in members_of(kind):
+        if isinstance(member, int):
+            record = schema.records[member]
+            if record.in_order != is_map and (record.tag is None or _tag_in(record, data) == record.tag):
+                return record
+        elif member == "any":
+            return Compound("dict" if is_map else "list")
+        elif isinstance(member, Compound) and member.kind in (
+            ("dict",) if is_map else ("list", "set", "tuple")
+        ):
+            return member
+    return None
+
+
+def _tag_in(record: Record, data: bytes) -> object:
+    tag = next(iter(_ITEMS(data)), None) if record.in_order else _FIELDS(data).get(record.tag_field or "")
+    return record.tag if tag is None else _DECODE(tag)
+
+
+def _fit_scalar(source: Kind, target: Kind, data: bytes) -> bytes:
+    """A program that has widened an int to a float writes 1.0 for the 1 that it has read."""
+    if _accepts(target, data) or not _accepts(source, data):
+        return data
+    is_whole = type(value := _DECODE(data)) is float and value.is_integer() and abs(value) < 1 << 63
+    if is_whole and _accepts(target, whole := _ENCODE(int(value))):
+        return whole
+    raise Unfit
+
+
+def _accepts(kind: Kind, data: bytes) -> bool:
+    for member in members_of(kind):
+        if not isinstance(member, int) and not (scalar := _compound(member)).of:
+            with suppress(ValueError):
+                if scalar.kind == "values":
+                    if _is_one_of(scalar, _DECODE(data)):
+                        return True
+                elif scalar.kind != "tuple":
+                    _decoder_of(scalar).decode(data)
+                    return True
+    return False
+
+
+def _is_one_of(kind: Compound, value: object) -> bool:
+    if type(value) is int and (flags := reduce(or_, (each.bits for each in kind.constants), 0)):
+        return not value & ~flags
+    return isinstance(value, str | int | None) and msgspec.json.encode(value).decode() in kind.values
+
+
+def _limits_of(kind: Compound) -> dict[str, Any]:
+    pairs = (limit.split(" ", 1) for limit in kind.limits)
+    return {name: text if name == "pattern" else msgspec.json.decode(text.lower()) for name, text in pairs}
+
+
+@cache
+def _decoder_of(kind: Compound) -> msgspec.msgpack.Decoder[Any]:
+    hint = _SCALARS.get(kind.kind, str)
+    return msgspec.msgpack.Decoder(Annotated[hint, msgspec.Meta(**_limits_of(kind))] if kind.limits else hint)

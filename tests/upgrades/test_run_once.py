@@ -1,0 +1,256 @@
+"""Releases of a program whose commands only the leader executes."""
+
+import pytest
+
+from tests.levels import by_level
+from tests.upgrades.guide import rows
+from tests.upgrades.shop import ADDITIONS, ATTRIBUTE, LINES, NOTE, OLD, run
+from tests.upgrades.transactional_edits import changed
+from totora import ConfigurationError, VersionTooNew
+
+EDITED = changed(
+    OLD,
+    {"cents=100": "cents=7", "id: int) -> int": "id: int) -> str", "return self.total": "return 'sold'"},
+    {ATTRIBUTE: "    total: int = 500\n"},
+)
+PLAIN = changed(
+    OLD,
+    {
+        "def objects": "class Log(Replicated):\n    @command\n    def add(self) -> None: ...\n\ndef objects",
+        "Locks()]": "Locks(), Since(2, Log())]",
+    },
+)
+
+
+def some(cases):
+    return list(cases)[:: by_level(quick=5, ci=1)]
+
+
+@pytest.mark.parametrize("wait_s", by_level(quick=[0], ci=[0, 10]), ids="after {} s".format)
+def test_previous_release_returns_after_a_crash_of_all_nodes(wait_s):
+    async def scenario(cluster):
+        await cluster.start(EDITED, 3)
+        await cluster.lead(3)
+        assert await cluster.shop(3).sell.using(key="a")(2) == "sold"
+        await cluster.start(EDITED, 1, 2)
+        await cluster.world.elected()
+        await cluster.shop().sell(3)
+        await cluster.world.sleep(wait_s)
+        await cluster.kill()
+        await cluster.start(OLD, 1, 2, 3)
+        await cluster.world.elected()
+        assert await cluster.shop().sell(4) == 14
+        assert await cluster.agreed() == "({1: 100, 2: 7, 3: 7, 4: 100}, 14)"
+
+    run(scenario)
+
+
+def test_attribute_keeps_its_value_if_a_replay_begins_with_another_one():
+    unused = changed(OLD, {"        self.total += 1\n": ""})
+
+    async def scenario(cluster):
+        await cluster.kill()
+        await cluster.start(changed(unused, {ATTRIBUTE: "    total: int = 500\n"}), 1, 2, 3)
+        assert await cluster.agreed() == "({1: 100}, 10)"
+
+    run(scenario, unused)
+
+
+def test_reference_lists_all_additions():
+    assert [name for name, _ in rows("addition")] == list(ADDITIONS)
+
+
+@pytest.mark.parametrize("name", some(ADDITIONS))
+def test_addition_is_stored_only_when_no_member_can_lose_it(name):
+    new, waits_for_version = ADDITIONS[name], dict(rows("addition"))[name] == "its version is in force"
+
+    async def refused(cluster):
+        with pytest.raises(VersionTooNew):
+            await cluster.shop(3).use.using(key="k")()
+
+    async def scenario(cluster):
+        await cluster.start(new, 3, hold=waits_for_version)
+        await cluster.lead(3)
+        await refused(cluster)
+        await cluster.shop(3).sell(2)
+        await cluster.shop(3).double(1)
+        assert await cluster.agreed() == "({1: 200, 2: 100}, 12)"
+        await cluster.hosts[3].running.snapshot()
+        await cluster.start(OLD, 3)
+        assert await cluster.agreed() == "({1: 200, 2: 100}, 12)"
+        await cluster.start(new, 3, 2, hold=waits_for_version)
+        await cluster.hosts[1].stop()
+        await cluster.lead(3)
+        await refused(cluster)
+        await cluster.start(new, 1, hold=waits_for_version)
+        await cluster.lead(3)
+        if waits_for_version:
+            await refused(cluster)
+            await cluster.start(new, 1, 2, 3)
+            await cluster.lead(3)
+        await cluster.shop(3).use.using(key="k")()
+        await cluster.shop(3).double(2)
+        await cluster.agreed()
+        assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [True] * 3
+
+    run(scenario)
+
+
+def test_timer_waits_until_it_can_store_an_addition():
+    new = ADDITIONS["a field"]
+
+    async def scenario(cluster):
+        await cluster.start(new, 3)
+        await cluster.lead(3)
+        await cluster.shop(3).use_later()
+        await cluster.agreed()
+        assert not await cluster.shop(3).is_used()
+        await cluster.start(new, 1, 2)
+        await cluster.agreed()
+        assert await cluster.shop(3).is_used()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("name", some(name for name in ADDITIONS if "added=" not in name))
+def test_release_that_returns_after_an_addition_was_used_loses_nothing(name):
+    new = ADDITIONS[name]
+
+    async def scenario(cluster):
+        await cluster.start(new, 1, 2, 3)
+        await cluster.lead(3)
+        await cluster.shop().use()
+        await cluster.agreed()
+        try:
+            await cluster.start(OLD, 3)
+            await cluster.world.sleep(10)
+        except ConfigurationError:
+            cluster.hosts[3].kill()
+        await cluster.start(new, 3)
+        await cluster.agreed()
+        assert await cluster.shop(3).is_used()
+
+    run(scenario)
+
+
+def test_leader_does_not_rewrite_a_row_with_a_field_that_it_lacks():
+    new = ADDITIONS["a field"]
+
+    async def scenario(cluster):
+        await cluster.shop().sell(2)
+        await cluster.start(OLD, 3)  # The field has its default everywhere, so this release may drop it.
+        await cluster.lead(1)
+        await cluster.shop().use()
+        await cluster.shop().double(1)
+        await cluster.lead(3)
+        await cluster.shop(3).double(2)
+        for command in cluster.shop(3).double, cluster.shop(3).drop, cluster.shop(3).sell:
+            with pytest.raises(VersionTooNew, match=r"rows\[1\].note"):
+                await command(1)
+        await cluster.start(new, 3)
+        assert await cluster.agreed() == "({1: 200, 2: 200}, 12)"
+        assert await cluster.shop(3).is_used()
+
+    run(scenario, new)
+
+
+@pytest.mark.parametrize("mark", ["", "@evolved(added={'note': 2})\n"], ids=["unmarked", "marked"])
+def test_default_of_an_unused_field_is_not_stored(mark):
+    def release(default):
+        edits = {
+            'note: str = ""': f"note: str = {default!r}",
+            "@dataclass\nclass Row": mark + "@dataclass\nclass Row",
+        }
+        return changed(OLD, NOTE, edits, {'"USED"': "all(row.note == 'b' for row in self.rows.values())"})
+
+    async def scenario(cluster):
+        await cluster.start(release("a"), 3)
+        await cluster.lead(3)
+        await cluster.shop(3).double(1)
+        await cluster.shop(3).sell(2)
+        await cluster.start(release("b"), 3, 2, 1)
+        await cluster.agreed()
+        assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [True] * 3
+
+    run(scenario)
+
+
+def test_removed_field_keeps_its_value_until_its_version_is_in_force():
+    old = ADDITIONS["a field"]
+    new = changed(OLD, {"@dataclass\nclass Row": "@evolved(removed={'note': 2})\n@dataclass\nclass Row"})
+
+    async def scenario(cluster):
+        await cluster.shop().use()
+        await cluster.start(new, 3, hold=True)
+        await cluster.lead(3)
+        await cluster.shop(3).double(1)
+        assert await cluster.agreed() == "({1: 200}, 11)"
+        assert await cluster.shop(1).is_used()
+        await cluster.start(new, 1, 2, 3)
+        await cluster.lead(3)
+        await cluster.shop(3).double(1)
+        assert await cluster.agreed() == "({1: 400}, 11)"
+
+    run(scenario, old)
+
+
+def test_omitted_default_keeps_its_meaning_when_it_changes():
+    old = changed(
+        OLD,
+        {
+            "@dataclass\nclass Row:": "class Row(msgspec.Struct, omit_defaults=True):",
+            LINES: "    lines: list[Line] = []\n",
+        },
+        {"    cents: int\n": "    cents: int = 100\n"},
+    )
+
+    async def scenario(cluster):
+        await cluster.start(changed(old, {"int = 100": "int = 5"}), 3)
+        await cluster.lead(1)
+        await cluster.shop().sell(2)
+        assert await cluster.agreed() == "({1: 100, 2: 100}, 12)"
+
+    run(scenario, old)
+
+
+def test_dictionary_becomes_a_table_under_either_leader():
+    async def scenario(cluster):
+        await cluster.start(OLD, 3)
+        for leader in 3, 1, 3:
+            await cluster.lead(leader)
+            await cluster.shop().sell(2)
+            await cluster.shop().double(1)
+            await cluster.shop().drop(2)
+        assert await cluster.agreed() == "({1: 800}, 14)"
+
+    run(scenario, changed(OLD, {"rows: Table": "rows: dict"}))
+
+
+@pytest.mark.parametrize("first", ["all", None])
+def test_cluster_changes_between_the_two_ways(first):
+    async def scenario(cluster):
+        for way in (None, "all") if first else ("all", None):
+            for id in 1, 2, 3:
+                await cluster.switch(way, OLD, id)
+                await cluster.lead(id)
+                await cluster.shop().double(1)
+        await cluster.kill()
+        await cluster.start(OLD, 1, 2, 3)
+        assert await cluster.agreed() == "({1: 6400}, 11)"
+
+    run(scenario, execute_on=first)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_plain_class_is_refused_unless_the_program_chooses_all_nodes(is_killed):
+    async def scenario(cluster):
+        if is_killed:
+            await cluster.kill()
+        with pytest.raises(ConfigurationError, match=r"Log is a plain class.*execute_on='all'"):
+            await cluster.start(PLAIN, 3)
+        await cluster.switch("all", PLAIN, 3, 2, 1)
+        await cluster.world.elected()
+        await cluster.shop().double(1)
+        assert await cluster.agreed() == "({1: 200}, 11)"
+
+    run(scenario)
