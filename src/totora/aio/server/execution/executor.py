@@ -108,6 +108,11 @@ class Executor:
         """Whether a change of the leader would discard long work."""
         return self._runner.is_running or self._appender.is_busy
 
+    @property
+    def running_ns(self) -> int:
+        """For how long the current commands have been running; 0: none are."""
+        return self._runner.running_ns
+
     # -- events
 
     def add(self, proposals: list[Proposed]) -> None:

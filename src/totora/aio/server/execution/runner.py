@@ -59,6 +59,10 @@ class Runner:
     def is_running(self) -> bool:
         return self._current is not None
 
+    @property
+    def running_ns(self) -> int:
+        return 0 if self._current is None else self._clock.awake_ns() - self._current.began_ns
+
     def run(self, job: Job) -> None:
         """Begin a job. Usually it has ended when this returns."""
         thread = self._thread = self._thread or self._threads.new()

@@ -18,7 +18,7 @@ from ....session.engine import Engine
 from ....types import NodeId
 from ..execution.executor import Executor
 from ..replica.divergence import Auditor
-from .delays import SECOND_NS, SLOW_NS, Delays
+from .delays import SECOND_NS, SLOW_NS, WINDOW, Delays
 
 SPEEDUP_MIN: Final = 4
 """The delays of a successor must be shorter by this factor."""
@@ -70,6 +70,8 @@ class Handover:
         self._penalty = _Backoff(300 * SECOND_NS, 6 * 3_600 * SECOND_NS)
         self._penalty_delay_ns = 0
         """The delay of this node as a leader. It is reported during the penalty, because leading may be its cause."""
+        self._excused_until_ns = 0
+        """Until then, the recent delays include those during a long command. They would recur at any leader."""
 
     def received(self, peer: NodeId, report: HealthReport) -> None:
         self._reports[peer] = report
@@ -78,6 +80,8 @@ class Handover:
 
     def tick(self) -> None:
         role = self._raft.role
+        if self._executor is not None and self._executor.running_ns >= SECOND_NS:
+            self._excused_until_ns = self._clock.now_ns() + WINDOW * SECOND_NS
         if not isinstance(role, Leader):
             if self._settings.priority and role.leader_id is not None:
                 self._report_to(role.leader_id)
@@ -98,6 +102,8 @@ class Handover:
             return False  # A leader with an earlier release would return the leadership.
         if self._executor is not None and self._executor.is_busy:
             return False  # The long command may be the cause, and the next leader would begin it again.
+        if self._clock.now_ns() < self._excused_until_ns:
+            return False
         return self._delays.sustained_ns > self._settings.heartbeat_ns
 
     def _report_to(self, peer: NodeId, *, wants_answer: bool = False) -> None:
