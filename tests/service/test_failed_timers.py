@@ -7,7 +7,17 @@ from datetime import timedelta
 
 import pytest
 
-from totora import CommandFailed, Context, Replicated, Service, Transactional, command, query
+from totora import (
+    CommandFailed,
+    Context,
+    LocalFailure,
+    NodeStopped,
+    Replicated,
+    Service,
+    Transactional,
+    command,
+    query,
+)
 from totora.machines import late_chains
 
 
@@ -103,3 +113,25 @@ def test_advance_passes_an_endless_chain(monkeypatch, caplog):
         service.advance(3_600)
         assert alarms.look.wait()
     assert "keeps setting timers for Alarms.nightly at times that have passed, by 86,400.000 s" in caplog.text
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize("error", [LocalFailure("the disk is full"), SystemExit(3)], ids=repr)
+def test_advance_ends_if_a_timer_stops_the_node(error):
+    class Exits(Replicated):
+        @command
+        def set(self) -> None:
+            Context(self).after(60, self.ring)
+
+        @command
+        def ring(self) -> None:
+            raise error
+
+    def advance():
+        with service.testing():
+            exits.set.wait()
+            service.advance(120)
+
+    service = Service(exits := Exits())
+    with pytest.raises(NodeStopped):
+        advance()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import permutations
 from typing import Any
 
 import pytest
@@ -148,16 +149,38 @@ def test_finishes_the_check_when_no_caller_waits(release):
     run(scenario)
 
 
-def test_stale_reads_hide_no_stuck_commands(monkeypatch):
+@pytest.mark.parametrize("size", [0, 300_000])
+def test_stale_reads_hide_no_stuck_commands(size, monkeypatch):
     async def scenario(site):
         await site.store.add()
+        site.world.network.set_distance(site.own.name, "client", 1_000_000, bytes_per_s=1_000_000)
         serve_only(site, monkeypatch, lambda message: isinstance(message, RequestStatus | AskMachine))
-        call = site.store.add()
-        for _ in range(20):
-            await site.store.get.using(read=Stale(60))()
+        call, end_ns = site.store.add(), site.world.loop.now_ns + 4 * 10**9
+        while site.world.loop.now_ns < end_ns:
+            await site.store.get.using(read=Stale(60))(size=size)
             await site.world.sleep(0.1)
         assert call.done()
         assert call.result() == 2
+
+    run(scenario)
+
+
+def test_limits_of_unused_addresses_begin_anew_after_an_outage_of_the_client():
+    async def scenario(site):
+        await site.store.get.using(read=Stale(60))()
+        links = [pair for host in site.world.hosts.values() for pair in permutations(("client", host.name))]
+        for pair in links:
+            site.world.network.hold(*pair)
+        with pytest.raises(RaftError):
+            await site.store.add.using(timeout_s=30)()
+        limits = link(site.client)._connection._limits
+        assert len(limits.grown) == 3
+        for pair in links:
+            site.world.network.release(*pair)
+        for _ in range(4):
+            await site.store.add.using(timeout_s=60)()
+            await site.world.sleep(5)
+        assert limits.grown == {}
 
     run(scenario)
 

@@ -28,6 +28,7 @@ from .api.portal import Portal
 from .client import Client
 from .system.contexts import background_context
 from .system.native_threads import is_own_thread, uses_gevent
+from .system.process_identity import this_process
 from .system.tls import tls_contexts
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ _locks: Final[dict[tuple[int, bool], threading.RLock]] = {}
 
 def _lock() -> threading.RLock:
     """The lock for opening and closing clients. One from before a fork or gevent's patches could deadlock."""
-    return _locks.setdefault((os.getpid(), uses_gevent()), threading.RLock())
+    return _locks.setdefault((this_process(), uses_gevent()), threading.RLock())
 
 
 class Service:
@@ -86,7 +87,7 @@ class Service:
         )
         self._client: _ServiceClient | None = None
         self._opened: Final[dict[int, _ServiceClient]] = {}
-        """By process ID. Those of parent processes stay, so that their finalizers do not touch what the parents still use."""
+        """By `this_process`. Those of parent processes stay, so that their finalizers do not touch what the parents still use."""
         self._test: tuple[ClusterConfig, Objects, Callable[[], Ports]] | None = None
         self._test_node: Node[Any] | None = None
         self._replicas: Final = replicas_of(objects)
@@ -129,7 +130,7 @@ class Service:
                 "service.advance() is for tests: call it within `with service.testing():`"
             )
         node, duration_ns = self._test_node, delay_ns_of(duration_s)
-        node.wait(lambda: advance(node._started().timers, duration_ns))
+        node.wait(lambda: advance(node._started().timers, duration_ns, node._started().check_open))
 
     def close(self) -> None:
         """Disconnect. Calls in progress fail, and the next call connects again. It is not needed at exit.
@@ -144,7 +145,7 @@ class Service:
                     client.__exit__(None, None, None)
                 finally:
                     if self._client is client:  # A signal handler may have opened the next one.
-                        self._opened.pop(os.getpid(), None)
+                        self._opened.pop(this_process(), None)
                         self._client = None
 
     def _attach(self) -> None:
@@ -169,7 +170,7 @@ class Service:
                 return client
             try:
                 started = self._start_client()
-                client = self._opened[os.getpid()]
+                client = self._opened[this_process()]
                 client.attach(self._portal)
                 self._client = client
             finally:
@@ -180,17 +181,17 @@ class Service:
 
     def _start_client(self) -> _ServiceClient | None:
         """Start a client, and put it into `_opened` unless another call was faster. None: none was started."""
-        pid = os.getpid()
+        process = this_process()
         try:
             config, objects, ports = self._test or (self._configured(), Objects(self.objects), None)
         except ConfigurationError:
-            if pid not in self._opened:  # Otherwise the objects are refused because that client has them.
+            if process not in self._opened:  # Otherwise the objects are refused because that client has them.
                 raise
             return None
-        if pid in self._opened:
+        if process in self._opened:
             return None
         client = _ServiceClient(config, objects, self.settings, ports)
-        self._opened.setdefault(pid, background_context().run(client.__enter__))
+        self._opened.setdefault(process, background_context().run(client.__enter__))
         return client
 
     def _configured(self) -> ClusterConfig:

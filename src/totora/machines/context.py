@@ -10,7 +10,6 @@ from uuid import UUID
 
 from ..errors import ConfigurationError
 from .names import object_here, object_to_change
-from .own import is_ready_made
 from .parameters import require_arguments
 from .randomness import Random
 from .replicated import Call, Replicated, moment_of
@@ -51,7 +50,7 @@ class Context:
         replica = object_to_change(replica, "a Context")
         self._moment: Final = moment_of(replica, "Context")
         writing("a Context")
-        self._kind: Final = type(replica)
+        self._is_builtin: Final = type(replica).__module__.startswith(f"{__package__}.builtin.")
         self._own: Final = replica.__totora__
         self._group: Final = None if self._moment.is_unit_test else self._own.group
 
@@ -122,7 +121,7 @@ class Context:
         call = self._group.stored.encode(replica, method.name, args, kwargs)
         if due_ns < self._now_ns:
             return self._timers.add_late(self._moment, due_ns, call)
-        return self._timers.add(self._moment, due_ns, call, is_own=is_ready_made(self._kind))
+        return self._timers.add(self._moment, due_ns, call, is_own=self._is_builtin)
 
 
 def _is_aware(when: object) -> bool:

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import os
 import weakref
 from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, ValuesView
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from typing import Any, Final, TypeVar
 from ..aio.api.futures import new_future, own_copy, settle
 from ..aio.system.contexts import background_context
 from ..aio.system.log_messages import log_event
+from ..aio.system.process_identity import this_process
 from ..aio.system.running_loop import current_loop
 from ..errors import (
     Compacted,
@@ -257,8 +257,8 @@ class _Follower:
         self._own, self._prefix, self._mirror = machine.__totora__, prefix, mirror
         self.caller: Final = caller
         self.clock: Final = caller.clock
-        self._pid: Final = os.getpid()
-        self._parent: Final = former if former is not None and former._pid != self._pid else None
+        self._process: Final = this_process()
+        self._parent: Final = former if former is not None and former._process != self._process else None
         """That of the parent process. Its task belongs to an event loop that does not run here, and must not be finalized."""
         self.inherited: _Copy | None = (
             None if self._parent is None else self._parent.copy or self._parent.inherited
@@ -276,7 +276,7 @@ class _Follower:
     def serves(self, caller: Caller) -> bool:
         """False also if it has ended without keys. Its node may not have been started yet."""
         has_failed = self.copy is None and self._task.done()
-        return self.caller is caller and self._pid == os.getpid() and not has_failed
+        return self.caller is caller and self._process == this_process() and not has_failed
 
     def wait_for_first_attempt(self) -> None:
         """Does nothing on the event loop, which must not wait."""

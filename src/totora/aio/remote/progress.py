@@ -21,7 +21,7 @@ ATTEMPT_NS: Final = 1_000_000_000
 DOUBLINGS_MAX: Final = 6
 
 CALM_NS: Final = 10_000_000_000
-"""A limit begins anew with a quick answer, once the node has not needed it for this time."""
+"""A limit begins anew with a quick answer, once it was not needed for this time."""
 
 Kind: TypeAlias = Literal["command", "read", "wait"]
 """Each kind must make progress, because a node may answer stale reads and no commands. wait: no answer is expected soon."""
@@ -50,13 +50,15 @@ class Limits:
     def late(self, address: Address, now: int) -> None:
         self.grown[address] = min(self.doublings(address) + 1, DOUBLINGS_MAX), now
 
-    def answered(self, address: Address, took_ns: int, now: int) -> None:
-        if (grown := self.grown.get(address)) is None:
-            return
+    def answered(self, address: Address, took_ns: int, now: int, *, serves_all: bool) -> None:
+        """serves_all: no command waits at that node. Other limits may then come from an outage of this client's network."""
         if took_ns > ATTEMPT_NS // 2:
-            self.grown[address] = grown[0], now
-        elif now - grown[1] > CALM_NS:
-            del self.grown[address]
+            if address in self.grown:
+                self.grown[address] = self.grown[address][0], now
+            return
+        for each, (_, needed_ns) in list(self.grown.items()):
+            if now - needed_ns > CALM_NS and (serves_all or each == address):
+                del self.grown[each]
 
     def failed(self, address: Address) -> None:
         """The connection has ended, for any reason."""
@@ -73,13 +75,14 @@ class _Lane:
     """The owed messages of one kind, in the order of sending. Only the first one is judged, so a long queue may take long.
 
     owed: by request ID, when it was sent, and how long the node may take. moved_ns: the time of the last progress.
+    overtaken_id: its first message, if the node has answered one that was sent after the time for that was over.
     """
 
-    __slots__ = ("moved_ns", "owed")
+    __slots__ = ("moved_ns", "overtaken_id", "owed")
 
     def __init__(self) -> None:
         self.owed: OrderedDict[int, tuple[int, int]] = OrderedDict()
-        self.moved_ns = 0
+        self.moved_ns = self.overtaken_id = 0
 
     @property
     def sent_ns(self) -> int:
@@ -140,9 +143,12 @@ class Progress:
                 return None
         sent_ns = lane.owed[request_id][0]
         for each in self._commands, self._reads, self._waits:
-            # Messages that were sent later may have waited behind this one.
-            if each.owed and sent_ns <= next(iter(each.owed.values()))[0]:
-                each.moved_ns = now
+            if each.owed:
+                first_id, (first_ns, allowed_ns) = next(iter(each.owed.items()))
+                if sent_ns <= first_ns:  # Messages that were sent later may have waited behind this one.
+                    each.moved_ns = now
+                elif sent_ns >= first_ns + allowed_ns:
+                    each.overtaken_id = first_id
         if lane is self._commands:  # Earlier attempts were rejected, or nobody waits for them.
             lane.moved_ns, self._awaited_index = now, None
             while lane.owed.popitem(last=False)[0] != request_id:
@@ -150,14 +156,18 @@ class Progress:
         else:
             del lane.owed[request_id]
         if is_served and self._limits.grown and lane is not self._waits:
-            self._limits.answered(self._address, now - sent_ns, now)
+            self._limits.answered(self._address, now - sent_ns, now, serves_all=not self._commands.owed)
         return now - sent_ns
 
     def transferring(self, now: int, last_command_id: int = 0) -> None:
-        """A part of a large message has arrived, here or at the node. That is no excuse for commands that the node has."""
-        self._reads.moved_ns = self._waits.moved_ns = now
-        if next(iter(self._commands.owed), 0) > last_command_id:
-            self._commands.moved_ns = now
+        """A part of a large message has arrived, here or at the node.
+
+        That is no excuse for commands that the node has, or for a message that the connection has not held up.
+        """
+        for lane in self._lanes.values():
+            first_id = next(iter(lane.owed), 0)
+            if first_id != lane.overtaken_id and (lane is not self._commands or first_id > last_command_id):
+                lane.moved_ns = now
 
     def leads(self, now: int, last_index: LogIndex, commit_index: LogIndex) -> None:
         """The node is the leader. No other one can be faster until it has committed what it had when it was first asked."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -21,13 +22,14 @@ ROUNDS_MAX: Final = 100_000
 ROUND_NS: Final = 100_000_000
 
 
-async def advance(runner: TimerRunner | None, duration_ns: int) -> None:
-    """Move the time and the age of the log forward, and stop at each timer to execute it."""
+async def advance(runner: TimerRunner | None, duration_ns: int, check_open: Callable[[], None]) -> None:
+    """Move the time and the age of the log forward, and stop at each timer to execute it. Raises NodeStopped."""
     assert runner is not None, "a service has objects"
     context = runner.context
     engine, applier = context.engine, context.applier
 
     async def next_entry() -> None:
+        check_open()  # A timer may have stopped the node.
         await context.wait(partial(applier.at, applier.applied_index + 1), ROUND_NS)
 
     while (now_ns := runner.now_ns()) is None or applier.time.term != context.raft.current_term:
