@@ -1,17 +1,19 @@
 """Once all replicas have the leader's bytes, checksums cover those, and no row is decoded for them."""
 
 from collections import Counter
-from dataclasses import dataclass, replace
+from contextlib import nullcontext
+from dataclasses import dataclass, field, make_dataclass, replace
 from random import Random
 
 import pytest
 
 from tests import probe
 from tests.sim.releases import back_up_and_restore, logged
-from totora import Replicated, Settings, Table, Transactional, command, query
+from totora import ConfigurationError, Replicated, Settings, Table, Transactional, command, query
 from totora.machines import Objects
 from totora.machines.effects import pages
 from totora.machines.equal_rows import ALL
+from totora.machines.snapshots.footer import check_restored, footer_of
 from totora.machines.tables.store import stores_of
 from totora.sim import World
 
@@ -239,7 +241,9 @@ def test_releases_with_other_code_and_added_attributes_have_equal_checksums():
         await cluster.shops[1].put([1], "a")
         for id in cluster.hosts:
             await cluster.hosts[id].stop()
+            DECODED.clear()
             await cluster.start(id, kind=LaterShop)
+            assert DECODED["items"] == 0
             await cluster.shops[id].put([id + 1], "b")
             await cluster.compare()
             for name in "Shop.items@rows", "Shop.first@row":
@@ -292,6 +296,26 @@ def test_attribute_stays_equal_only_if_each_release_keeps_its_bytes(kinds, stays
         machine.restore(before.capture().parts())
         before = machine
     assert bool(before.equal_rows.extents) == stays
+
+
+@pytest.mark.parametrize("compares", [True, False])
+def test_edit_that_merges_members_of_a_set_in_equal_rows_is_refused(compares):
+    def release(compares):
+        seat = make_dataclass("Seat", [("row", int), ("hall", int, field(compare=compares))], frozen=True)
+        members = {"__annotations__": {"seats": Table[int, set[seat]]}, "change": AsTable.change}
+        return seat, type("Halls", (Transactional,), members)()
+
+    seat, halls = release(True)
+    halls.seats[1] = {seat(1, 1), seat(1, 2)}
+    before, after = Objects([halls]), Objects([release(compares)[1]])
+    before.equal_rows.extend(("Halls", "seats"), ALL)
+    capture = before.capture()
+    after.restore(iter(parts := list(capture.parts())))
+    (footer,) = footer_of(capture.verify_all(parts), 1)
+    with (
+        nullcontext() if compares else pytest.raises(ConfigurationError, match=r"values of Halls\.seats when")
+    ):
+        check_restored(after.objects, footer, 2)
 
 
 def test_restored_backup_keeps_it():

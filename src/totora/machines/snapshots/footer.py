@@ -7,18 +7,22 @@ The footer shows this.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 import msgspec
 
 from ...errors import ConfigurationError, SnapshotFailed
-from ..encoding.layout import Access, Layout
+from ..encoding.layout import Access, Layout, layout_of
 from ..encoding.state import PART, state_of
+from ..encoding.stored_fields import is_changed
+from ..equal_rows import ALL
 from ..own import is_ready_made
 from ..replicated import Replicated
+from ..tables.attribute import row_attributes
+from ..tables.store import stores_of
 from .capture import Capture
-from .checksums import differing
+from .checksums import differing, shown
 from .equal_part import extents_of
 from .stored_types import formerly_recursive
 
@@ -83,9 +87,10 @@ def check_restored(
         raise ConfigurationError(
             f"this program cannot save the state that it has restored: {error.why}"
         ) from error
-    if names := changed_by_prepare(objects) or differing(saved, capture.all_checksums):
+    names = changed_by_prepare(objects) or differing(saved, capture.all_checksums)
+    for name in names or _with_merged_keys(objects):
         raise ConfigurationError(
-            f"this program changes the stored values of {names[0]} when it restores them: change them in a "
+            f"this program changes the stored values of {shown(name)} when it restores them: change them in a "
             "@migration, not in __post_init__ or prepare(). If it is an index, prepare() need not "
             "rebuild it, because the snapshot contains it. Keys and members of sets must stay different"
         )
@@ -120,6 +125,26 @@ def _with_hashed_records(
     prefixes = tuple(f"{name}.{stored}{end}" for name, stored in paths for end in ".[@")
     checksums = {name: checksum for name, checksum in saved.items() if f"{name}.".startswith(prefixes)}
     return {name: objects[name] for name, _ in paths}, checksums
+
+
+def _with_merged_keys(objects: Mapping[str, Replicated]) -> Iterator[str]:
+    """The attributes with equal rows in which decoding merges keys or members of sets. Their checksums cannot show that."""
+    extents = extents_of(objects)
+    for name, replica in objects.items():
+        for each in row_attributes(state_of(type(replica)).attributes):
+            if extents.get((name, each.stored)) == ALL and _hashes_records(each.layout):
+                codec, layout = each.codec, layout_of(each.row_hint)
+                rows = (row for _, rows in stores_of(replica)[each.name].rows.spans() for row in rows)
+                try:
+                    is_kept = not any(
+                        is_changed(codec.from_stored(row), codec.decode(row), layout) for row in rows
+                    )
+                except MemoryError:
+                    raise
+                except Exception:  # A hash function may raise anything.
+                    is_kept = False
+                if not is_kept:
+                    yield f"{name}.{each.stored}"
 
 
 def _hashes_records(layout: Layout) -> bool:

@@ -33,10 +33,10 @@ _ONE_VALUE: Final = msgspec.msgpack.Decoder(msgspec.Raw).decode
 class RowAttribute(Attribute):
     """A table, or another attribute, which is one row. Raises ConfigurationError if it cannot be stored.
 
-    keys: the type of the keys; None: it is no table.
+    keys: the type of the keys; None: it is no table. row_hint: the type of the values.
     """
 
-    __slots__ = ("_records_in", "_split_rows", "codec", "keys")
+    __slots__ = ("_records_in", "_split_rows", "codec", "keys", "row_hint")
 
     def __init__(self, kind: type, name: str, hint: Any, stored: str) -> None:
         if get_origin(hint) is Annotated and (get_origin(inner := get_args(hint)[0]) or inner) is Table:
@@ -64,6 +64,7 @@ class RowAttribute(Attribute):
         super().__init__(kind, name, hint, stored)
         if self.problem is not None:
             raise ConfigurationError(self.problem)
+        self.row_hint: Final[Any] = row
         self.codec: Final = RowCodec(row)
         self._records_in: Final = record_finder(layout_of(row))
 

@@ -32,6 +32,7 @@ class RowCodec:
     the order of sets, and so would the outcome of the command.
 
     decode: raises anything if `__post_init__` of the user does.
+    from_stored: gives the renamed fields in a row their present names.
     mutable: the classes of values that can be changed in place.
     may_change: whether a value, or anything inside it, can be.
     may_be_deep: whether the type allows any depth.
@@ -43,6 +44,7 @@ class RowCodec:
         schema = schema_of(hint, allows_custom=True)
         self._to_stored = to_stored = ToStored(schema)
         from_stored, decode = FromStored(schema), decoder_of(hint)
+        self.from_stored: Final = from_stored
         finish = (lambda row, _: to_stored(row)) if to_stored.is_needed else None
         self._check: Final = Check(decode, comparison.difference, finish)
         read = (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode

@@ -1,7 +1,8 @@
 """`StoredValues`: finds the stored values that this program rejects or changes when it decodes them.
 
 Values of dictionaries, sets and queues, the calls of timers and events are decoded when they are used, long after
-the start. So the check of a restored state does not show what an edited `__post_init__` does to them.
+the start. So are rows whose checksums cover their bytes. The check of a restored state does not show what an edited
+`__post_init__` does to them.
 """
 
 from __future__ import annotations
@@ -18,10 +19,13 @@ from ....machines.builtin.queues import Queue
 from ....machines.encoding.layout import layout_of
 from ....machines.encoding.state import state_of
 from ....machines.encoding.stored_fields import is_changed
+from ....machines.equal_rows import ALL, Name
 from ....machines.events import EventLog, event_logs_of
 from ....machines.objects import Objects
 from ....machines.own import name_of_call
 from ....machines.replicated import Replicated
+from ....machines.tables.attribute import row_attributes
+from ....machines.tables.store import Store, stores_of
 from ....machines.timers import TIMERS, Timers
 from ....schema.catalog import Catalog
 from ....schema.decoding import decoder_of
@@ -125,6 +129,14 @@ def _sources_of(objects: Objects) -> Iterator[tuple[str, _Source]]:
             remedy = "correct or delete such values with the previous release, or run that code before you store one"
             read = FromStored(own.values.schema), partial(_values_in, replica)
             yield f"values {name}", source(f"the values of {name!r}", remedy, own.value_hint, *read)
+        for each in row_attributes(state_of(type(replica)).attributes):
+            remedy = "change such rows in a @migration first, or move that code into the commands"
+            store = stores_of(replica)[each.name]
+            rows = store.codec.from_stored, partial(_equal_rows_in, objects, (name, each.stored), store)
+            yield (
+                f"rows {name}.{each.stored}",
+                source(f"the rows of {name}.{each.name}", remedy, each.row_hint, *rows),
+            )
         for log in event_logs_of(replica):
             remedy = "move that code into the command that emits them"
             stored = state_of(type(replica)).attributes[log.attribute].stored
@@ -150,6 +162,13 @@ def _values_in(replica: Replicated) -> _Values:
         yield from (("job", id, job.value) for id, job in replica.jobs.items())
         if isinstance(replica.dead_letters, DeadLetters):
             yield from (("dead letter", id, each.value) for id, each in replica.dead_letters.letters.items())
+
+
+def _equal_rows_in(objects: Objects, name: Name, store: Store) -> _Values:
+    """Other rows have checksums of their values, which a restore compares."""
+    if objects.equal_rows.extents.get(name) == ALL:
+        for keys, rows in store.rows.spans():
+            yield from (("key", key, row) for key, row in zip(keys, rows, strict=True))
 
 
 def _events_in(replica: Replicated, log: EventLog) -> _Values:
