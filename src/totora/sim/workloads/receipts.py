@@ -47,6 +47,9 @@ POLL_S: Final = 0.05
 TIMEOUTS_S: Final = (0.3, 2.0, 5.0, 5.0)
 COMMAND_TIMEOUT_S: Final = 2.0
 
+FAILING_TIMERS: Final = 10
+"""The timer of an order fails if its number is a multiple of this."""
+
 DURATIONS_NS: Final = (*[0] * 40, *[10 * MS] * 6, 200 * MS, 200 * MS, 1 * S, 3_600 * S)
 """How long a group of commands, or a query, takes. The last one stands for code that never ends."""
 
@@ -110,7 +113,7 @@ class Till(Transactional):
     def pay(self, order: Order) -> Receipt:
         spend_command_time()
         context, last, id = Context(self), self._last(), uuid4()
-        later = Order(-order.number, fails=random.random() < 0.1)
+        later = Order(-order.number, fails=order.number % FAILING_TIMERS == 0)
         receipt = self.receipts[len(self.receipts) + 1] = Receipt(
             len(self.receipts) + 1,
             id,
@@ -393,3 +396,7 @@ class ReceiptsWorkload:
         receipts = machine.read(lambda: list(machine.till.receipts.values()))
         assert receipts == self._book.receipts, "every acknowledged result is in the state"
         assert all(machine.job(id) == text for id, text in jobs), "each job has its own ID"
+        timers = self._book.timers.items()
+        lost = [id for id, number in timers if number % FAILING_TIMERS and id not in machine.timers.calls]
+        interrupted = sum(event == "command_interrupted" for _, _, event, _ in self.world.log)
+        assert len(lost) <= interrupted, f"a timer runs unless it is cancelled or its time is over: {lost}"
