@@ -55,8 +55,8 @@ def swallow_and_return():
         return
 
 
-def node_of(ledger, folder, nodes, limit_s=0.3):
-    settings = Settings(request_timeout_s=HANG_S, migration_timeout_s=limit_s)
+def node_of(ledger, folder, nodes, limit_s=0.3, execute_on=None):
+    settings = Settings(request_timeout_s=HANG_S, migration_timeout_s=limit_s, execute_on=execute_on)
     return Node(1, nodes, objects=[ledger], data_dir=folder, settings=settings)
 
 
@@ -68,9 +68,11 @@ async def filled(folder):
 
 
 @pytest.mark.parametrize("wait", [spin, swallow_first, swallow_and_return])
-def test_previous_version_is_served_after_the_limit(tmp_path, wait):
+@pytest.mark.parametrize("execute_on", ["leader", "all"])
+def test_previous_version_is_served_after_the_limit(tmp_path, wait, execute_on):
     async def scenario():
-        async with node_of(ledger := later_ledger(wait), tmp_path, await filled(tmp_path)) as node:
+        ledger, nodes = later_ledger(wait), await filled(tmp_path)
+        async with node_of(ledger, tmp_path, nodes, execute_on=execute_on) as node:
             failure = await eventually("the failure", lambda: node.status().upgrade.failed_migration)
             assert "the migration Ledger.convert to version 2 did not end within 0.3 s" in failure
             assert "in spin" in failure
@@ -91,7 +93,7 @@ def test_migration_is_named_and_does_not_keep_a_node_from_stopping(tmp_path, cap
     assert "in spin. Calls wait meanwhile" in caplog.text
 
 
-def test_node_stops_if_its_migration_cannot_be_interrupted(tmp_path, monkeypatch):
+def test_node_stops_if_a_migration_of_its_applied_state_cannot_be_interrupted(tmp_path, monkeypatch):
     monkeypatch.setattr("totora.aio.server.replica.trial_run.STUCK_NS", 500_000_000)
     released = threading.Event()
 
@@ -105,7 +107,7 @@ def test_node_stops_if_its_migration_cannot_be_interrupted(tmp_path, monkeypatch
 
     async def scenario():
         nodes = await filled(tmp_path)
-        async with node_of(later_ledger(ignore_interruptions), tmp_path, nodes) as node:
+        async with node_of(later_ledger(ignore_interruptions), tmp_path, nodes, execute_on="all") as node:
             cause = await node.stopped()
         assert isinstance(cause, LocalFailure)
         assert "Ledger.convert cannot be interrupted" in str(cause)

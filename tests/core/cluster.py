@@ -209,6 +209,7 @@ class Cluster:
     priorities: the servers' priorities for leadership.
     machine_versions: the version of the state machine that each server supports. It may be changed before a restart.
     migration_versions: the versions of the state machine that have migrations.
+    migrates_alone: the leader runs them for all servers.
     rules: the version of the rules that each server supports. It may be changed before a restart.
     hard_states: the terms and votes on the disks. Default: the term of the last entry, and no vote.
     record: receives all steps of the servers, as the records of a trace.
@@ -228,13 +229,14 @@ class Cluster:
         priorities: Mapping[int, int] | None = None,
         machine_versions: Mapping[int, int] | None = None,
         migration_versions: tuple[int, ...] = (),
+        migrates_alone: bool = False,
         rules: Mapping[int, int] | None = None,
         record: Callable[[Record], None] | None = None,
     ) -> None:
         self.settings = settings or Settings()
         self.priorities = dict(priorities or {})
         self.machine_versions = dict(machine_versions or {})
-        self.migration_versions = migration_versions
+        self.migration_versions, self.migrates_alone = migration_versions, migrates_alone
         self.rules = dict(rules or {})
         self._record = record
         self.now = 0
@@ -287,6 +289,7 @@ class Cluster:
             now=self.now,
             machine_version=self.machine_versions.get(id, 0),
             migration_versions=self.migration_versions,
+            migrates_alone=self.migrates_alone,
             rules=self.rules.get(id, 0),
         )
         if self._record is not None:

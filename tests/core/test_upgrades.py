@@ -8,6 +8,8 @@ from totora.config import Settings
 from totora.core import effects as fx
 from totora.core import events as ev
 from totora.core.batch import Kind
+from totora.core.rules import Rule
+from totora.core.version_numbers import library_of, program_of
 from totora.core.versions import may_have_older_members
 
 from .changes import ask, in_force
@@ -170,3 +172,74 @@ def test_unreachable_member_may_be_older_until_the_version_is_in_force() -> None
     c.step(1, SUCCESS)
     c.disconnect(1, 3)
     assert not may_have_older_members(state)
+
+
+def migrating(*, hold: bool = False) -> Cluster:
+    """Return a cluster whose leader, server 1, prepares version 2. With a hold, the rules for effects are not in force yet."""
+    c = Cluster(
+        3,
+        settings=Settings(hold=hold),
+        machine_versions=dict.fromkeys((1, 2, 3), 1),
+        migration_versions=(2,),
+        rules=dict.fromkeys((1, 2, 3), Rule.EFFECTS - hold),
+    )
+    c.elect(1)
+    c.advance(150)
+    for id in (1, 2, 3):
+        c.crash(id)
+    for id in (1, 2, 3):
+        c.machine_versions[id], c.rules[id] = 2, Rule.EFFECTS
+        c.restart(id)
+    c.elect(1)
+    c.advance(150)
+    c.step(1, ev.UpgradeBegun())
+    return c
+
+
+def last_entries(c: Cluster, count: int) -> list[tuple[int, int, int]]:
+    """The kind, the version of the program and the required rules of the last entries of server 1."""
+    return [
+        (each.kind, program_of(each.machine_version), library_of(each.machine_version))
+        for each in c.log(1)[-count:]
+    ]
+
+
+@pytest.mark.parametrize("hold", [False, True])
+def test_effects_of_migrations_come_between_their_rules_and_their_version(hold: bool) -> None:
+    c = migrating(hold=hold)
+    c.step(1, ev.ReadRequested(c.key()))
+    c.step(1, ev.MigrationProposed(0, [b"a"], is_complete=False))
+    c.advance(300)
+    c.step(1, ev.ReadRequested(c.key()))
+    assert (c.propose(1, b"x", key=("test", 0)), read_indexes(c)) == (
+        [fx.Refused(("test", 0), "transfer")],
+        [],
+    )
+    c.step(1, ev.MigrationProposed(c.log(1)[-1].last_index, [b"b"], is_complete=True))
+    c.advance(300)
+    assert last_entries(c, 4) == [
+        (Kind.NOOP, 1, 7),
+        (Kind.EFFECTS, 1, 7),
+        (Kind.EFFECTS, 1, 7),
+        (Kind.NOOP, 2, 7),
+    ]
+    assert {each.rules for each in c.log(1)[-4:]} == {Rule.EFFECTS}
+    assert read_indexes(c) == [c.log(1)[-1].last_index] * 2
+
+
+@pytest.mark.parametrize("event", [CANCELLATION, ev.MigrationProposed(1, [b"b"], is_complete=True)])
+def test_pieces_of_a_dropped_upgrade_become_void(event: ev.Event) -> None:
+    c = migrating()
+    c.step(1, ev.MigrationProposed(0, [b"a"], is_complete=False))
+    c.step(1, event)
+    c.step(1, ev.MigrationProposed(0, [b"c"], is_complete=True))
+    assert last_entries(c, 2) == [(Kind.EFFECTS, 1, 7), (Kind.NOOP, 1, 7)]
+    assert c.leader(1).upgrade is None
+
+
+def test_no_effects_are_appended_if_a_member_may_have_gone_back() -> None:
+    c = migrating(hold=True)
+    log = list(c.log(1))
+    c.crash(3)
+    c.step(1, ev.MigrationProposed(0, [b"a"], is_complete=True))
+    assert (c.log(1), c.leader(1).upgrade) == (log, None)

@@ -3,12 +3,13 @@
 import random
 from collections import Counter
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 
 import pytest
 
 from tests.levels import by_level
-from tests.upgrades.deployment import WINDOW_S, Deployment
+from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.upgrades.edits import method
 from tests.upgrades.transactional_edits import FAILING, FIRST, PLAIN, changed, conversion
 from totora import ConfigurationError, InvalidRequest, RaftError
@@ -27,8 +28,8 @@ async def fail(cluster):
     return after != before
 
 
-def run(scenario):
-    cluster = Deployment()
+def run(scenario, **settings):
+    cluster = Deployment(settings=replace(SETTINGS, **settings))
     cluster.world.run(lambda world: scenario(cluster))
 
 
@@ -163,6 +164,8 @@ async def snapshot(node):
 
 @pytest.mark.parametrize("seed", range(by_level(quick=1, ci=6)))
 def test_each_row_is_migrated_once_despite_crashes_and_snapshots(seed):
+    """Every node runs the migration here. `test_leader_migrations` interrupts one that only the leader runs."""
+
     async def scenario(cluster):
         def count_row(host):
             migrated[host.gate] += 1
@@ -194,4 +197,4 @@ def test_each_row_is_migrated_once_despite_crashes_and_snapshots(seed):
         assert view.startswith(f"({ {key: ('', key, key) for key in range(1, ROWS + 1)} }")
         await cluster.kept(acknowledged)
 
-    run(scenario)
+    run(scenario, execute_on="all")

@@ -1,46 +1,83 @@
 """An upgrade that the leader prepares before it appends it: after a hold, and if the version has migrations.
 
-    begin: build the entry, and append nothing else -> the node tries the migrations -> end: append it, or the failure
+    begin: build the entry, and append no commands -> the node runs the migrations -> end: append it, or the failure
 
-The entry directly follows the state on which the migrations have succeeded, and has the time with which they ran. So they
-succeed on every replica (docs/design/rules.md).
+If the leader alone runs the migrations, their effects come directly before the entry. Otherwise the entry directly follows the
+state on which they have succeeded, and has the time with which they ran. So they succeed on every replica (docs/design/rules.md).
 """
 
 from __future__ import annotations
 
-from .batch import Kind
-from .events import UpgradeBegun, UpgradeEnded
+from .batch import Batch, Kind
+from .events import MigrationProposed, UpgradeBegun, UpgradeEnded
+from .proposals import append_piece
 from .reads import advance_reads
-from .replication import append, append_own, begin_upgrade, replicate
+from .replication import append, append_own, begin_upgrade, own_batch, replicate
 from .roles import Leader
+from .rules import Rule
 from .state import State
-from .version_numbers import includes
-from .versions import final_rules, final_version
+from .version_numbers import includes, joined, library_version
+from .versions import awaits_first_version, final_rules, final_version
 
 
-def upgrade_changed(state: State, event: UpgradeBegun | UpgradeEnded) -> None:
-    """Begin or end an upgrade, if this server leads."""
+def upgrade_changed(state: State, event: UpgradeBegun | UpgradeEnded | MigrationProposed) -> None:
+    """Begin, continue or end an upgrade, if this server leads."""
     leader = state.role
     if not isinstance(leader, Leader):
         return
-    if isinstance(event, UpgradeEnded):
-        _end(state, leader, event)
-    elif leader.upgrade is None and not leader.is_leaving:
-        begin_upgrade(state, leader)
+    if leader.upgrade is None:
+        if isinstance(event, UpgradeBegun) and not leader.is_leaving:
+            begin_upgrade(state, leader)
+    elif isinstance(event, UpgradeEnded):
+        _end(state, leader, leader.upgrade, event)
+    elif isinstance(event, MigrationProposed):
+        _append_effects(state, leader, leader.upgrade, event)
 
 
-def _end(state: State, leader: Leader, event: UpgradeEnded) -> None:
-    batch, leader.upgrade = leader.upgrade, None
-    if batch is None:
-        return
-    # A change of the members is not delayed by an upgrade, and a member may have gone back meanwhile.
-    is_next = batch.first_index == state.log.last_index + 1 and not leader.is_leaving
+def _is_possible(state: State, leader: Leader, batch: Batch) -> bool:
+    """A change of the members is not delayed by an upgrade, and a member may have gone back meanwhile."""
     is_known = includes(final_version(state), batch.machine_version) and final_rules(state) >= batch.rules
-    if event.has_succeeded and is_next and is_known:
+    return is_known and not leader.is_leaving
+
+
+def _end(state: State, leader: Leader, batch: Batch, event: UpgradeEnded) -> None:
+    leader.upgrade = None
+    is_next = batch.first_index == state.log.last_index + 1
+    has_pieces = leader.upgrade_index > batch.first_index
+    if event.has_succeeded and is_next and _is_possible(state, leader, batch):
         append(state, leader, batch)
         replicate(state, leader, (batch,))
-    elif event.note and not leader.is_leaving:
-        append_own(state, leader, Kind.NOOP, event.note)
+    elif awaits_first_version(state):  # There is no previous version to serve.
+        begin_upgrade(state, leader)
+    elif (event.note or has_pieces) and not leader.is_leaving:
+        append_own(state, leader, Kind.NOOP, event.note)  # It also makes the pieces before it void.
+        leader.upgrade_index = state.log.last_index
     else:
         leader.upgrade_index = 0
         advance_reads(state, leader)
+
+
+def _append_effects(state: State, leader: Leader, prepared: Batch, event: MigrationProposed) -> None:
+    """No entry comes between the last piece and the version, because this is one step."""
+    if event.after not in (0, state.log.last_index) or not _is_possible(state, leader, prepared):
+        _end(state, leader, prepared, UpgradeEnded())
+        return
+    summary = state.log.summary
+    batches: list[Batch] = []
+    required = joined(summary.machine_version, library_version(Rule.EFFECTS))
+    rules = max(summary.rules, prepared.rules)
+    # Earlier releases cannot read effects. Only a successful attempt gets here, so a failed one ends no hold.
+    if (required, rules) != (summary.machine_version, summary.rules):
+        batches.append(_append_empty(state, leader, required, rules))
+    batches += [append_piece(state, leader, piece) for piece in event.pieces]
+    leader.upgrade_index = state.log.last_index + 1
+    if event.is_complete:
+        batches.append(_append_empty(state, leader, joined(required, prepared.machine_version), rules))
+        leader.upgrade = None
+    replicate(state, leader, tuple(batches))
+
+
+def _append_empty(state: State, leader: Leader, machine_version: int, rules: int) -> Batch:
+    batch = own_batch(state, leader, Kind.NOOP, b"", machine_version, rules)
+    append(state, leader, batch)
+    return batch

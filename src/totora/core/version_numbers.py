@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from .rules import Rule
+
 _PROGRAM_BITS: Final = 25
 PROGRAM_VERSION_MAX: Final = (1 << _PROGRAM_BITS) - 1
 
@@ -31,6 +33,11 @@ def program_of(version: int) -> int:
 def library_of(version: int) -> int:
     """Return the rules of totora that are needed. 0: any rules."""
     return version >> _PROGRAM_BITS
+
+
+def is_undecided(version: int) -> bool:
+    """Whether this is the version with which a new cluster waits for its leader to run the migrations of the program."""
+    return not program_of(version) and library_of(version) >= Rule.EFFECTS
 
 
 def joined(*versions: int) -> int:

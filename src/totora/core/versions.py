@@ -14,8 +14,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..errors import ConfigurationError
-from .rules import RULES
-from .version_numbers import joined, library_of, library_version, program_of
+from .rules import RULES, Rule
+from .version_numbers import is_undecided, joined, library_of, library_version, program_of
 
 if TYPE_CHECKING:  # Clients need only the constants.
     from .state import State
@@ -37,7 +37,17 @@ def is_held(state: State) -> bool:
 
 def final_version(state: State) -> int:
     """Return the version that can come into force, regardless of holds and migrations."""
-    return joined(state.log.summary.machine_version, common_version(state))
+    known = min(state.machine_versions.values()) if awaits_first_version(state) else common_version(state)
+    return joined(state.log.summary.machine_version, known)
+
+
+def awaits_first_version(state: State) -> bool:
+    """Whether the cluster is new, and its leader has yet to run the migrations on the initial state.
+
+    Like every new cluster, it waits neither for members that have not connected, nor for the end of a hold.
+    """
+    summary = state.log.summary
+    return is_undecided(summary.machine_version) and not summary.last_user_index
 
 
 def may_have_older_members(state: State) -> bool:
@@ -53,18 +63,22 @@ def needs_trial(state: State, version: int) -> bool:
 
 def is_trial_due(state: State) -> bool:
     """Whether only its migrations keep a version from coming into force."""
-    return needs_trial(state, final_version(state)) and not is_held(state)
+    return needs_trial(state, final_version(state)) and (awaits_first_version(state) or not is_held(state))
 
 
 def next_version(state: State) -> int:
     """Return the version of the state machine for the next entry of the leader itself.
 
-    A new cluster does not wait for members that have not connected yet.
+    A new cluster does not wait for members that have not connected yet. If its leader is to run migrations for all, it
+    begins without a version of the program (`awaits_first_version`).
     """
     if state.configuration.cluster_id is None:
-        return min(state.machine_versions.values())
+        version = min(state.machine_versions.values())
+        is_later = state.migrates_alone and needs_trial(state, version) and final_rules(state) >= Rule.EFFECTS
+        return library_version(Rule.EFFECTS) if is_later else version
     version = final_version(state)
-    return state.log.summary.machine_version if is_held(state) or needs_trial(state, version) else version
+    is_kept = (is_held(state) and not awaits_first_version(state)) or needs_trial(state, version)
+    return state.log.summary.machine_version if is_kept else version
 
 
 def next_rules(state: State) -> int:

@@ -160,6 +160,9 @@ class _OrderedRows(Rows):
     def copy(self) -> Rows:
         return _OrderedRows(self.order, self)
 
+    def unshared(self) -> Rows:
+        return _OrderedRows(dict(self.order), self)
+
     def emptied(self) -> Rows:
         return _OrderedRows(self.order)
 

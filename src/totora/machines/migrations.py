@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Final, TypeVar
 
+from ..core.version_numbers import program_of
 from ..errors import ConfigurationError
 from ..schema.evolution import require_version
 from .parameters import function_signature
@@ -14,6 +16,9 @@ F = TypeVar("F", bound=Callable[..., None])
 
 _ATTRIBUTE: Final = "__totora_migration__"
 _TABLE: Final = "__totora_migrated_table__"
+
+MIGRATING_TO: Final = ContextVar("migrating_to", default=0)
+"""The version whose migrations the leader runs on its own state, before that version is in force; 0: it runs none."""
 
 
 class MigrationFailed(ConfigurationError):
@@ -26,12 +31,23 @@ class MigrationFailed(ConfigurationError):
         self.what = what
 
 
+def timed_out(name: str, version: int, limit_s: float, place: str) -> MigrationFailed:
+    """The error of a migration whose time is over. place: the line that it executes."""
+    return MigrationFailed(
+        f"{name} to version {program_of(version)} did not end within {limit_s:g} s ({place}), which is "
+        "the limit of --migration-timeout and Settings.migration_timeout_s"
+    )
+
+
 def migration(version: int, *, table: str | None = None) -> Callable[[F], F]:
     """Mark a method that converts the state for a version of your program.
 
-    It runs once, at the same entry on all nodes, when every member has that version, and before its first command.
-    In a new cluster it runs on the initial state. Like a command, it may depend only on the state. If it raises an
-    error, nothing changes: the previous version stays in force until you correct it and run `totora finalize`.
+    It takes effect once, at the same entry on all nodes, when every member has that version, and before its first
+    command. In a new cluster it runs on the initial state. If it raises an error, nothing changes: the previous version
+    stays in force until you correct it and run `totora finalize`.
+
+    It runs where commands do. If all your classes are transactional, only the leader runs it, so it may use clocks and
+    `uuid4`. Otherwise every node does, and it may depend only on the state.
 
     table: the name of a `Table`. The method is then called with the key and the value of each row. The node does this
         in short steps, so that a large table causes no election. All calls together are one transaction.

@@ -15,6 +15,7 @@ from ..wire.entries import EntryCodec, EntryReader
 from .call_types import CallType, result_schema
 from .fingerprints import Fingerprints
 from .idempotency import KEYS
+from .migrations import MIGRATING_TO
 from .nesting import require_depth
 from .own import Group, name_of_call
 from .parameters import require_arguments
@@ -48,6 +49,10 @@ class StoredCalls:
         self._fingerprints: Final[dict[type, Fingerprints]] = {}
         self._result_types: Final[dict[CallType, bytes]] = {}
 
+    @property
+    def _version(self) -> int:
+        return MIGRATING_TO.get() or self.version
+
     def encode(self, replica: Any, method: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bytes:
         """Encode a call that a command makes. Raises TypeError, InvalidRequest and VersionTooNew as for other callers."""
         name = f"{replica.__totora__.name}.{method}"
@@ -65,7 +70,7 @@ class StoredCalls:
             call = codec.encode(message)
         elif transaction.checks is not Checks.FORMER:
             if codec not in self._messages:
-                self._messages[codec] = MessageCodec(codec, program_of(self.version), CALL_DEPTH_MAX)
+                self._messages[codec] = MessageCodec(codec, program_of(self._version), CALL_DEPTH_MAX)
             return self._messages[codec].encode(message, name)
         else:
             call = before_rules_7.encode_in_order(codec, message, CALL_DEPTH_MAX)
@@ -141,15 +146,15 @@ class StoredCalls:
 
     def _require_available(self, kind: CallType, *, may_be_removed: bool) -> None:
         rules = require_moment("a stored call").batch.rules
-        if not includes(joined(self.version, library_version(rules)), kind.since):
+        if not includes(joined(self._version, library_version(rules)), kind.since):
             raise VersionTooNew(program_of(kind.since), "it is not in force", library_of(kind.since))
-        if not may_be_removed and 0 < kind.removed <= program_of(self.version):
+        if not may_be_removed and 0 < kind.removed <= program_of(self._version):
             raise InvalidRequest(
                 f"{kind.message.__name__} was removed in version {kind.removed} of the program"
             )
 
     def _codec_of(self, message: type) -> tuple[EntryCodec[Any], EntryReader[Any]]:
-        version = program_of(self.version)
+        version = program_of(self._version)
         if (message, version) not in self._codecs:
             codec: EntryCodec[Any] = EntryCodec(message, version=version, are_calls=True)
             codec.in_force(version)

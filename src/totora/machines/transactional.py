@@ -22,7 +22,7 @@ from .running import follows, running_here
 from .tables.attribute import RowAttribute, row_attributes
 from .tables.store import ONLY_KEY, STORES, is_in_use, stores_of
 from .tables.table import Table
-from .transaction import Transaction, current
+from .transaction import NEW_COMMAND, Transaction, current
 from .written.check import Checks
 
 R = TypeVar("R")
@@ -214,6 +214,8 @@ class Transactional(Replicated):
 
 def atomic_transaction(replica: Replicated) -> Transaction:
     """A new transaction for a migration or a hook of this object. No member runs it as a plain class does."""
+    if (new := NEW_COMMAND.get()) is not None:
+        return new(replica.__totora__)
     running = running_here()
     return Transaction(replica.__totora__, True, RULES if running is None else running.rules)
 

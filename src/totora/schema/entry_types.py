@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, TypeAlias
 
 import msgspec
 
-from ..core.version_numbers import includes, library_of, program_of
+from ..core.version_numbers import includes, is_undecided, library_of, program_of
 from ..errors import ConfigurationError
 from .catalog import Catalog, Command, ObjectTypes
 from .schema import Schema
@@ -160,6 +160,7 @@ class EntryTypes:
         former: its catalog; None: it has none.
         version: the version in force in its log; 0: the log is empty, or has not been read yet.
         """
+        version = 0 if is_undecided(version) else version
         if known := version or (former and former.version):
             self.require_executable(source, known)
         if former is not None:

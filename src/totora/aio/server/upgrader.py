@@ -1,4 +1,4 @@
-"""`Upgrader`: finalizes a held release, and tries migrations before their version comes into force, while this node leads.
+"""`Upgrader`: finalizes a held release, and runs migrations before their version comes into force, while this node leads.
 
 The core keeps the log still meanwhile (`core.upgrades`). See docs/design/rules.md.
 """
@@ -15,14 +15,23 @@ from ...core.events import UpgradeBegun, UpgradeEnded
 from ...core.messages import StateReport
 from ...core.roles import Leader
 from ...core.rules import Rule
-from ...core.version_numbers import program_of
-from ...core.versions import final_rules, final_version, is_held, is_trial_due, needs_trial
+from ...core.version_numbers import includes, program_of
+from ...core.versions import (
+    awaits_first_version,
+    final_rules,
+    final_version,
+    is_held,
+    is_trial_due,
+    needs_trial,
+)
 from ...errors import ConfigurationError, RaftError, Unavailable
 from ...machines.migrations import MigrationFailed
 from ...session.engine import Engine
 from ...types import LogIndex, NodeId, Term, UpgradeStatus
 from ...wire.texts import escaped
 from .apply.notes import Note
+from .execution.migration import LeaderMigration
+from .replica.context import Context
 from .replica.replica import Replica
 from .replica.trial import Trial
 
@@ -69,7 +78,7 @@ class Upgrader:
         log: Callable[..., None],
     ) -> None:
         self._engine, self._replica, self._programs, self._log = engine, replica, programs, log
-        self._trial: Trial | None = None
+        self._trial: Trial | LeaderMigration | None = None
         self._attempts = Counter[int]()
         self._is_waiting = False
         self._resolve: Callable[[UpgradeStatus | RaftError], None] | None = None
@@ -241,8 +250,20 @@ class Upgrader:
     def _is_wanted(self, batch: Batch) -> bool:
         raft = self._engine.raft
         leader = raft.role
-        is_next = batch.first_index == raft.log.last_index + 1
+        is_next = batch.first_index == raft.log.last_index + 1 or self._is_alone(batch)
         return isinstance(leader, Leader) and leader.upgrade is batch and is_next and not leader.is_leaving
+
+    def _is_alone(self, batch: Batch) -> bool:
+        """Whether this upgrade has migrations that only the leader runs. It does if it will execute the next commands alone."""
+        state = self._engine.raft.state
+        objects = None if self._replica is None else self._replica.context.applier.local.objects
+        return (
+            state.migrates_alone
+            and objects is not None
+            and objects.can_run_once(batch.machine_version)
+            and batch.rules >= Rule.EFFECTS
+            and needs_trial(state, batch.machine_version)
+        )
 
     def _prepare(self, batch: Batch) -> None:
         self._outcome = None
@@ -250,29 +271,67 @@ class Upgrader:
             self._engine.upgrade(UpgradeEnded())
         elif self._replica is None or not needs_trial(self._engine.raft.state, batch.machine_version):
             self._decide(batch, None, None)
+        elif self._is_alone(batch):
+            applier = self._replica.context.applier
+            is_in_doubt = applier.is_restoring or applier.calls.is_held  # All members would get its errors.
+            if (
+                applier.applied_index >= batch.first_index - 1
+                and not is_in_doubt
+                and self._may_attempt(batch)
+            ):
+                self._migrate_alone(self._replica.context, batch)
         elif self._applied_index == batch.first_index - 1 and not self._is_waiting:
             self._is_waiting = True
             self._replica.context.applier.at(0, partial(self._try, self._replica, batch))
 
     def _try(self, replica: Replica, batch: Batch) -> None:
         self._is_waiting = False
-        context, version = replica.context, program_of(batch.machine_version)
+        context = replica.context
         if not self._is_wanted(batch) or context.applier.applied_index != batch.first_index - 1:
             return
-        if self._failure and self._resolve is None:  # Only an operator repeats a failed attempt.
-            self._engine.upgrade(UpgradeEnded())
-        elif context.saver.is_busy:
-            self._is_waiting = (
-                True  # Otherwise the applier and this object would wake each other without a pause.
-            )
+        if context.saver.is_busy and not self._is_forbidden:
+            # Otherwise the applier and this object would wake each other without a pause.
+            self._is_waiting = True
             context.clock.call_at(context.clock.now_ns() + context.settings.heartbeat_ns, self._stop_waiting)
+        elif self._may_attempt(batch):
+            self._trial = Trial(context, batch, partial(self._decide, batch), partial(self._is_wanted, batch))
+            self._trial.start()
+
+    @property
+    def _is_forbidden(self) -> bool:
+        """Only an operator repeats a failed attempt."""
+        return bool(self._failure) and self._resolve is None
+
+    def _may_attempt(self, batch: Batch) -> bool:
+        """Count an attempt, or end the upgrade."""
+        version, id = program_of(batch.machine_version), self._engine.raft.id
+        if self._is_forbidden:
+            self._engine.upgrade(UpgradeEnded())
         elif self._resolve is None and self._attempts[version] >= ATTEMPTS_MAX:
-            what = f"the migrations to version {version} were interrupted {ATTEMPTS_MAX} times on node {context.raft.id}"
+            what = f"the migrations to version {version} were interrupted {ATTEMPTS_MAX} times on node {id}"
             self._decide(batch, MigrationFailed(f"{what}, for example by elections"), None)
         else:
             self._attempts[version] += 1
-            self._trial = Trial(context, batch, partial(self._decide, batch), partial(self._is_wanted, batch))
-            self._trial.start()
+            return True
+        return False
+
+    def _migrate_alone(self, context: Context, batch: Batch) -> None:
+        objects, threads = context.applier.local.objects, context.threads
+        assert objects is not None, "only objects have migrations"
+        assert threads is not None, "the node executes commands alone"
+        self._trial = LeaderMigration(
+            context,
+            objects,
+            threads.new(),
+            batch,
+            lambda: self._is_wanted(batch) and self._is_fit,
+            lambda error: self._decide(batch, error, None),
+            partial(self._migrated, batch),
+        )
+        self._trial.start()
+
+    def _migrated(self, batch: Batch) -> None:
+        self._outcome = _Outcome(self._engine.raft.log.last_index, batch.term, None)
 
     def _stop_waiting(self) -> None:
         self._is_waiting = False
@@ -282,11 +341,22 @@ class Upgrader:
         log = self._engine.raft.log
         if loss is not None:
             self._log("warning", "migration_not_tried", version=program_of(batch.machine_version), cause=loss)
+        if error is not None and self._replica is not None and self._must_stop(self._replica.context):
+            self._replica.context.fail(error)
+            return False
+        before = log.last_index
         failure, note = (None, b"") if error is None else self._describe(error)
         self._engine.upgrade(UpgradeEnded(has_succeeded=error is None, note=note))
-        is_appended = log.last_index == batch.first_index
-        self._outcome = _Outcome(batch.first_index, batch.term, failure) if is_appended else None
+        has_risen = (
+            includes(log.summary.machine_version, batch.machine_version) and log.summary.rules == batch.rules
+        )
+        is_appended = log.last_index > before and (has_risen or error is not None)
+        self._outcome = _Outcome(log.last_index, batch.term, failure) if is_appended else None
         return is_appended and error is None
+
+    def _must_stop(self, context: Context) -> bool:
+        """Whether a failed migration stops the node: a new cluster has no previous version, and a test must notice it."""
+        return awaits_first_version(context.raft.state) or context.applier.local.is_trial
 
     def _describe(self, error: MigrationFailed) -> tuple[str, bytes]:
         """The description of a failure, and a note with it that fits into a batch."""

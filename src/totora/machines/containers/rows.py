@@ -55,6 +55,10 @@ class Rows:
     def copy(self) -> Rows:
         return Rows(self)
 
+    def unshared(self) -> Rows:
+        """A copy that may be changed and then discarded. The copies of a subclass may share more than chunks."""
+        return self.copy()
+
     def emptied(self) -> Rows:
         """New rows that replace these."""
         return Rows()

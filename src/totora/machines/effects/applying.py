@@ -34,7 +34,7 @@ from ..encoding.state import declarations_of, state_of
 from ..equal_rows import ALL
 from ..events import EventLog
 from ..objects import Objects
-from ..steps import Steps, advance, finish
+from ..steps import Steps, advance, drain, finish
 from ..tables.store import ONLY_KEY, Store
 from .agreement import event_schema, without_removed
 from .imports import apply_import
@@ -78,6 +78,12 @@ class EffectsApplier:
         if key.is_new:
             return self._objects.keys.keep(key, _results_of(effects))
         return self._objects.keys.repeated(key)
+
+    def migrate(self, items: list[Effects]) -> Steps[None]:
+        """Apply the effects of migrations."""
+        for effects in drain(items):
+            for change in effects.changes:
+                yield self.apply(change)
 
     def apply(self, change: Change) -> int:
         """Make one change. Returns the number of items for `steps`."""

@@ -116,6 +116,16 @@ class LeaderState:
         if size_bytes > self.room_bytes:
             raise EntryTooLarge(size_bytes, max(0, self.room_bytes), "what the command changes")
         self.size_bytes += size_bytes
+        if agreement is not None and agreement.pending:
+            self.changes += agreement.pending
+            agreement.pending.clear()
+        self.changes += written
+        self.keep(changes, encoded, staged)
+
+    def keep(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
+    ) -> None:
+        """Let later transactions see this one."""
         for draft, rows in encoded:
             self.rows[draft.store] = draft.applied_to(self.rows[draft.store], rows)
         for change in changes:
@@ -126,10 +136,6 @@ class LeaderState:
                 self.timers[change.id] = None
         if staged:
             self.counters.update((key, value) for key, value in staged.items() if key in self.counters)
-        if agreement is not None and agreement.pending:
-            self.changes += agreement.pending
-            agreement.pending.clear()
-        self.changes += written
         self.changes += changes
 
     def _describe(self, draft: Draft, encoded: Encoded, changes: list[Change]) -> int:

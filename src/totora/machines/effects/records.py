@@ -2,6 +2,7 @@
 
 The calls stay in their batches, as their callers have encoded them. Batches of the kind `EFFECTS` come directly before them.
 Together they hold one encoded list with an item for each of the following calls. Each has one piece of it, after a byte of flags.
+If an empty entry of the leader follows the complete list instead, it raises the version, and the items are those of migrations.
 Such batches can also hold a list of pages, which belongs to no call.
 """
 
@@ -111,6 +112,12 @@ class EffectsReader:
         found = [items.popleft() for _ in range(batch.count)]
         self.is_waiting = bool(items)
         return found
+
+    def of_migrations(self, batch: Batch) -> list[Effects] | None:
+        """Call this before `read`. The effects of the migrations, if this batch is the entry with their version."""
+        if batch.kind != Kind.NOOP or batch.term != self._term:
+            return None
+        return [each for each in self._items if each is not None] or None
 
     def _add(self, piece: bytes) -> None:
         """An empty piece only says that the earlier effects are void."""

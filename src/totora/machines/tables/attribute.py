@@ -73,13 +73,16 @@ class RowAttribute(Attribute):
 
     def reset(self, store: Store) -> None:
         """Give the attribute its initial value."""
+        store.reset(self.initial_rows(store))
+
+    def initial_rows(self, store: Store) -> Rows:
         rows = Rows()
         if self.keys is None:
             try:
                 rows.put(ONLY_KEY, store.encode(ONLY_KEY, self.begin(), Checks.EITHER))
             except InvalidRequest as error:
                 raise ConfigurationError(f"the initial value of {error}") from error
-        store.reset(rows)
+        return rows
 
     def is_at_beginning(self, value: Any) -> bool:
         if self.keys is not None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from ..steps import Steps
 from ..transaction import Transaction
-from .store import Store
+from .store import ROWS_READ, Store
 
 
 def migrate_rows(
@@ -33,7 +33,8 @@ def migrate_rows(
             raise
 
     try:
-        for keys, _ in table.settled().copy().spans():
+        tables = ROWS_READ.get()
+        for keys, _ in (table.settled() if tables is None else tables[table]).copy().spans():
             for key in keys:
                 transaction.execute(migrate_row, (key,))
                 for draft, rows in transaction.encoded():

@@ -155,9 +155,11 @@ class Store:
             if running_here() is not None:
                 self.end_set_up()
         version = ROWS_READ.get()
-        draft = transaction.drafts[self] = self.new_draft(
+        rows = self.rows if version is None else version[self]
+        # At the leader, a migration has converted rows before the stored ones are.
+        draft = transaction.drafts[self] = (Draft if type(rows) is Rows else self.new_draft)(
             self,
-            self.rows if version is None else version[self],
+            rows,
             transaction.rules >= Rule.OWN_VIEWS,
             transaction.lent,
         )

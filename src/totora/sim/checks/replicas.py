@@ -293,11 +293,11 @@ class _Restorable(_Replica):
         next(parts)
         return bool(self.machine.may_refuse(parts, assumed))
 
-    def migrate_in_steps(self, before: int, now: int, *, is_trial: bool = False) -> Steps[bool]:
+    def migrate_in_steps(self, before: int, now: int, **options: Any) -> Steps[bool]:
         """Only called for replicated objects."""
         self.is_migrating = True
         try:
-            has_run: bool = yield from self.machine.migrate_in_steps(before, now, is_trial=is_trial)
+            has_run: bool = yield from self.machine.migrate_in_steps(before, now, **options)
         finally:
             self.is_migrating = False
         return has_run

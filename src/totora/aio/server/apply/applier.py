@@ -438,6 +438,7 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
         for index, _, on_later in self._due:
             if index < batch.first_index and self._effects.is_waiting:
                 on_later(batch)
+        self.migrator.recorded = self._effects.of_migrations(batch)
         try:
             effects = self._effects.read(batch)
         except ValueError as error:

@@ -50,9 +50,9 @@ class LocalMachine(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
 
     @property
     def migration_versions(self) -> tuple[int, ...]:
-        """The versions whose migrations the node tries first. In a test of a program, a failed one must stop it."""
+        """The versions that have migrations."""
         versions = {version for each in self.signature.objects.values() for version in each.migrations}
-        return () if self.is_trial else tuple(sorted(versions))
+        return tuple(sorted(versions))
 
     def duplicate(self) -> AnyLocalMachine:
         """The same state machine, with its own time and kept results."""

@@ -6,7 +6,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from ....core.batch import Batch
-from ....core.version_numbers import joined, library_version, program_of
+from ....core.version_numbers import is_undecided, joined, library_version, program_of
+from ....machines.effects.applying import EffectsApplier
+from ....machines.effects.records import Effects
 from ....machines.running import Moment, marked_steps
 from ....machines.steps import Steps
 from ....types import LogIndex
@@ -28,6 +30,7 @@ class Migrator:
     rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
     migrated_index: the last entry at which a migration has run since the last restore.
     tried: the next batch, if the state has the effect of its migrations already (`replica.trial`).
+    recorded: the effects of the migrations of the next batch, if the leader alone has run them.
     """
 
     def __init__(
@@ -39,10 +42,11 @@ class Migrator:
         self.commands = local.codec.of_version(1)
         self.migrated_index: LogIndex = 0
         self.tried: Batch | None = None
+        self.recorded: list[Effects] | None = None
 
     def begin(self) -> None:
         """The state machine is new, or has the state of a snapshot."""
-        self.migrated_index, self.tried = 0, None
+        self.migrated_index, self.tried, self.recorded = 0, None, None
         self._know_version()
 
     def is_due(self, batch: Batch) -> bool:
@@ -53,15 +57,17 @@ class Migrator:
 
         Raises ConfigurationError if the version needs deleted code, or if a migration fails.
         """
-        before = self._time.version
+        before, recorded, self.recorded = self._time.version, self.recorded, None
         if batch.machine_version > before:
             self._time.use_version(joined(before, batch.machine_version))
         self.rules = batch.rules
         self._know_version()
-        return may_migrate and (yield from self._migrate(batch, before))
+        return may_migrate and (yield from self._migrate(batch, before, recorded))
 
-    def _migrate(self, batch: Batch, before: int) -> Steps[bool]:
+    def _migrate(self, batch: Batch, before: int, recorded: list[Effects] | None) -> Steps[bool]:
         time = self._time
+        if is_undecided(batch.machine_version):
+            return False
         self._codec.types.require_executable(f"entry {batch.first_index:,}", time.version)
         if (version := program_of(time.version)) <= program_of(before):
             return False
@@ -69,7 +75,10 @@ class Migrator:
             tried, self.tried = self.tried, None
             assert tried in (None, batch), "a migrated state is kept only for the entry of its version"
             self._objects.failed_migration = None
-            if tried is not None or (yield from self._migrations(batch, before, Execution())):
+            if recorded is not None:
+                yield from self._migrations(batch, before, Execution(), recorded=self._applied(recorded))
+                self.migrated_index = batch.first_index
+            elif tried is not None or (yield from self._migrations(batch, before, Execution())):
                 self.migrated_index = batch.first_index
                 self._on_migrated(batch)
         self._log("info", "machine_version", version=version, index=batch.first_index)
@@ -80,11 +89,23 @@ class Migrator:
         return cast("Objects", self._local.machine)
 
     def _migrations(
-        self, batch: Batch, before: int, run: Execution, *, is_trial: bool = False
+        self,
+        batch: Batch,
+        before: int,
+        run: Execution,
+        *,
+        is_trial: bool = False,
+        recorded: Steps[None] | None = None,
     ) -> Steps[bool]:
         run.rules, run.moment = batch.rules, Moment(batch, self._time.age_at(batch), draws=MIGRATION_DRAWS)
         now = joined(before, batch.machine_version)
-        return marked_steps(run, self._objects.migrate_in_steps(before, now, is_trial=is_trial))
+        return marked_steps(
+            run, self._objects.migrate_in_steps(before, now, is_trial=is_trial, recorded=recorded)
+        )
+
+    def _applied(self, recorded: list[Effects]) -> Steps[None]:
+        assert self._local.objects is not None, "only objects have migrations"
+        return EffectsApplier(self._local.objects).migrate(recorded)
 
     def try_migrations(self, batch: Batch, run: Execution) -> Steps[None]:
         """Run the migrations as at this batch, but tell nobody that its version is in force. Raises MigrationFailed.

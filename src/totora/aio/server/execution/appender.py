@@ -27,6 +27,10 @@ Basis: TypeAlias = tuple[Term, int, int]
 """See `EffectsProposed.basis`."""
 
 
+def piece_bytes_for(settings: Settings) -> int:
+    return min(settings.threshold(PIECE_BYTES), settings.batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES)
+
+
 @dataclass(slots=True)
 class _Outgoing:
     """after: the last piece in the log; 0: there is none. pages: what the pieces hold if there are no works."""
@@ -46,9 +50,7 @@ class Appender:
 
     def __init__(self, engine: Engine, settings: Settings) -> None:
         self._engine, self._state = engine, engine.raft.state
-        self._piece_bytes: Final = min(
-            settings.threshold(PIECE_BYTES), settings.batch_limit_bytes - HEADER_BYTES - LENGTH_BYTES
-        )
+        self._piece_bytes: Final = piece_bytes_for(settings)
         self._step_bytes, self._uncommitted_bytes = map(settings.threshold, (STEP_BYTES, UNCOMMITTED_BYTES))
         self._outgoing: _Outgoing | None = None
         self.last_index: LogIndex = 0

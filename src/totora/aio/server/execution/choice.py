@@ -7,6 +7,8 @@ from collections.abc import Callable
 from ....config import Settings
 from ....errors import ConfigurationError
 from ....machines.objects import Objects
+from ....ports import CallThreads
+from ..apply.local_machine import AnyLocalMachine
 from ..replica.confirmation import Confirmation
 from ..replica.replica import Replica
 from .executor import Executor
@@ -21,6 +23,12 @@ def runs_once(objects: Objects, settings: Settings) -> bool:
             "execute_on out"
         )
     return not plain and settings.execute_on != "all"
+
+
+def migrates_alone(local: AnyLocalMachine | None, settings: Settings, threads: CallThreads | None) -> bool:
+    """Whether this node, when it leads, also runs migrations alone. Raises ConfigurationError."""
+    objects = None if local is None else local.objects
+    return objects is not None and threads is not None and runs_once(objects, settings)
 
 
 def executor_for(

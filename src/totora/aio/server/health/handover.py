@@ -102,6 +102,8 @@ class Handover:
             return False  # A leader with an earlier release would return the leadership.
         if self._executor is not None and self._executor.is_busy:
             return False  # The long command may be the cause, and the next leader would begin it again.
+        if isinstance(leader := self._raft.role, Leader) and leader.upgrade is not None:
+            return False  # The same holds for migrations.
         if self._clock.now_ns() < self._excused_until_ns:
             return False
         return self._delays.sustained_ns > self._settings.heartbeat_ns

@@ -8,9 +8,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from ....core.batch import Batch
-from ....core.version_numbers import program_of
 from ....errors import LocalFailure
-from ....machines.migrations import MigrationFailed
+from ....machines.migrations import MigrationFailed, timed_out
 from ....machines.running import RUNNING
 from ....machines.steps import Steps
 from ....ports import Timer
@@ -143,16 +142,8 @@ class TrialRun:
             return
         self._interrupted_ns = now_ns
         if is_wanted:
-            version, limit_s = (
-                program_of(self._batch.machine_version),
-                self._context.settings.migration_timeout_s,
-            )
-            self._timed_out(
-                MigrationFailed(
-                    f"{self._name()} to version {version} did not end within {limit_s:g} s ({self._place()}), which is "
-                    "the limit of --migration-timeout and Settings.migration_timeout_s"
-                )
-            )
+            version, limit_s = self._batch.machine_version, self._context.settings.migration_timeout_s
+            self._timed_out(timed_out(self._name(), version, limit_s, self._place()))
 
     def _name(self) -> str:
         return self._objects.current_migration or "the migration"

@@ -1,0 +1,167 @@
+"""`LeaderMigration`: the leader alone runs the migrations of an upgrade, and appends their effects with the new version.
+
+    a thread runs them on the leader's state -> pieces, over several turns of the event loop -> the entry with the version
+
+Nothing changes the applied state until that entry is committed. So the attempt can end at any point (docs/design/rules.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ....core.batch import Batch
+from ....core.events import MigrationProposed
+from ....core.roles import Leader
+from ....core.version_numbers import program_of
+from ....machines.effects.migrating import MigrationRecorder
+from ....machines.effects.records import pieces_of
+from ....machines.migrations import MigrationFailed, timed_out
+from ....machines.objects import Objects
+from ....machines.running import RUNNING, Moment
+from ....ports import CallThread, Timer
+from ....types import LogIndex
+from ...api.execution import Execution
+from ..apply.long_calls import Activity, Naming
+from ..apply.migration import MIGRATION_DRAWS
+from ..replica.context import Context
+from .appender import STEP_BYTES, UNCOMMITTED_BYTES, piece_bytes_for
+
+TICK_NS: Final = 250_000_000
+"""At this interval it checks the time, and interrupts a migration again that goes on after its attempt."""
+
+
+class LeaderMigration:
+    """One attempt. Call `start` when all entries before `batch` are applied, and `review` after each commit.
+
+    batch: the entry that the core has prepared. The migrations get its time.
+    is_wanted: whether the leader still waits for the outcome.
+    failed: appends a failure. succeeded: the entry with the version is the last one in the log.
+    is_over: one of these two was called, or the attempt was interrupted.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        objects: Objects,
+        thread: CallThread,
+        batch: Batch,
+        is_wanted: Callable[[], bool],
+        failed: Callable[[MigrationFailed], object],
+        succeeded: Callable[[], None],
+    ) -> None:
+        self._context, self._clock, self._thread, self._batch = context, context.clock, thread, batch
+        self._is_wanted, self._failed, self._succeeded = is_wanted, failed, succeeded
+        now_ns, applier = context.clock.now_ns(), context.applier
+        self._recorder: Final = MigrationRecorder(
+            objects, batch.rules, applier.time.version, batch.machine_version
+        )
+        self._moment: Final = Moment(batch, context.engine.log_age_ns(now_ns) or 0, MIGRATION_DRAWS)
+        self._restore_count: Final = applier.restore_count
+        self._piece_bytes: Final = piece_bytes_for(context.settings)
+        self._step_bytes, self._uncommitted_bytes = map(
+            context.settings.threshold, (STEP_BYTES, UNCOMMITTED_BYTES)
+        )
+        self._limit_ns: Final = now_ns + context.settings.migration_timeout_ns
+        self._naming: Final = Naming(context.clock, context.log)
+        self._execution: Execution | None = None
+        self._error: Exception | None = None
+        self._pieces: list[bytes] = []
+        self._sent = 0
+        self._after: LogIndex = 0
+        self._timer: Timer | None = None
+        self._is_running = self._is_soon = self.is_over = False
+
+    def start(self) -> None:
+        self._is_running = True
+        self._arm()
+        if self._thread.run(self._record, 0, ended := partial(self._context.guard, self._ended)):
+            self._clock.call_soon(ended)
+
+    # -- in the thread
+
+    def _record(self) -> None:
+        self._execution = execution = Execution()
+        execution.rules, execution.moment = self._batch.rules, self._moment
+        RUNNING[execution] = None
+        try:
+            self._pieces = list(pieces_of(self._recorder.record(), self._piece_bytes))
+        except Exception as error:
+            self._error = error
+        finally:
+            RUNNING.pop(execution, None)
+
+    # -- on the event loop
+
+    def _ended(self) -> None:
+        self._is_running = False
+        self._thread.close()
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._execution is not None:  # An interruption may have kept the thread from this.
+            RUNNING.pop(self._execution, None)
+        self.review()
+
+    def _arm(self) -> None:
+        self._timer = self._clock.call_at(
+            self._clock.now_ns() + TICK_NS, partial(self._context.guard, self._tick)
+        )
+
+    def _tick(self) -> None:
+        self._arm()
+        self._review_time()
+        if self._naming.is_due:
+            activity = Activity("trial", self._recorder.name, self._batch.first_index)
+            self._naming.report(activity, self._thread.place())
+        if self.is_over:
+            self._thread.interrupt()
+
+    def _review_time(self) -> None:
+        if self._goes_on() and self._clock.now_ns() >= self._limit_ns:
+            limit_s, version = self._context.settings.migration_timeout_s, self._batch.machine_version
+            self._fail(timed_out(self._recorder.name, version, limit_s, self._thread.place()))
+
+    def _goes_on(self) -> bool:
+        """If the state was replaced meanwhile, the migrations may have read a wrong one."""
+        is_replaced = self._context.applier.restore_count != self._restore_count
+        self.is_over = self.is_over or is_replaced or not self._is_wanted()
+        return not self.is_over
+
+    def _fail(self, error: MigrationFailed) -> None:
+        self.is_over = True
+        self._failed(error)
+
+    def review(self) -> None:
+        """Take the next step, if the thread has ended."""
+        if not self._goes_on() or self._is_running or self._is_soon:
+            return
+        if self._error is None:
+            self._append()
+        elif isinstance(self._error, MigrationFailed):
+            self._fail(self._error)
+        else:
+            raise self._error
+
+    def _append(self) -> None:
+        leader, log = self._context.raft.role, self._context.raft.log
+        assert isinstance(leader, Leader), "the attempt is wanted"
+        if self._after != log.last_index:  # For example, the members have changed in between.
+            self._sent = self._after = 0
+        if self._sent and leader.uncommitted_bytes > self._uncommitted_bytes:
+            return
+        pieces = self._pieces[self._sent : self._sent + max(1, self._step_bytes // self._piece_bytes)]
+        self._sent += len(pieces)
+        is_complete, before = self._sent == len(self._pieces), log.summary.machine_version
+        self._is_soon = True
+        self._context.engine.upgrade(MigrationProposed(self._after, pieces, is_complete))
+        self._after = log.last_index
+        if program_of(log.summary.machine_version) > program_of(before):
+            self.is_over = True
+            self._succeeded()
+        else:
+            self._clock.call_soon(partial(self._context.guard, self._again))
+
+    def _again(self) -> None:
+        self._is_soon = False
+        self.review()

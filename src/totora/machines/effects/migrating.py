@@ -1,0 +1,154 @@
+"""`MigrationRecorder`: runs the migrations of an upgrade on a `LeaderState`, and returns their encoded effects.
+
+The applied state stays as it is, also its version. So a failed or abandoned attempt needs no clean-up (docs/design/rules.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain, pairwise
+from typing import Any, Final
+
+from ...core.version_numbers import joined, program_of
+from ...errors import EntryTooLarge, VersionTooNew
+from ..changes import Change, TimeRead
+from ..containers.rows import Rows
+from ..drafts.draft import Draft, Encoded, RowStore
+from ..encoding.state import state_of
+from ..migrations import MIGRATING_TO, MigrationFailed
+from ..objects import Objects, run_migration
+from ..steps import STEP_ITEMS, finish
+from ..tables.attribute import row_attributes
+from ..tables.store import ROWS_READ, stores_of
+from ..transaction import NEW_COMMAND
+from .leader_state import EFFECTS_BYTES_MAX, LeaderState
+from .records import Effects, encode_effects
+from .tables import tables_of
+
+_TOO_LARGE: Final = f"exceed the limit of {EFFECTS_BYTES_MAX:,} bytes: convert fewer rows in each version, or let commands convert them"
+
+
+class _MigratedState(LeaderState):
+    """Its `changes` have no rows. Several migrations may write the same row, so the tables are compared at the end.
+
+    used: the tables that a migration has used, each with whether one has cleared it.
+    """
+
+    def __init__(self, objects: Objects, rules: int) -> None:
+        super().__init__(objects, rules)
+        self.used: Final[dict[RowStore, bool]] = {}
+
+    def commit(
+        self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
+    ) -> None:
+        for draft, _ in encoded:
+            self.used[draft.store] = draft.is_cleared or self.used.get(draft.store, False)
+        self.keep(changes, encoded, staged)
+
+
+class MigrationRecorder:
+    """Create it when all commands of the log are applied. Another thread may then call `record`, once.
+
+    before, now: the version in force, and the new one.
+    name: that of the migration that is running, for other threads.
+    """
+
+    def __init__(self, objects: Objects, rules: int, before: int, now: int) -> None:
+        self._objects, self._before, self._now = objects, before, now
+        self._state: Final = _MigratedState(objects, rules)
+        self._state.rows.update((store, rows.unshared()) for store, rows in list(self._state.rows.items()))
+        self._written: Final = LeaderState(objects, rules)
+        """Gets the outcome of all migrations, and checks and describes it like that of a command."""
+        self._written.rows.update((store, Rows(rows)) for store, rows in list(self._written.rows.items()))
+        self._written.check_types(now, do_members_agree=lambda: False)
+        self.name = "the migration"
+
+    def record(self) -> list[bytes]:
+        """The items for `pieces_of`. Raises MigrationFailed. Call it in a copy of the context that is then discarded."""
+        ROWS_READ.set(self._state.rows)
+        NEW_COMMAND.set(self._state.new_transaction)
+        for version, migrations in self._objects.migrations_between(self._before, self._now):
+            MIGRATING_TO.set(joined(self._before, version))
+            self._convert(version)
+            for replica, name in migrations:
+                self.name = f"the migration {replica.__totora__.name}.{name}"
+                finish(run_migration(replica, name, version, is_trial=True))
+            self._remove(version)
+        try:
+            return list(self._items())
+        except (EntryTooLarge, VersionTooNew) as error:
+            cause = _TOO_LARGE if isinstance(error, EntryTooLarge) else f"cannot be stored: {error}"
+            raise MigrationFailed(
+                f"the changes of the migrations to version {program_of(self._now)} {cause}"
+            ) from error
+
+    def _convert(self, version: int) -> None:
+        """From the version that converts a class on, its tables are in the order of their keys."""
+        rows = self._state.rows
+        for store in rows:
+            if store.replica.__totora_converted__ <= version:
+                rows[store] = Rows(rows[store])
+
+    def _remove(self, version: int) -> None:
+        """Later migrations see the initial state of a removed object. Each node discards the real one itself."""
+        for replica in self._objects.objects.values():
+            if replica.__totora_transactional__ and replica.__totora__.removed == version:
+                for attribute in row_attributes(state_of(type(replica)).attributes):
+                    store = stores_of(replica)[attribute.name]
+                    self._state.rows[store] = attribute.initial_rows(store)
+
+    def _items(self) -> Iterator[bytes]:
+        """There is at least one, so that no node runs the migrations itself."""
+        written = self._written
+        parts = chain(
+            (([], [each]) for each in self._drafts()), ((each, []) for each in self._other_changes())
+        )
+        for changes, encoded in parts:
+            written.changes = []
+            written.commit(changes, encoded, {})
+            item = encode_effects(Effects(written.changes))
+            written.room_bytes -= len(item)
+            yield item
+
+    def _drafts(self) -> Iterator[tuple[Draft, Encoded]]:
+        """The changed rows in portions. Each must be committed before the next one is taken."""
+        state, written = self._state, self._written.rows
+        for store in tables_of(self._objects).values():
+            if store not in state.used or 0 < store.replica.__totora__.removed <= program_of(self._now):
+                continue
+            if state.used[store]:
+                (draft := Draft(store, written[store], True, None)).clear()
+                yield draft, []
+            for changed in _differences(written[store].copy(), state.rows[store]):
+                draft = Draft(store, written[store], True, None)
+                for key in (key for key, row in changed.items() if row is None):
+                    draft.remove(key)
+                yield draft, [(key, row) for key, row in changed.items() if row is not None]
+
+    def _other_changes(self) -> Iterator[list[Change]]:
+        """Jobs, timers and events, in their order. All migrations have the same time, so the log needs it once."""
+        portion: list[Change] = []
+        has_time = False
+        for change in self._state.changes:
+            if type(change) is not TimeRead or not has_time:
+                portion.append(change)
+                has_time = has_time or type(change) is TimeRead
+            if len(portion) == STEP_ITEMS:
+                yield portion
+                portion = []
+        yield portion
+
+
+def _differences(old: Rows, new: Rows) -> Iterator[dict[Any, bytes | None]]:
+    """The new row of each key whose row differs, in portions; None: it was deleted."""
+    starts = [keys[0] for keys, _ in new.spans()]
+    for start, stop in pairwise([None, *starts[1:], None]):
+        keys, rows = next(new.spans(start, stop), ([], []))
+        if (spans := list(old.spans(start, stop))) == [(keys, rows)]:
+            continue
+        written: dict[Any, bytes | None] = dict(zip(keys, rows, strict=True))
+        for span in spans:
+            for key, row in zip(*span, strict=True):
+                if written.setdefault(key, None) == row:
+                    del written[key]
+        yield written
