@@ -249,6 +249,27 @@ def test_it(cluster):
     assert "the test passes here, but not in a process of its own with PYTHONHASHSEED=" in printed(result)
 
 
+@pytest.mark.ci
+def test_command_of_the_leader_may_use_sets_and_random_ids(run: Run) -> None:
+    result = run("""
+from uuid import uuid4
+from totora import Transactional, command
+
+class Tags(Transactional):
+    tags: set[str]
+
+    @command
+    def add(self) -> list[str]:
+        self.tags |= {str(uuid4()) for _ in range(20)}
+        return list(self.tags)
+
+@pytest.mark.simulate(machine=Tags, seeds=1)
+def test_it(cluster):
+    assert len(cluster.attach(Tags()).add.wait()) == 20
+""")
+    result.assert_outcomes(passed=1)
+
+
 STORM = """
 @pytest.mark.simulate(seeds=2, seconds=10, size=5, hash_seeds=False, machine=KeyValue, entry_type=Command)
 def test_storm(cluster):

@@ -167,7 +167,8 @@ class _Watched:
         __tracebackhide__ = True
         if len(args) > self.source.arguments_max:
             return self.real(*args, **kwargs)
-        if type(real := self.real) is partial:
+        real: Any = self.real
+        if type(self.real) is partial:
             real, args, kwargs = real.func, (*real.args, *args), real.keywords | kwargs
         return _notify(self.source, real)(*args, **kwargs)
 

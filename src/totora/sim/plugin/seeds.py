@@ -7,7 +7,8 @@
 
 The test ends at the first seed that fails. The report contains the command that runs only this seed,
 `pytest TEST --simulate-seed N`, and the path of a page that shows the run step by step. If all seeds pass, some of them run again
-in another process with another PYTHONHASHSEED. A different result there depends on the order of a set.
+in another process with another PYTHONHASHSEED. A different result there depends on the order of a set. Commands that only
+the leader executes may depend on it, so a test with those only has to pass there.
 
 The plugin does not change tests that use neither of its fixtures, whatever other marks and fixtures they have.
 """
@@ -244,8 +245,16 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, o
 
             shorten(error)
         raise
-    pyfuncitem.stash[_DIGESTS][pyfuncitem.stash[_SEED]] = cluster.trace_sha256
+    pyfuncitem.stash[_DIGESTS][pyfuncitem.stash[_SEED]] = _digest_of(cluster)
     return result
+
+
+def _digest_of(cluster: Cluster) -> str:
+    """What must be equal in another process. Effects may have another order there, as even the bytes of a stored set do."""
+    from ...core.batch import Kind
+
+    has_effects = any(batch.kind == Kind.EFFECTS for batch in cluster.world.written.values())
+    return "passed" if has_effects else cluster.trace_sha256
 
 
 def _write_page(item: pytest.Item, cluster: Cluster, error: Exception) -> None:
