@@ -3,16 +3,23 @@
 import pytest
 
 from tests.levels import by_level
+from tests.upgrades.edits import objects_of
+from tests.upgrades.folders import saved
 from tests.upgrades.guide import rows
 from tests.upgrades.shop import ADDITIONS, ATTRIBUTE, LINES, NOTE, OLD, run
 from tests.upgrades.transactional_edits import changed
-from totora import ConfigurationError, VersionTooNew
+from totora import ConfigurationError, Service, VersionTooNew, check_upgrade
 
 EDITED = changed(
     OLD,
     {"cents=100": "cents=7", "id: int) -> int": "id: int) -> str", "return self.total": "return 'sold'"},
     {ATTRIBUTE: "    total: int = 500\n"},
 )
+NO_CHECKPOINTS = {
+    "(Transactional)": "(Transactional, removed={'tiers': 2})",
+    "    tiers: dict[Tier, int]\n": "",
+}
+"""There are none until the removal is in force."""
 PLAIN = changed(
     OLD,
     {
@@ -26,13 +33,16 @@ def some(cases):
     return list(cases)[:: by_level(quick=5, ci=1)]
 
 
+@pytest.mark.parametrize("edit", [{}, NO_CHECKPOINTS], ids=["checkpoints", "no checkpoints"])
 @pytest.mark.parametrize("wait_s", by_level(quick=[0], ci=[0, 10]), ids="after {} s".format)
-def test_previous_release_returns_after_a_crash_of_all_nodes(wait_s):
+def test_previous_release_returns_after_a_crash_of_all_nodes(wait_s, edit):
+    new = changed(EDITED, edit)
+
     async def scenario(cluster):
-        await cluster.start(EDITED, 3)
+        await cluster.start(new, 3, hold=True)
         await cluster.lead(3)
         assert await cluster.shop(3).sell.using(key="a")(2) == "sold"
-        await cluster.start(EDITED, 1, 2)
+        await cluster.start(new, 1, 2, hold=True)
         await cluster.world.elected()
         await cluster.shop().sell(3)
         await cluster.world.sleep(wait_s)
@@ -54,6 +64,77 @@ def test_attribute_keeps_its_value_if_a_replay_begins_with_another_one():
         assert await cluster.agreed() == "({1: 100}, 10)"
 
     run(scenario, unused)
+
+
+def crashed(folder):
+    """The directory of a node whose last command is in no checkpoint."""
+
+    async def scenario(cluster):
+        await cluster.shop().sell(2)
+        await cluster.kill()
+        saved(cluster.hosts[1].disk, folder)
+
+    run(scenario)
+    return folder
+
+
+def test_check_passes_an_edited_command_without_a_checksum(tmp_path):
+    objects = objects_of(EDITED)
+    assert check_upgrade(crashed(tmp_path), objects).unchecked is None
+    assert (objects[0].rows[2].cents, objects[0].total) == (100, 12)
+
+
+def test_check_refuses_a_plain_class_unless_the_service_chooses_all_nodes(tmp_path):
+    with pytest.raises(ConfigurationError, match="Log is a plain class"):
+        check_upgrade(crashed(tmp_path), objects_of(PLAIN))
+    check_upgrade(tmp_path, Service(*objects_of(PLAIN), execute_on="all"))
+
+
+def test_no_leader_ignores_an_argument():
+    def release(decorator):
+        return changed(
+            OLD, {"@command\n    def use(self)": f"{decorator}\n    def use(self, note: str = '')"}
+        )
+
+    async def scenario(cluster):
+        with pytest.raises(ConfigurationError, match="added="):
+            await cluster.start(release("@command"), 3)
+        await cluster.start(release("@command(added={'note': 2})"), 3)
+        await cluster.lead(1)
+        await cluster.shop(3).use()
+        with pytest.raises(VersionTooNew):
+            await cluster.shop(3).use("x")
+
+    run(scenario)
+
+
+def test_no_leader_lacks_the_command_of_a_timer():
+    ring = {"    @query\n": "    @command(since=2)\n    def ring(self) -> None: ...\n\n    @query\n"}
+
+    async def scenario(cluster):
+        await cluster.start(changed(OLD, ring, {"1, self.use": "1, self.ring"}), 3)
+        await cluster.lead(3)
+        with pytest.raises(VersionTooNew):
+            await cluster.shop(3).use_later()
+
+    run(scenario)
+
+
+def test_commands_run_once_when_the_last_plain_class_is_removed():
+    first = changed(PLAIN, {"Since(2, Log())": "Log()"})
+    removing = changed(first, {", Log()": ", Removed(2, Log())", "Since,": "Baseline, Removed,"})
+    last = changed(removing, {"Removed(2, Log())": "Baseline(2)", "cents=100": "cents=7"})
+
+    async def scenario(cluster):
+        await cluster.start(removing, 1, 2, 3)
+        await cluster.agreed()
+        await cluster.start(last, 3)
+        for leader in 1, 3:
+            await cluster.lead(leader)
+            await cluster.shop().sell(leader + 1)
+        assert await cluster.agreed() == "({1: 100, 2: 100, 4: 7}, 13)"
+
+    run(scenario, first)
 
 
 def test_reference_lists_all_additions():

@@ -93,7 +93,9 @@ class EntryTypes:
 
     @cached_property
     def stored_digest(self) -> int:
-        """A digest of the types of all attributes and values. Never 0."""
+        """A digest of the types of all attributes and values; 0: there are no objects."""
+        if not self.objects:
+            return 0
         schemas = sorted(
             (name, stored, schema.digest)
             for name, types in self.objects.items()

@@ -22,6 +22,7 @@ from ...machines.changes import (
     TimeRead,
     TimerFired,
     TimerSet,
+    TypeAgreed,
 )
 from ...machines.effects.records import Effects
 from ...machines.encoding.state import Attribute, declarations_of, state_of
@@ -89,7 +90,7 @@ class EffectsFormat:
                 return {"kind": "fire", "id": change.id}
             case RecordsImported():
                 return {"kind": "import"}
-            case RowsWritten() | TimeRead() | QueriesWoken() | KeyUsed():
+            case RowsWritten() | TimeRead() | QueriesWoken() | KeyUsed() | TypeAgreed():
                 return None
             case _:
                 assert_never(change)
