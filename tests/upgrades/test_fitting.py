@@ -4,6 +4,7 @@ import enum
 from dataclasses import dataclass
 from itertools import product
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
+from uuid import UUID
 
 import msgspec
 import pytest
@@ -90,6 +91,8 @@ REFUSED = object()
 CASES = [
     (int | None, int, {1: 1, None: REFUSED}.items()),
     (float, int, {2.0: 2, 2.5: REFUSED, 1e300: REFUSED}.items()),
+    (UUID | None, UUID, [(UUID(int=1), UUID(int=1)), (None, REFUSED)]),
+    (str, UUID, [("a", REFUSED)]),
     (Any, int, [(1, 1), ("a", REFUSED), ([1], REFUSED)]),
     (int, Annotated[int, Meta(le=5)], {5: 5, 6: REFUSED}.items()),
     (str, Annotated[str, Meta(pattern="^A b")], {"A b": "A b", "a b": REFUSED}.items()),

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
-from decimal import Decimal
 from functools import cache, reduce
 from itertools import cycle
 from operator import or_
 from typing import Annotated, Any, Final
-from uuid import UUID
 
 import msgspec
 
@@ -24,9 +21,9 @@ _ITEMS: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 _FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 _SCALARS: Final[dict[str, Any]] = {"None": None, "Ext": msgspec.msgpack.Ext, "any": Any, "custom": Any} | {
-    each.__name__: each for each in (bool, int, float, bytes, datetime, time, date, timedelta, UUID, Decimal)
+    each.__name__: each for each in (bool, int, float, str, bytes)
 }
-"""All other types without parameters are stored as text."""
+"""All other types without parameters are stored as text or as a timestamp. A union has at most one of them."""
 
 
 class Unfit(Exception):
@@ -213,24 +210,29 @@ def _tag_in(record: Record, data: bytes) -> object:
 
 def _fit_scalar(source: Kind, target: Kind, data: bytes) -> bytes:
     """A program that has widened an int to a float writes 1.0 for the 1 that it has read."""
-    if _accepts(target, data) or not _accepts(source, data):
+    if _accepts(target, data, source) or not _accepts(source, data, source):
         return data
     is_whole = type(value := _DECODE(data)) is float and value.is_integer() and abs(value) < 1 << 63
-    if is_whole and _accepts(target, whole := _ENCODE(int(value))):
+    if is_whole and _accepts(target, whole := _ENCODE(int(value)), source):
         return whole
     raise Unfit
 
 
-def _accepts(kind: Kind, data: bytes) -> bool:
+def _accepts(kind: Kind, data: bytes, source: Kind) -> bool:
+    """source: the type with which the value was written."""
     for member in members_of(kind):
-        if not isinstance(member, int) and not (scalar := _compound(member)).of:
-            with suppress(ValueError):
-                if scalar.kind == "values":
-                    if _is_one_of(scalar, _DECODE(data)):
-                        return True
-                elif scalar.kind != "tuple":
-                    _decoder_of(scalar).decode(data)
+        if isinstance(member, int) or (scalar := _compound(member)).kind in ("list", "set", "tuple", "dict"):
+            continue
+        with suppress(ValueError):
+            value = _DECODE(data)
+            if scalar.kind in _SCALARS:
+                _decoder_of(scalar).decode(data)
+                return True
+            if scalar.kind == "values":
+                if _is_one_of(scalar, value):
                     return True
+            elif member in members_of(source) and not isinstance(value, int | float | bytes | None):
+                return True
     return False
 
 
@@ -247,5 +249,5 @@ def _limits_of(kind: Compound) -> dict[str, Any]:
 
 @cache
 def _decoder_of(kind: Compound) -> msgspec.msgpack.Decoder[Any]:
-    hint = _SCALARS.get(kind.kind, str)
+    hint = _SCALARS[kind.kind]
     return msgspec.msgpack.Decoder(Annotated[hint, msgspec.Meta(**_limits_of(kind))] if kind.limits else hint)
