@@ -243,3 +243,30 @@ def test_no_effects_are_appended_if_a_member_may_have_gone_back() -> None:
     c.crash(3)
     c.step(1, ev.MigrationProposed(0, [b"a"], is_complete=True))
     assert (c.log(1), c.leader(1).upgrade) == (log, None)
+
+
+@pytest.mark.parametrize("hold", [False, True])
+def test_new_cluster_serves_nothing_until_a_leader_has_run_the_migrations(hold: bool) -> None:
+    c = Cluster(
+        3,
+        settings=Settings(hold=hold),
+        machine_versions=dict.fromkeys((1, 2, 3), 2),
+        migration_versions=(2,),
+        migrates_alone=True,
+        rules=dict.fromkeys((1, 2, 3), Rule.EFFECTS),
+    )
+    c.crash(3)
+    c.elect(1)
+    c.advance(150)
+    c.step(1, CANCELLATION)
+    c.step(1, ev.ReadRequested(c.key()))
+    c.advance(150)
+    assert (c.propose(1, b"x", key=("test", 0)), read_indexes(c)) == (
+        [fx.Refused(("test", 0), "transfer")],
+        [],
+    )
+    assert last_entries(c, 1) == [(Kind.CONFIGURATION, 0, 7)]
+    c.step(1, ev.MigrationProposed(0, [b"a"], is_complete=True))
+    c.advance(150)
+    assert last_entries(c, 2) == [(Kind.EFFECTS, 0, 7), (Kind.NOOP, 2, 7)]
+    assert read_indexes(c) == [c.log(1)[-1].last_index]

@@ -15,8 +15,9 @@ from tests import probe
 from tests.levels import by_level
 from tests.upgrades.deployment import SETTINGS, WINDOW_S
 from tests.upgrades.edits import objects_of
+from tests.upgrades.folders import saved
 from tests.upgrades.releases import Site
-from totora import ConfigurationError, Node, RaftError
+from totora import ConfigurationError, Node, RaftError, check_upgrade
 from totora.aio.server.execution import appender, migration
 from totora.core import versions
 from totora.core.batch import Kind
@@ -387,6 +388,49 @@ def test_next_leader_of_a_new_cluster_runs_the_migrations(baseline):
         assert await site.state() == (3, [f"2: 0 notes, run {RUNS[0]}", "3: 0 notes, 0 users", "timer"], {})
 
     run(scenario, first=None)
+
+
+def test_check_of_a_release_waits_for_its_migrations_and_repeats_failed_ones(tmp_path):
+    async def scenario(site):
+        await site.roll(BROKEN)
+        await site.world.stop_all()
+        saved(site.hosts[1].disk, tmp_path)
+
+    run(scenario)
+    with pytest.raises(ConfigurationError, match=r"Users\.finish to version 3 raised ZeroDivisionError"):
+        check_upgrade(tmp_path, objects_of(BROKEN))
+    slow = THIRD.replace("run_number()}", "__import__('time').sleep(0.2) or run_number()}")
+    check_upgrade(tmp_path, objects := objects_of(slow))
+    assert len(objects[0].users) == 400
+
+
+def test_commands_continue_with_the_numbers_that_every_node_has_skipped():
+    source = FIRST.replace(
+        "# users",
+        """
+    def skip_numbers(self, next_number: int) -> None:
+        self.users[next_number] = "skipped"
+
+    @command
+    def add_next(self) -> None:
+        self.users[max(self.users) + 1] = "next"
+""",
+    )
+
+    async def scenario(site):
+        disk = await site.restored_disk()
+        await site.world.stop_all()
+        site.hosts[1].disk = disk
+        for name in "first", "second":  # The second start applies the log again.
+            await site.start(source, 1)
+            await site.objects[1][0].add_next.using(key=name, timeout_s=60)()
+            site.hosts[1].kill()
+        await site.start(source, 1)
+        *_, before, skipped, first, second = (await site.state())[2]
+        assert (before, first, second) == (USERS - 1, skipped + 1, skipped + 2)
+        assert skipped > 2**20
+
+    run(scenario, first=source)
 
 
 def test_failed_migration_stops_the_leader_of_a_new_cluster(tmp_path):

@@ -47,7 +47,8 @@ POLL_S: Final = 0.01
 SNAPSHOT_TIMEOUT_S: Final = 3_600.0
 
 _ADDRESS: Final = ("check.invalid", 1)
-_SETTINGS: Final = Settings(segment_bytes=1 << 20)
+_SETTINGS: Final = Settings(segment_bytes=1 << 20, migration_timeout_s=3_600)
+"""The check does not know how much time the nodes give migrations."""
 
 _Node: TypeAlias = Node[Any, Any, Any, Any]
 
@@ -231,11 +232,15 @@ async def _try_start(node: _Node) -> tuple[str, ...]:
 
 
 def _is_settled(node: _Node) -> bool:
-    """The first entry of a leader raises the version, so the migrations have run by then."""
+    """Whether it has applied its log, and the entry that raises the version after the migrations."""
     status = node.status()
     reached = status.commit_index if node._local_machine is None else status.applied_index
     is_complete = status.role == "leader" and reached == status.last_index and not status.verifying
-    return is_complete or status.quarantined
+    upgrade = status.upgrade
+    is_migrated = (
+        upgrade is None or upgrade.version_in_force >= upgrade.version or status.diverged is not None
+    )
+    return (is_complete and is_migrated) or status.quarantined
 
 
 async def _try_snapshot(node: _Node) -> tuple[str, ...]:

@@ -39,8 +39,8 @@ BUGS: Final = (
         [
             (
                 versions.final_version,
-                "joined(state.log.summary.machine_version, common_version(state))",
-                "common_version(state)",
+                "joined(state.log.summary.machine_version, known)",
+                "known",
             )
         ],
         tests=["test_version_never_decreases"],
@@ -152,7 +152,7 @@ BUGS: Final = (
         "failed_migration_repeated_by_a_new_leader",
         "Only an operator repeats a failed attempt.",
         "design/rules.md",
-        [(Upgrader._try, "self._failure and self._resolve is None", "False")],
+        [(Upgrader._may_attempt, "if self._is_forbidden:", "if False:")],
         tests=["test_only_an_operator_repeats_a_failed_migration"],
         unlikely=ONE,
     ),

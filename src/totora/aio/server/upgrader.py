@@ -244,7 +244,12 @@ class Upgrader:
             self._prepare(leader.upgrade)
         elif self._resolve is not None:
             self._answer()
-        elif isinstance(leader, Leader) and is_trial_due(raft.state) and not self._failure and self._is_fit:
+        elif (
+            isinstance(leader, Leader)
+            and is_trial_due(raft.state)
+            and not self._is_forbidden
+            and self._is_fit
+        ):
             self._engine.upgrade(UpgradeBegun())
 
     def _is_wanted(self, batch: Batch) -> bool:
@@ -299,8 +304,9 @@ class Upgrader:
 
     @property
     def _is_forbidden(self) -> bool:
-        """Only an operator repeats a failed attempt."""
-        return bool(self._failure) and self._resolve is None
+        """Only an operator repeats a failed attempt, or a test of a program."""
+        is_test = self._replica is not None and self._replica.context.applier.local.is_trial
+        return bool(self._failure) and self._resolve is None and not is_test
 
     def _may_attempt(self, batch: Batch) -> bool:
         """Count an attempt, or end the upgrade."""

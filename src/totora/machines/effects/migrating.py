@@ -25,7 +25,10 @@ from .leader_state import EFFECTS_BYTES_MAX, LeaderState
 from .records import Effects, encode_effects
 from .tables import tables_of
 
-_TOO_LARGE: Final = f"exceed the limit of {EFFECTS_BYTES_MAX:,} bytes: convert fewer rows in each version, or let commands convert them"
+_TOO_LARGE: Final = (
+    f"exceed the limit of {EFFECTS_BYTES_MAX:,} bytes: "
+    "convert fewer rows in each version, or let commands convert them"
+)
 
 
 class _MigratedState(LeaderState):
