@@ -9,7 +9,7 @@ from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
-from .snapshots.agreed_types import Agreed
+from ..schema.schema import Schema
 
 TTL_NS_MAX: Final = 2**62
 
@@ -116,6 +116,23 @@ class RecordsImported(_Change, tag=20):
     changes: list[tuple[int, RecordChange]]
     is_forced: bool
     conflicts: list[int]
+
+
+class Agreed(msgspec.Struct, frozen=True, array_like=True):
+    """An agreed type (`snapshots.agreed_types`).
+
+    schema: that of the attribute, which is a dictionary for a table.
+    version: that of the program in force when a leader recorded it.
+    has_rows: False for events, which each node keeps decoded, and for jobs.
+    is_table: effects have a row for each item. False: they have one row with the whole value.
+    earlier: former agreed types with fields that this one lacks without a declaration. Rows may still have those.
+    """
+
+    schema: Schema
+    version: int
+    has_rows: bool
+    is_table: bool
+    earlier: tuple[Schema, ...] = ()
 
 
 class TypeAgreed(_Change, tag=30):

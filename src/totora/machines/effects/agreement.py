@@ -14,11 +14,11 @@ from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit
 from ...schema.models import encode
 from ...schema.schema import Compound, Schema
-from ..changes import Change, EventEmitted, JobAdded, TypeAgreed
+from ..changes import Agreed, Change, EventEmitted, JobAdded, TypeAgreed
 from ..containers.rows import Rows
 from ..drafts.draft import Draft, Encoded
 from ..objects import Objects
-from ..snapshots.agreed_types import JOBS, Agreed, Place
+from ..snapshots.agreed_types import JOBS, Place
 from .tables import tables_of
 
 EARLIER_MAX: Final = 16
@@ -68,7 +68,7 @@ class Agreement:
             return encoded
         former = self._rows[draft.store]
         if place not in self._agreed and not draft.is_cleared:
-            is_changed = (not _is_only_read(draft, key, former.get(key)) for key, _ in encoded)
+            is_changed = (not _is_only_read(draft, former.get(key), row) for key, row in encoded)
             if draft.count == former.count and not any(is_changed):
                 return [(key, former.get(key) or row) for key, row in encoded]
         elif place not in self._agreed and not (encoded or former.count):
@@ -159,7 +159,7 @@ class _Check:
         fitted: Encoded = []
         for key, row in encoded:
             old = former.get(key)
-            if old is not None and (old == row or _is_only_read(draft, key, old)):
+            if old is not None and _is_only_read(draft, old, row):
                 fitted.append((key, old))
                 continue
             self._require_read(draft, former, (key,))
@@ -192,11 +192,13 @@ class _Check:
                     ) from None
 
 
-def _is_only_read(draft: Draft, key: Any, row: bytes | None) -> bool:
-    """Whether the transaction has left this stored row as it was."""
+def _is_only_read(draft: Draft, old: bytes | None, new: bytes) -> bool:
+    """Whether both rows have the same value for this program."""
+    if old is None or old == new:
+        return old is not None
     codec = draft.store.codec
     try:
-        return row is not None and codec.content_of(codec.decode(row)) == codec.content_of(draft.written[key])
+        return codec.content_of(codec.decode(old)) == codec.content_of(codec.decode(new))
     except Exception:  # The command has replaced a row that this program cannot read.
         return False
 

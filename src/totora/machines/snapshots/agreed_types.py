@@ -14,7 +14,7 @@ import msgspec
 
 from ...schema.catalog import CATALOG_BYTES_MAX, ObjectTypes
 from ...schema.compatibility import SchemaComparison, Use
-from ...schema.schema import Schema
+from ..changes import Agreed
 from ..encoding.state import PART
 
 JOBS: Final = ""
@@ -24,22 +24,6 @@ _PREFIX: Final = "%"
 """They are stored as the name of an attribute with this prefix and an empty value."""
 
 _NO_VALUE: Final = msgspec.msgpack.encode(None)
-
-
-class Agreed(msgspec.Struct, frozen=True, array_like=True):
-    """schema: that of the attribute, which is a dictionary for a table.
-
-    version: that of the program in force when a leader recorded it.
-    has_rows: False for events, which each node keeps decoded, and for jobs.
-    is_table: effects have a row for each item. False: they have one row with the whole value.
-    earlier: former agreed types with fields that this one lacks without a declaration. Rows may still have those.
-    """
-
-    schema: Schema
-    version: int
-    has_rows: bool
-    is_table: bool
-    earlier: tuple[Schema, ...] = ()
 
 
 Place: TypeAlias = tuple[str, str]

@@ -15,6 +15,7 @@ import msgspec
 
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
+from ..changes import Agreed
 from ..conversion import follow_conversion
 from ..encoding.builder import Builder
 from ..encoding.state import PART, read_part, state_of
@@ -23,7 +24,7 @@ from ..equal_rows import Extents
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
-from .agreed_types import Agreed, Place
+from .agreed_types import Place
 from .capture import Capture
 from .corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
 from .cycles import MARKER
