@@ -226,11 +226,15 @@ def test_leader_with_a_wrong_row_does_not_give_it_to_the_others():
     async def scenario(cluster):
         await cluster.shops[1].put([1, 2], "right")
         await cluster.compare()
-        await cluster.restart(execute_on="leader")
-        leader = (await cluster.world.elected()).id
+        former = await cluster.world.elected()
+        leader = former.id % 3 + 1
+        await cluster.hosts[leader].stop()
+        cluster.world.settings = replace(cluster.world.settings, execute_on="leader")
+        await cluster.start(leader)
+        await cluster.compare()
         flip(cluster.rows(leader), 2)
+        await former.running.transfer(leader)
         assert await cluster.world.until(lambda: cluster.quarantined) == {leader}
-        await cluster.world.until(lambda: cluster.are_equal)
         assert {shop.items[2].note for id, shop in cluster.shops.items() if id != leader} == {"right"}
 
     Shops(execute_on="all").run(scenario)
