@@ -369,6 +369,15 @@ def test_only_dev_warns_about_a_clock_in_a_command(node):
     assert "time.time" not in totora(*node, *adding(1)).err
 
 
+def test_dev_keeps_the_data_and_does_not_warn_if_commands_run_once():
+    source = "from time import time\n" + STATE.replace("Replicated", "Transactional")
+    for step, total in ("n", 1), ("10 * n", 11):
+        Path("state.py").write_text(source.replace("+= n", f"+= {step} if time() else 0"))
+        ended = totora("run", "state:service", "--dev", "--data", "data", *adding(1))
+        assert ended.out == f"{total}\n"
+        assert "time.time" not in ended.err
+
+
 FIRST_READ = """
 import os
 from state import service, total

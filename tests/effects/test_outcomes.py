@@ -14,7 +14,6 @@ import pydantic
 import pytest
 
 from support.waiting import HANG_S
-from tests.wire.test_results import TooFew
 from totora import CommandFailed, Service, Settings, Table, Transactional, command
 from totora.machines import Objects
 from totora.sim import World
@@ -40,6 +39,12 @@ class Struct(msgspec.Struct):
 
 class Color(enum.StrEnum):
     RED = "red"
+
+
+class TooFew(Exception):
+    def __init__(self, item, left):
+        super().__init__(f"only {left} of {item}")
+        self.item, self.left = item, left
 
 
 def local_classes():

@@ -318,5 +318,5 @@ def test_the_deepest_value_is_imported_and_exported(file):
 
 def test_the_log_shows_the_records_of_an_import(shop, file):
     shop.run("import", edited(shop, file))
-    shown = shop.run("log", "--key=ann").stdout.splitlines()[-1]
+    shown = shop.run("log", "--key=ann").stdout.rpartition("(records).")[2]
     assert '"key":"ann","before":{"cents":500,"tags":["a","b"]},"after":{"cents":450,' in shown
