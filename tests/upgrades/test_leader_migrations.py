@@ -445,7 +445,7 @@ def test_failed_migration_stops_the_leader_of_a_new_cluster(tmp_path):
     assert asyncio.run(version(THIRD)) == 3
 
 
-def test_migration_that_ignores_its_interruption_lets_the_node_go_on(tmp_path):
+def test_migration_that_ignores_its_interruption_lets_the_node_continue(tmp_path):
     nodes, may_end = free_addresses(1), threading.Event()
     source = FIRST.replace(
         "# users", "@migration(2)\n    def wait(self) -> None: self.seen.append(self.pause())"
