@@ -165,7 +165,7 @@ def test_stale_reads_hide_no_stuck_commands(size, monkeypatch):
     run(scenario)
 
 
-def test_limits_of_unused_addresses_begin_anew_after_an_outage_of_the_client():
+def test_limits_of_unused_addresses_begin_again_after_an_outage_of_the_client():
     async def scenario(site):
         await site.store.get.using(read=Stale(60))()
         links = [pair for host in site.world.hosts.values() for pair in permutations(("client", host.name))]

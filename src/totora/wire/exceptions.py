@@ -238,8 +238,9 @@ def _class_of(name: str, packages: frozenset[str], base: type = object) -> type 
     for kind in classes:
         if kind.__qualname__ == path and kind.__module__ == module:
             found = kind
-        classes += (each for each in type.__subclasses__(kind) if id(each) not in seen)
-        seen.update(map(id, type.__subclasses__(kind)))
+        subclasses: list[type] = type.__subclasses__(kind)
+        classes += (each for each in subclasses if id(each) not in seen)
+        seen.update(map(id, subclasses))
     return found
 
 

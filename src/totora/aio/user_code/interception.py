@@ -362,8 +362,8 @@ def _in_generators() -> Iterator[_Place]:
         if a is not None:
             real(self, a, version)
             return
-        reports, seed_anew = _ask(Source("random.Random", False), sys._getframe(), partial(real, self))
-        seed_anew()
+        reports, seed_again = _ask(Source("random.Random", False), sys._getframe(), partial(real, self))
+        seed_again()
         if reports:
             _Unseeded(self, reports).watch()
 
