@@ -71,6 +71,10 @@ class Rewriter:
         """The rewritten items of a list, tuple or set in their new order."""
         return items
 
+    def _ends_with_fields(self, record: Record) -> bool:
+        """Whether the items after the last field of a positional record are dropped."""
+        return bool(record.removed)
+
     def _is_affected(self, kind: Kind) -> bool:
         if isinstance(kind, int):
             return kind in self._records
@@ -122,7 +126,7 @@ class Rewriter:
         items = map(bytes, found)
         tag = list(islice(items, int(record.tag is not None)))
         values = self._edit(record, dict(zip((field.name for field in record.fields), items, strict=False)))
-        return array_of(chain(tag, values.values(), () if record.removed else items))
+        return array_of(chain(tag, values.values(), () if self._ends_with_fields(record) else items))
 
 
 def keys_and_values(data: bytes) -> list[msgspec.Raw]:
@@ -234,6 +238,20 @@ class FromStored(_Translation):
             else:
                 del values[field.name]
         return _renamed(values, [(field.name, field.key) for field in record.fields if field.key])
+
+
+class WithoutLaterFields(Rewriter):
+    """Drops the fields that a later release has appended to a named tuple. Other records ignore unknown fields themselves."""
+
+    def _selects(self, kind: Record | Compound | str) -> bool:
+        return isinstance(kind, Record) and kind.in_order and kind.is_closed
+
+    def _ends_with_fields(self, record: Record) -> bool:
+        return True
+
+    def _edit(self, record: Record, values: dict[str, bytes]) -> dict[str, bytes]:
+        kinds = {field.key or field.name: field.kind for field in record.fields}
+        return {name: self.rewrite(kinds.get(name, "any"), value) for name, value in values.items()}
 
 
 def is_default(field: Field, value: bytes) -> bool:
