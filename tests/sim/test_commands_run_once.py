@@ -68,6 +68,7 @@ def play(seed):
         return draws, cluster.trace_sha256
 
 
+@pytest.mark.ci
 def test_seed_replays_clocks_and_random_numbers():
     (first, second), _ = played = play(1)
     assert play(1) == played
@@ -115,6 +116,7 @@ def test_replicas_that_lag_behind_are_not_compared():
             cluster.check()
 
 
+@pytest.mark.ci
 def test_replica_that_leaves_out_effects_is_found(monkeypatch):
     write, skips = EffectsApplier._write, iter([True])
     monkeypatch.setattr(EffectsApplier, "_write", lambda *values: next(skips, False) or write(*values))
