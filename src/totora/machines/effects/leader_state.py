@@ -111,6 +111,7 @@ class LeaderState:
             ]
             agreement.check(changes)
         size_bytes = len(_ENCODE(changes)) if changes else 0
+        encoded = [(draft, self._changed(draft, rows)) for draft, rows in encoded]
         for draft, rows in encoded:
             size_bytes += self._describe(draft, rows, written)
         if size_bytes > self.room_bytes:
@@ -138,9 +139,16 @@ class LeaderState:
             self.counters.update((key, value) for key, value in staged.items() if key in self.counters)
         self.changes += changes
 
+    def _changed(self, draft: Draft, encoded: Encoded) -> Encoded:
+        """The rows without those that were only read. A key that was removed and added again must be written."""
+        if draft.is_cleared:
+            return encoded
+        former, removed = self.rows[draft.store].get, set(draft.removed)
+        return [each for each in encoded if former(each[0]) != each[1] or each[0] in removed]
+
     def _describe(self, draft: Draft, encoded: Encoded, changes: list[Change]) -> int:
-        """Add the changes of a draft, without the rows that were only read. Returns their size."""
-        name, former = self._names[draft.store], self.rows[draft.store].get
+        """Add the changes of a draft. Returns their size."""
+        name = self._names[draft.store]
         keys: list[Any] = []
         rows: list[bytes | None] = []
         if draft.is_cleared:
@@ -149,9 +157,8 @@ class LeaderState:
             keys += (key for key in dict.fromkeys(draft.removed) if key not in draft.written)
             rows += [None] * len(keys)
         for key, row in encoded:
-            if draft.is_cleared or former(key) != row:
-                keys.append(key)
-                rows.append(row)
+            keys.append(key)
+            rows.append(row)
         size_bytes = 0
         for start in range(0, len(keys), CHUNK_MAX):  # A node applies each part in one step.
             part = _ENCODE(keys[start : start + CHUNK_MAX]), _ENCODE(rows[start : start + CHUNK_MAX])

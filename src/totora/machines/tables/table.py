@@ -13,6 +13,7 @@ from ..containers.rows import Span
 from ..drafts.draft import Draft
 from ..encoding.values import SHOWN_MAX
 from ..running import follows
+from ..transaction import current
 from .keys import KeyType
 from .store import Store
 
@@ -90,7 +91,8 @@ class TableView(Mapping[K, V]):
         draft = store.draft()
         if store.is_only_read:
             return self._scan(draft, reverse=reverse)
-        return ((key, store.get(key)) for key in (reversed(self) if reverse else iter(self)))
+        get = store.get if current() is None else draft.get  # Outside of a call, each read has a new draft.
+        return ((key, get(key)) for key in (reversed(self) if reverse else iter(self)))
 
     def _scan(self, draft: Draft, *, reverse: bool) -> Iterator[tuple[K, V]]:
         return draft.scan(self._start, self._stop, reverse=reverse)
