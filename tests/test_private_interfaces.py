@@ -13,7 +13,7 @@ import pydantic_core
 import pytest
 
 import totora
-from totora.aio.user_code import interception
+from totora.aio.user_code.every_node import interception
 from totora.machines import bytecode
 from totora.schema import models
 from totora.sim.env.clock import VirtualLoop

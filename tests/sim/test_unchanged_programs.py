@@ -14,8 +14,8 @@ import pytest
 from tests.sim.bookings import Service, release
 from totora import Events, RepairFailed, Replicated, command, query
 from totora.core import versions
+from totora.machines.every_node.unsaved import CALLS
 from totora.machines.objects import Objects
-from totora.machines.snapshots.unsaved import CALLS
 
 
 class Ledger:

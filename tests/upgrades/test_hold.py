@@ -15,7 +15,7 @@ from tests.upgrades.deployment import SETTINGS, WINDOW_S, Deployment
 from tests.upgrades.edits import objects_of
 from tests.upgrades.releases import AFTER, BEFORE, BROKEN, CORRECTED, FAILURE, FIRST, Site, run
 from totora import ConfigurationError, Node, RaftError, Unavailable, VersionTooNew
-from totora.aio.server.replica.trial import Trial
+from totora.aio.server.replica.every_node.trial import Trial
 from totora.cli.commands.status import report
 from totora.core import versions
 from totora.core.rules import Rule

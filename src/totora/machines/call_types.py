@@ -29,7 +29,6 @@ from ..schema.schema import Schema
 from ..schema.schema_reader import schema_of, unsupported
 from ..schema.translation import ToStored
 from ..schema.type_info import has_models, types_in
-from .conversion import transaction_for
 from .encoding.unset_fields import (
     completed,
     has_added_fields,
@@ -38,6 +37,7 @@ from .encoding.unset_fields import (
     set_added_fields,
 )
 from .encoding.values import custom_types, format_type, may_change, refused, resolved
+from .every_node.conversion import transaction_for
 from .own import is_ready_made
 from .replicated import Method, Replicated
 from .running import running_here

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from typing import Final
 
 from .containers.rows import Rows
-from .conversion import is_converting
 from .events import POSITIONS_READ, event_logs_of
+from .every_node.conversion import is_converting
 from .own import Group
 from .tables.store import ROWS_READ, Store, stores_of
 

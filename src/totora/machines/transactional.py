@@ -13,8 +13,8 @@ from ..core.rules import RULES, Rule
 from ..errors import ConfigurationError
 from ..schema.evolution import require_version
 from .columns import Column, InstanceDict, dict_of
-from .conversion import follow_conversion, transaction_for
 from .encoding.state import Attribute, state_of
+from .every_node.conversion import follow_conversion, transaction_for
 from .migrations import migrations_of, table_of
 from .parameters import own_annotations
 from .replicated import Call, Replicated

@@ -7,7 +7,7 @@ from typing import Final
 from tests.mutants.bug import Bug
 from totora.aio.server.apply.applier import Applier
 from totora.aio.server.apply.migration import Migrator
-from totora.aio.server.replica.trial import Trial
+from totora.aio.server.replica.every_node.trial import Trial
 from totora.aio.server.upgrader import Upgrader
 from totora.core import proposals, reads, replication, versions
 from totora.core.raft import Raft

@@ -32,8 +32,8 @@ from ...wire.texts import escaped
 from .apply.notes import Note
 from .execution.migration import LeaderMigration
 from .replica.context import Context
+from .replica.every_node.trial import Trial
 from .replica.replica import Replica
-from .replica.trial import Trial
 
 if TYPE_CHECKING:
     from ...machines.objects import Objects

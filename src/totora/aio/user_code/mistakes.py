@@ -26,19 +26,19 @@ from ...errors import LocalFailure, describe_error
 from ...machines.call_types import CallType
 from ...machines.containers.buckets import Buckets
 from ...machines.encoding.state import Attribute, state_of
+from ...machines.every_node.unsaved import observe
 from ...machines.objects import Handle, Objects
 from ...machines.own import is_ready_made
 from ...machines.query_view import VIEW
 from ...machines.replicated import Call, Replicated
 from ...machines.snapshots.cycles import SpanningTree, has_cycle
-from ...machines.snapshots.unsaved import observe
 from ...machines.steps import finish
 from ...machines.transaction import NEW_COMMAND
 from ...schema.decoding import decoder_of
 from ...schema.models import encode
 from ...types import NodeId
 from ..system.log_messages import log_event
-from .interception import Report, Source, caller_of, intercepted, package_of
+from .every_node.interception import Report, Source, caller_of, intercepted, package_of
 from .program import is_library, is_reserved
 
 BUDGET_S: Final = 2.0

@@ -16,11 +16,12 @@ import msgspec
 from ...core.version_numbers import includes, program_of
 from ...errors import ConfigurationError, SnapshotFailed
 from ..changes import Agreed
-from ..conversion import follow_conversion
 from ..encoding.builder import Builder
 from ..encoding.state import PART, read_part, state_of
 from ..encoding.unset_fields import set_added_fields
 from ..equal_rows import Extents
+from ..every_node.conversion import follow_conversion
+from ..every_node.unsaved import require_saved
 from ..replicated import Replicated
 from ..tables.attribute import RowAttribute, row_attributes
 from ..tables.store import stores_of
@@ -29,7 +30,6 @@ from .capture import Capture
 from .corrections import PREFIX, Converted, Correction, Path, Shared, correct, decode_corrections
 from .cycles import MARKER
 from .preparing import UNCOMPARED, add_uncompared, decode_uncompared, prepare_restored
-from .unsaved import require_saved
 
 _WRITER: Final = ""
 """The attribute name of the part with the program version of the writer. Only snapshots of a later program than the version in

@@ -12,8 +12,8 @@ from zlib import crc32
 from ...errors import SnapshotFailed
 from ...schema.models import encode
 from ..containers.rows import CHUNK_MAX, Rows, Span
-from ..conversion import order_of
 from ..encoding.pieces import collection_head
+from ..every_node.conversion import order_of
 from ..tables.attribute import RowAttribute
 from ..tables.store import Store, Summed
 from .checksums import OF_ROWS, add_checksums, subtract_checksums

@@ -47,7 +47,9 @@ class RowCodec:
         self.from_stored: Final = from_stored
         finish = (lambda row, _: to_stored(row)) if to_stored.is_needed else None
         self._check: Final = Check(decode, comparison.difference, finish)
-        read = (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
+        read: Callable[[bytes], Any] = (
+            (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
+        )
         self.decode: Final[Callable[[bytes], Any]] = (
             (lambda row: deepcopy(completed(read(row)))) if _shares_defaults(self._layout) else read
         )

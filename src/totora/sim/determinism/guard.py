@@ -9,7 +9,7 @@ the code catches it. Calls that the standard library (asyncio, logging) and test
 
 A command that only the leader executes may do both. It gets the simulated time and seeded values (`env.stand_ins`).
 
-The guard does not detect a clock function that was stored in an object before the guard started (`aio.user_code.interception`).
+The guard does not detect a clock function that was stored in an object before the guard started (`aio.user_code.every_node.interception`).
 The comparison of replicas detects its effects. `set_order` checks the order of sets.
 """
 
@@ -21,7 +21,7 @@ from types import FrameType
 from typing import Final, NoReturn
 
 from ...aio.system import running_loop
-from ...aio.user_code.interception import Replacement, Report, Source, caller_of, intercepted
+from ...aio.user_code.every_node.interception import Replacement, Report, Source, caller_of, intercepted
 from ...machines.transaction import NEW_COMMAND
 from ..env.clock import VirtualLoop
 from ..env.gate import Gate

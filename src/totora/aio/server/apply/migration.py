@@ -29,7 +29,7 @@ class Migrator:
     on_migrated: called with a batch at which a migration of the user has run.
     rules: of the batch that was begun last. commands: the codec of the commands that the version in force knows.
     migrated_index: the last entry at which a migration has run since the last restore.
-    tried: the next batch, if the state has the effect of its migrations already (`replica.trial`).
+    tried: the next batch, if the state has the effect of its migrations already (`every_node.trial`).
     recorded: the effects of the migrations of the next batch, if the leader alone has run them.
     """
 

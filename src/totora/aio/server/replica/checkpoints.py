@@ -21,7 +21,7 @@ from ....machines.objects import Objects
 from ....storage.checkpoints import Label
 from ....types import FAR_NS, LogIndex
 from ...system.rate_limit import RateLimiter
-from ...user_code.completeness import Completeness
+from ...user_code.every_node.completeness import Completeness
 from ...user_code.program import LIBRARY_ONLY
 from .context import Context
 from .opening import Opened

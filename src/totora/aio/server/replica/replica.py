@@ -20,10 +20,10 @@ from ..apply.notes import note_in
 from .checkpoints import Checkpoints
 from .context import Context
 from .divergence import Auditor
+from .every_node.skipped import SkippedCheckpoint
 from .note_writer import NoteWriter
 from .opening import Opened
 from .repair import restore_difference, restore_warnings
-from .skipped import SkippedCheckpoint
 
 TICK_NS: Final = 500_000_000
 BUSY_TICK_NS: Final = 50_000_000

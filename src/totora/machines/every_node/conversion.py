@@ -10,15 +10,15 @@ from itertools import count
 from operator import itemgetter
 from typing import Any, ClassVar, Final, TypeVar
 
-from ..core.rules import RULES, Rule
-from ..errors import InvalidRequest, LocalFailure
-from .containers.rows import Rows
-from .drafts.draft import Draft, RowStore, Watcher
-from .own import group_of
-from .replicated import Replicated
-from .running import running_here
-from .tables.store import Store, stores_of
-from .transaction import Transaction
+from ...core.rules import RULES, Rule
+from ...errors import InvalidRequest, LocalFailure
+from ..containers.rows import Rows
+from ..drafts.draft import Draft, RowStore, Watcher
+from ..own import group_of
+from ..replicated import Replicated
+from ..running import running_here
+from ..tables.store import Store, stores_of
+from ..transaction import Transaction
 
 R = TypeVar("R")
 

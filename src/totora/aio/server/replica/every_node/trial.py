@@ -15,20 +15,20 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from ....core.batch import Batch
-from ....core.summary import Snapshot
-from ....errors import SnapshotFailed
-from ....machines.migrations import MigrationFailed
-from ....storage.memory import MemoryDisk
-from ....storage.snapshots import SnapshotFiles
-from ...api.execution import marked
-from ..apply.parts import StateParts, parts_of
-from .context import Context
-from .saver import SaveJob
+from .....core.batch import Batch
+from .....core.summary import Snapshot
+from .....errors import SnapshotFailed
+from .....machines.migrations import MigrationFailed
+from .....storage.memory import MemoryDisk
+from .....storage.snapshots import SnapshotFiles
+from ....api.execution import marked
+from ...apply.parts import StateParts, parts_of
+from ..context import Context
+from ..saver import SaveJob
 from .trial_run import TrialRun
 
 if TYPE_CHECKING:
-    from ....machines.objects import Objects
+    from .....machines.objects import Objects
 
 
 class Trial:

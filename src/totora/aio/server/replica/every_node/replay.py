@@ -13,21 +13,21 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
-from ....config import Settings
-from ....core.log import RaftLog
-from ....machines.objects import Objects
-from ....machines.replicated import Replicated
-from ....machines.snapshots.capture import Capture
-from ....machines.snapshots.comparison import are_same
-from ....machines.snapshots.footer import changed_since
-from ....ports import Ports
-from ....types import LogIndex
-from ...system.worker import on_worker
-from ..apply.applier import Applier, Surroundings
-from ..apply.local_machine import AnyLocalMachine
-from ..apply.reading import LogReader
-from .opening import Opened
-from .restoring import Replay, explained
+from .....config import Settings
+from .....core.log import RaftLog
+from .....machines.objects import Objects
+from .....machines.replicated import Replicated
+from .....machines.snapshots.capture import Capture
+from .....machines.snapshots.comparison import are_same
+from .....machines.snapshots.footer import changed_since
+from .....ports import Ports
+from .....types import LogIndex
+from ....system.worker import on_worker
+from ...apply.applier import Applier, Surroundings
+from ...apply.local_machine import AnyLocalMachine
+from ...apply.reading import LogReader
+from ..opening import Opened
+from ..restoring import Replay, explained
 
 
 async def replay(

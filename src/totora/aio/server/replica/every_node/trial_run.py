@@ -7,18 +7,18 @@ from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from ....core.batch import Batch
-from ....errors import LocalFailure
-from ....machines.migrations import MigrationFailed, timed_out
-from ....machines.running import RUNNING
-from ....machines.steps import Steps
-from ....ports import Timer
-from ...api.execution import Execution
-from ..apply.long_calls import Activity, Naming
-from .context import Context
+from .....core.batch import Batch
+from .....errors import LocalFailure
+from .....machines.migrations import MigrationFailed, timed_out
+from .....machines.running import RUNNING
+from .....machines.steps import Steps
+from .....ports import Timer
+from ....api.execution import Execution
+from ...apply.long_calls import Activity, Naming
+from ..context import Context
 
 if TYPE_CHECKING:
-    from ....machines.objects import Objects
+    from .....machines.objects import Objects
 
 SLICE_NS: Final = 50_000_000
 """After this time and the current step, the worker does its other jobs."""
