@@ -9,7 +9,7 @@ the code catches it. Calls that the standard library (asyncio, logging) and test
 
 A command that only the leader executes may do both. It gets the simulated time and seeded values (`env.stand_ins`).
 
-The guard does not detect a clock function that was stored in an object before the guard started (`aio.user_code.every_node.interception`).
+The guard does not detect a clock function that was stored in an object before the guard started (`interception`).
 The comparison of replicas detects its effects. `set_order` checks the order of sets.
 """
 
