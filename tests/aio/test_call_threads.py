@@ -2,14 +2,23 @@
 
 import asyncio
 import gc
+import importlib
+import logging
+import os
+import pathlib
 import random
 import sys
+import threading
+import time
 from functools import partial
 
-from support.waiting import HANG_S, run
+import pytest
+
+from support.waiting import HANG_S, eventually, run
 from tests.levels import by_level
 from totora.aio.system.call_threads import RealCallThreads
-from totora.aio.system.interpreter import SHARING
+from totora.aio.system.interpreter import SHARING, raise_in_frame
+from totora.ports import CallInterrupted
 
 
 def count(number, ended):
@@ -39,6 +48,77 @@ def test_interruptions_at_any_moment_leave_the_thread_usable():
     before = sys.getswitchinterval(), gc.get_threshold()
     run(scenario())
     assert (sys.getswitchinterval(), gc.get_threshold()) == before
+
+
+def test_interruptions_of_jobs_that_log_leave_no_lock_taken():
+    logger = logging.Logger("jobs")  # noqa: LOG001
+
+    def log_for_ever():
+        while True:
+            logger.info("row")
+
+    async def scenario():
+        threads = RealCallThreads(asyncio.get_running_loop())
+        try:
+            for _ in range(by_level(quick=10, ci=100)):
+                pair = [(threads.new(), asyncio.Event()) for _ in range(2)]
+                for thread, over in pair:
+                    thread.run(log_for_ever, 1_000_000, over.set)
+                for thread, over in pair:
+                    thread.interrupt()
+                    await over.wait()
+                assert handler.lock.acquire(blocking=False)
+                handler.lock.release()
+            await eventually("the removal of the filter", lambda: not logger.filters)
+        finally:
+            threads.close()
+
+    with pathlib.Path(os.devnull).open("w") as file:
+        logger.addHandler(handler := logging.StreamHandler(file))
+        run(scenario())
+
+
+@pytest.mark.parametrize("place", ["threading", "import", "library"])
+def test_overdue_job_is_interrupted_in_a_library_unless_that_holds_locks(place, tmp_path, monkeypatch):
+    go, looks, raised_in = threading.Event(), [], []
+    (tmp_path / "slow_module.py").write_text("import sys, time\nwhile not sys.go.is_set(): time.sleep(0.001)")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "go", go, raising=False)
+    monkeypatch.setattr("totora.aio.system.call_threads.OVERDUE_S", 0.02)
+    library = {"time": time}
+    exec(compile("def spin():\n while True: time.sleep(0.001)", "/site-packages/spin.py", "exec"), library)  # noqa: S102
+    enter = {"threading": go.wait, "import": partial(importlib.import_module, "slow_module")}.get(
+        place, library["spin"]
+    )
+
+    def job():
+        try:
+            looks.append(None)
+            enter()
+            while True:
+                pass
+        except CallInterrupted as error:
+            raised_in.append("job" if error.__traceback__.tb_next is None else place)
+
+    async def scenario():
+        threads, over = RealCallThreads(asyncio.get_running_loop()), asyncio.Event()
+        try:
+            (thread := threads.new()).run(job, 50_000_000, over.set)
+            await eventually("the job", lambda: looks)
+            thread.interrupt()
+            await asyncio.wait([ended := asyncio.ensure_future(over.wait())], timeout=0.1)
+            go.set()
+            await ended
+        finally:
+            threads.close()
+            sys.modules.pop("slow_module", None)
+
+    run(scenario())
+    assert raised_in == ["library" if place == "library" else "job"]
+
+
+def test_no_exception_is_raised_in_a_thread_that_has_left_the_frame():
+    assert not raise_in_frame(threading.get_ident(), sys._getframe(1), CallInterrupted)
 
 
 def test_call_that_never_ends_does_not_postpone_collections_for_ever(monkeypatch):

@@ -253,7 +253,10 @@ def test_query_that_ends_its_node_leaves_a_majority(was_used, release, monkeypat
     async def scenario(site):
         monkeypatch.setitem(HOOKS, "harm", lambda store: site.host_of(store).kill())
         if was_used:
-            await site.store.report(False)
+            with monkeypatch.context() as patch:  # The same call is harmless at first.
+                patch.setitem(HOOKS, "harm", lambda store: None)
+                for _ in range(3):
+                    await site.store.report(True)
         harmful, harmless = site.store.report.using(timeout_s=30)(True), site.store.get.using(timeout_s=30)()
         with pytest.raises(Unavailable, match="not sent to another node"):
             await harmful

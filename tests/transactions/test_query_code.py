@@ -37,6 +37,13 @@ class Row:
 class Hooked:
     cents: int
     def __post_init__(self): time.sleep(1)
+@dataclass
+class Made:
+    cents: int = field(default_factory=lambda: time.sleep(1))
+class MadeStruct(msgspec.Struct):
+    cents: int = msgspec.field(default_factory=lambda: time.sleep(1))
+class MadeModel(pydantic.BaseModel):
+    cents: int = pydantic.Field(default_factory=lambda: time.sleep(1))
 class Outer(msgspec.Struct):
     inner: list[Hooked]
 class Model(pydantic.BaseModel):
@@ -52,6 +59,7 @@ class Prices(Replicated):
     @query
     def get(self) -> int: return self.cents
 prices, flags, jobs = Prices(), Dict(str, "flags"), Queue(int, "jobs")
+stock = Queue(int, "stock")
 REGISTRY, ASK = {"prices": [prices]}, prices.get
 def helper(): return prices.cents
 @cache
@@ -132,6 +140,11 @@ NOT_SHORT = [
     "return self.hooked[key]",
     "return self.validated[key]",
     "return Hooked(1)",
+    "return Made()",
+    "return MadeStruct()",
+    "return MadeModel()",
+    "return 9 ** len(key)",
+    "return 9 << len(key)",
     "raise Loud",
     "return key()",
     "len = key; return len(self.rows)",
@@ -157,11 +170,32 @@ PLAIN = [
 ]
 
 
-@pytest.mark.parametrize("body", [*SHORT, *NOT_SHORT, *PLAIN])
-def test_query_is_classified(body, tmp_path, monkeypatch):
-    (file := tmp_path / "classified.py").write_text(PROGRAM.replace("BODY", body))
+def kind_of(source, tmp_path, monkeypatch):
+    (file := tmp_path / "classified.py").write_text(source)
     spec = importlib.util.spec_from_file_location("classified", file)
     monkeypatch.setitem(sys.modules, "classified", module := importlib.util.module_from_spec(spec))
     spec.loader.exec_module(module)
-    kind = Objects(module.objects).transactional_query(module.Shop.ask.messages["Shop.ask"])
+    return Objects(module.objects).kind_of_query(module.Shop.ask.messages["Shop.ask"])
+
+
+@pytest.mark.parametrize("body", [*SHORT, *NOT_SHORT, *PLAIN])
+def test_query_is_classified(body, tmp_path, monkeypatch):
+    kind = kind_of(PROGRAM.replace("BODY", body), tmp_path, monkeypatch)
     assert (is_short(kind), may_use_plain_objects(kind)) == (body in SHORT, body in PLAIN)
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("return self.rows[key].cents", True),
+        ("return self.stock.get(key, 0)", True),
+        ("return self._row(key)", True),
+        ("return self.rows[key].slow", False),
+        ("return self.hooked[key]", False),
+        ("return self.held", False),
+        ("while self.stock: pass", False),
+    ],
+)
+def test_query_of_a_plain_class_is_classified(body, expected, tmp_path, monkeypatch):
+    source = PROGRAM.replace("Shop(Transactional)", "Shop(Replicated)").replace("Table[", "dict[")
+    assert is_short(kind_of(source.replace("BODY", body), tmp_path, monkeypatch)) == expected

@@ -13,6 +13,7 @@ import pytest
 
 from support.ports import free_addresses
 from support.waiting import HANG_S, eventually, run
+from tests.probe import applier
 from totora import (
     Client,
     Events,
@@ -30,6 +31,7 @@ from totora import (
 )
 from totora.aio.server.apply.threaded_queries import THREADS_PER_METHOD_MAX
 from totora.machines.running import RUNNING
+from totora.machines.waiters import Topic, Waiters, Wakes
 
 SETTINGS = Settings(request_timeout_s=HANG_S)
 
@@ -127,6 +129,7 @@ class Shop(Transactional):
 async def shop_node(*, is_remote=False):
     """Yields the node, and the objects through which a test calls it."""
     gate, prices, nodes = Gate(), Prices(), free_addresses(1)
+    gate.nodes = nodes
     shop, before = Shop(gate, prices), (sys.getswitchinterval(), gc.get_threshold())
     try:
         async with Node(1, nodes, objects=[shop, prices], settings=SETTINGS) as node:
@@ -211,6 +214,71 @@ def test_waiting_query_does_not_miss_a_change_during_its_run():
             gate.is_open = True
             assert await first == 1
 
+    run(scenario())
+
+
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_waiting_query_is_not_repeated_for_another_key(is_remote):
+    async def scenario():
+        async with shop_node(is_remote=is_remote) as (node, shop, prices, gate):
+            await prices.rise()  # The first entry sets the version, which wakes everything.
+            first = shop.first_sale.using(timeout_s=10 * HANG_S)()
+            await gate.reached()
+            await prices.rise()
+            gate.is_open = True
+            await eventually("the end of the attempt", lambda: applier(node).calls.parked)
+            assert len(gate.runs) == 1
+            await shop.sell()
+            assert await first == 1
+
+    run(scenario())
+
+
+@pytest.mark.parametrize("woken", [[], [None], ["a"], ["ab"], [1, "b"]])
+@pytest.mark.parametrize("topic", [{}, {"key": "a"}, {"key": 1}, {"prefix": "a"}, {"prefix": ""}])
+def test_recorded_wakes_agree_with_those_of_a_parked_query(woken, topic):
+    waiters, called = Waiters("shop"), []
+    waiters.add(topic := Topic(waiters, **topic), lambda: called.append(True))
+    wakes = Wakes([waiters])
+    for key in woken:
+        waiters.wake(key)
+    wakes.stop()
+    assert (wakes.include(topic), waiters.recordings) == (bool(called), {})
+
+
+@pytest.mark.ci
+def test_queries_of_a_closed_connection_give_up_their_threads():
+    async def scenario():
+        async with shop_node() as (node, shop, _, gate):
+            remote = Shop(None, None)
+            async with Client(gate.nodes, objects=[remote, Prices()], settings=SETTINGS):
+                reports = [
+                    remote.report.using(timeout_s=10 * HANG_S)() for _ in range(2 * THREADS_PER_METHOD_MAX)
+                ]
+                await gate.reached(THREADS_PER_METHOD_MAX)
+                with pytest.raises(Unavailable, match="did not begin"):
+                    await remote.report.using(timeout_s=1.5)()
+            await asyncio.gather(*reports, return_exceptions=True)
+            assert await shop.report(False) == 0
+            await eventually("the end of the queries", lambda: not RUNNING and not applier(node).calls.count)
+            assert len(gate.runs) == THREADS_PER_METHOD_MAX
+
+    run(scenario())
+
+
+@pytest.mark.ci
+def test_client_stays_while_its_command_waits_for_its_query(caplog):
+    async def scenario():
+        async with shop_node(is_remote=True) as (_, shop, prices, gate):
+            price = shop.price()
+            await gate.reached()
+            rise = prices.rise()
+            await eventually("the warning", lambda: "Commands wait at this node" in caplog.text)
+            gate.is_open = True
+            await rise
+            assert (await price, len(gate.runs)) == ((0, 0), 1)
+
+    caplog.set_level(logging.WARNING, "totora")
     run(scenario())
 
 

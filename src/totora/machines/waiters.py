@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from bisect import bisect_right, insort
 from collections import Counter
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from typing import Final, NamedTuple, TypeAlias
 from weakref import WeakKeyDictionary
 
 from ..errors import NotYet
+
+RECORDED_KEYS_MAX: Final = 16_384
+"""If more keys of an object are woken during one query, all of them count as woken."""
 
 _Callbacks: TypeAlias = dict[Callable[[], None], None]
 
@@ -48,6 +51,8 @@ class Waiters:
         self._prefixes: dict[str, _Callbacks] = {}
         self._watches: dict[Callable[[], None], Topic] = {}
         """The callbacks whose topics report progress."""
+        self.recordings: Final[dict[Wakes, set[Hashable]]] = {}
+        """The keys that were woken since each recording began. None stands for all."""
         self._length_counts = Counter[int]()
         self._lengths: list[int] = []
         """The distinct lengths of the prefixes, in order. A change needs one lookup for each."""
@@ -81,6 +86,9 @@ class Waiters:
     def wake(self, key: Hashable = None) -> None:
         """Call and remove the callbacks of a key; None: all."""
         hash(key)  # The outcome of a command must not depend on who waits at this replica.
+        if self.recordings:
+            for keys in list(self.recordings.values()):  # A restore runs in another thread.
+                keys.add(key if len(keys) < RECORDED_KEYS_MAX else None)
         if self._keys or self._prefixes:
             for callback in self._pop_all() if key is None else self._pop(key):
                 self._watches.pop(callback, None)
@@ -111,3 +119,25 @@ class Waiters:
             del self._length_counts[len(prefix)]
             self._lengths.remove(len(prefix))
         return self._prefixes.pop(prefix)
+
+
+class Wakes:
+    """Records what is woken while a query runs beside commands, because its topic is known only at its end."""
+
+    def __init__(self, objects: Iterable[Waiters]) -> None:
+        self._keys: Final = {waiters: set[Hashable]() for waiters in objects}
+        for waiters, keys in self._keys.items():
+            waiters.recordings[self] = keys
+
+    def stop(self) -> None:
+        for waiters in self._keys:
+            waiters.recordings.pop(self, None)
+
+    def include(self, topic: Topic | None) -> bool:
+        """Whether a query with this topic might have been woken by the changes, if it had been parked."""
+        keys = None if topic is None else self._keys.get(topic.waiters)
+        if topic is None or keys is None or topic.reports_progress or None in keys:
+            return True
+        if topic.prefix is not None:
+            return any(isinstance(key, str) and key.startswith(topic.prefix) for key in keys)
+        return bool(keys) if topic.key is None else topic.key in keys

@@ -276,11 +276,15 @@ class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
     """The node is executing a query, or has stopped because it has no answer yet. The answer follows later.
 
     is_safe: the query is code of totora, so the client may send it to another node if this one is lost.
+    is_queued: it has not begun, and waits for a thread until its timeout.
+    do_commands_wait: the node applies no command until a query has ended, so later requests take longer too.
     """
 
     request_id: int
     is_running: bool
     is_safe: bool = False
+    is_queued: bool = False
+    do_commands_wait: bool = False
 
 
 class Receiving(msgspec.Struct, frozen=True, array_like=True, tag=57):

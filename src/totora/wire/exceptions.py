@@ -178,13 +178,17 @@ def place_in(stack: Iterable[tuple[FrameType, int]]) -> str:
         module = _module_of(frame)
         if module.startswith("totora.aio.server."):  # The frames beyond it belong to the event loop.
             break
-        is_standard = module.partition(".")[0] in sys.stdlib_module_names and (
-            frame.f_code.co_filename.startswith((_STANDARD_LIBRARY, "<"))
-        )
-        if not is_standard and not module.startswith("totora."):
+        if not is_standard(frame) and not module.startswith("totora."):
             found.append((frame, line))
     own = [each for each in found if "-packages" not in each[0].f_code.co_filename]
     return _describe(*(own or found)[0]) if found else "totora"
+
+
+def is_standard(frame: FrameType) -> bool:
+    """Whether a frame belongs to the standard library. One of a `mailbox.py` of the user does not."""
+    return _module_of(frame).partition(".")[0] in sys.stdlib_module_names and (
+        frame.f_code.co_filename.startswith((_STANDARD_LIBRARY, "<"))
+    )
 
 
 def _describe(frame: FrameType, line: int) -> str:

@@ -25,8 +25,8 @@ from ...core.messages import Propose
 from ...session.proposals import Position
 from ...session.requests import Level
 from ...types import LogIndex, Term
-from ...wire.client import AskMachine, CommandsDone, MachineAnswered
-from ...wire.frames import frame, only_header
+from ...wire.client import AskMachine, CommandsDone, MachineAnswered, QueryState
+from ...wire.frames import PREFIX_BYTES, frame, only_header
 from ...wire.results import only_value
 from .pending import time_for_node
 
@@ -35,6 +35,8 @@ _CLAIMED, _SENT, _READABLE, _ANSWERED = range(4)
 _ENCODE: Final = msgspec.msgpack.Encoder().encode
 _DECODE_DONE: Final = msgspec.msgpack.Decoder(CommandsDone).decode
 _DECODE_ANSWERED: Final = msgspec.msgpack.Decoder(MachineAnswered).decode
+_REPORT: Final = _ENCODE(QueryState(0, True))[:2]
+"""The length and the tag, with which each report begins."""
 
 
 @runtime_checkable
@@ -83,6 +85,11 @@ class OwnRequest(msgspec.Struct, frozen=True):
     sent_ns: int
     timeout_ns: int
     respond: Callable[[object], None]
+
+
+def _begun(request: OwnRequest) -> bytes:
+    """The report that precedes the answer to a query that is not provably short."""
+    return frame(_ENCODE(QueryState(request.turn.request_id, True)))[0]
 
 
 GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None], None]
@@ -145,8 +152,11 @@ class Loan:
         self._give_back(self, request, (unsent, b""))
         return False
 
-    def receive(self, request: OwnRequest) -> object:
-        """The encoded result of a request that was sent. None: `request.respond` gets the outcome."""
+    def receive(self, request: OwnRequest, wait_ms: float = 0) -> object:
+        """The encoded result of a request that was sent. None: `request.respond` gets the outcome.
+
+        wait_ms: how long to wait for it, if the node has only reported that it begins the query.
+        """
         steps = request.turn.steps
         if not steps.setdefault(_READABLE, True):
             return None
@@ -155,8 +165,15 @@ class Loan:
         except OSError as error:
             self._broken(request, error)
             return None
+        report = (
+            b""
+            if request.level is None or data[PREFIX_BYTES : PREFIX_BYTES + 2] != _REPORT
+            else _begun(request)
+        )
+        if wait_ms and report and data == report:
+            data += self._receive_more(wait_ms)
         try:
-            turn = self._after(request, data)
+            turn = self._after(request, data.removeprefix(report))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             turn = None
         if turn is None or steps.setdefault(_ANSWERED, turn) is not turn:
@@ -166,6 +183,16 @@ class Loan:
         # The request refers to its turn, so only the garbage collector could free them.
         steps[_CLAIMED] = True
         return turn.last_outcome
+
+    def _receive_more(self, wait_ms: float) -> bytes:
+        """The event loop must get the report even if the connection has failed. It then notices that itself."""
+        try:
+            self.socket.wait(wait_ms)
+            return self.socket.receive()
+        except OSError as error:
+            if error.errno is None:
+                raise
+            return b""
 
     def _broken(self, request: OwnRequest, error: OSError) -> None:
         if error.errno is None:  # It is not from the system: signal handlers often raise TimeoutError.

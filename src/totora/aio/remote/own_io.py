@@ -131,7 +131,7 @@ class OwnIo:
                 return NOT_SENT
             if loan.send(request):
                 loan.socket.wait(min(request.timeout_ns, OWN_WAIT_NS) / 1e6)
-                outcome = loan.receive(request)
+                outcome = loan.receive(request, max(0, _due_ns(request) - self._now_ns()) / 1e6)
         except BaseException:
             loan.abandon(request)
             raise

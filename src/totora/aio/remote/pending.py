@@ -88,6 +88,8 @@ class RequestQueue:
         self._repeated: int | None = None
         self.running: Final[set[int]] = set()
         """The queries that the node has said it is executing."""
+        self._queued: Final[set[int]] = set()
+        """Those that wait for a thread there."""
 
     def add(self, request: PendingRequest, deadline_ns: int) -> None:
         request_id = self._next_request_id()
@@ -118,19 +120,25 @@ class RequestQueue:
         return "wait" if request.changes or request.refusal is not None else "read"
 
     def state_reported(self, state: QueryState) -> None:
-        """The node has begun a query, or has parked it."""
+        """The node has begun a query, or has queued or parked it."""
         if (request := self.requests.get(state.request_id)) is None:
             return
         if state.is_safe:
             request.is_query = False
+        self._forget_state(state.request_id)
         if state.is_running:
             self.running.add(state.request_id)
-        else:
-            self.running.discard(state.request_id)
+        elif state.is_queued:
+            self._queued.add(state.request_id)
+
+    def _forget_state(self, request_id: int) -> None:
+        self.running.discard(request_id)
+        self._queued.discard(request_id)
 
     def send_again(self, process: Hashable) -> None:
         """There is another stream, to this process, so requests over the former one will not be answered."""
         self.running.clear()
+        self._queued.clear()
         self._unsent.clear()
         for request_id, request in list(self.requests.items()):
             if request.only_at is not None and request.only_at[0] != process:
@@ -161,6 +169,7 @@ class RequestQueue:
             else:
                 request.only_at, waits = (loss.process, text), True
         self.running.clear()
+        self._queued.clear()
         self._unsent = OrderedDict(self.requests)
         return waits
 
@@ -176,7 +185,7 @@ class RequestQueue:
             del self.requests[request_id]
             self._by_deadline.drop(request_id)
             self._parked.pop(request_id, None)
-            self.running.discard(request_id)
+            self._forget_state(request_id)
         elif 1 <= count < request.count:
             self._unsent[request_id] = request
             self._unsent.move_to_end(request_id, last=False)
@@ -195,7 +204,7 @@ class RequestQueue:
         False: it is not one of these requests, or another node may be able to answer.
         """
         request = self.requests.get(request_id)
-        self.running.discard(request_id)
+        self._forget_state(request_id)
         if request is None or isinstance(error, Unavailable):
             return False
         if isinstance(error, OutcomeUnknown) and not request.changes:
@@ -224,6 +233,10 @@ class RequestQueue:
             if request_id in self.running:
                 self.running.remove(request_id)
                 request.respond(1, Unavailable("the query was still running at its timeout"))
+            elif request_id in self._queued:
+                self._queued.remove(request_id)
+                why_not = "the query did not begin within its timeout, because the node was busy with other slow queries"
+                request.respond(1, request.refusal or Unavailable(why_not))
             elif request.changes and request.was_sent:
                 request.respond(1, OutcomeUnknown(f"it was sent, and may still take effect: {why()}"))
             else:

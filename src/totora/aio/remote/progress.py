@@ -169,6 +169,10 @@ class Progress:
             if first_id != lane.overtaken_id and (lane is not self._commands or first_id > last_command_id):
                 lane.moved_ns = now
 
+    def excuse(self, now: int) -> None:
+        """Everything waits for a query at the node, whose end is worth waiting for."""
+        self._commands.moved_ns = self._reads.moved_ns = self._waits.moved_ns = now
+
     def leads(self, now: int, last_index: LogIndex, commit_index: LogIndex) -> None:
         """The node is the leader. No other one can be faster until it has committed what it had when it was first asked."""
         if self._asked_ns < self._commands.sent_ns:

@@ -6,6 +6,9 @@ import gc
 import os
 import sys
 import time
+from itertools import compress, starmap
+from operator import is_, methodcaller
+from types import FrameType
 from typing import Final
 
 from .native_threads import new_lock
@@ -20,13 +23,19 @@ POSTPONED_S_MAX: Final = 60.0
 _NEVER: Final = 1 << 30
 
 
-def raise_in_thread(thread: int, kind: type[BaseException]) -> None:
-    """Raise an exception in another thread, as soon as that executes Python code."""
+def raise_in_frame(thread: int, frame: FrameType, kind: type[BaseException]) -> bool:
+    """Raise an exception in another thread, if this is still its innermost frame. False: it has moved on.
+
+    A suspended thread raises the exception in the frame where it continues. The iterators are all written in C, so this
+    thread keeps the interpreter's lock from the comparison until the exception is set.
+    """
     try:
         import ctypes  # Imported here because it takes long to load.
     except ImportError:  # This Python was built without it. Its calls end only by themselves.
-        return
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(kind))
+        return True
+    innermost = map(methodcaller("get", thread), starmap(sys._current_frames, [()]))
+    threads = compress([ctypes.c_ulong(thread)], map(is_, innermost, [frame]))
+    return any(map(ctypes.pythonapi.PyThreadState_SetAsyncExc, threads, [ctypes.py_object(kind)]))
 
 
 class _Sharing:

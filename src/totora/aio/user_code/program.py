@@ -89,7 +89,7 @@ class Walk:
             if "_field_defaults" in members:
                 # That of a named tuple has no source, so its defaults would count even if they are computed.
                 members.pop("__new__", None)
-            self.variables += (factories := _default_factories(kind))
+            self.variables += (factories := default_factories(kind))
             self._waiting += (*kind.__bases__, *members.values(), *factories)
             own = {name: value for name, value in members.items() if not is_reserved(name)}
             self._add_parameters(kind, own)
@@ -174,7 +174,7 @@ def wrapped_by(value: object) -> Iterator[object]:
             yield member.__get__(value, type(value)) if type(member) is MemberDescriptorType else member
 
 
-def _default_factories(kind: Any) -> list[object]:
+def default_factories(kind: Any) -> list[object]:
     if is_model(kind):
         return [field.default_factory for field in kind.model_fields.values()]
     if is_dataclass(kind):

@@ -1,9 +1,10 @@
-"""Reads the code of a transactional query, to find out where it can run (docs/design/slow-calls.md). Nothing is executed."""
+"""Reads the code of a query, to find out what it may do (docs/design/slow-calls.md). Nothing is executed."""
 
 from __future__ import annotations
 
 import ast
 import builtins
+import dis
 import inspect
 import linecache
 import textwrap
@@ -13,7 +14,7 @@ from datetime import date, timedelta
 from decimal import Decimal
 from functools import cache, partial
 from itertools import islice
-from types import FunctionType, MethodType, ModuleType, NoneType
+from types import CodeType, FunctionType, MethodType, ModuleType, NoneType
 from typing import Any, Final
 
 from ...errors import NotYet
@@ -24,7 +25,7 @@ from ...machines.tables.store import stores_of
 from ...machines.waiting import not_yet
 from ...schema.models import is_model
 from ...schema.type_info import classes_in, fields_of
-from .program import Walk, is_library, is_of_user, is_reserved, names_in, wrapped_by
+from .program import Walk, default_factories, is_library, is_of_user, is_reserved, names_in, wrapped_by
 
 METHODS_MAX: Final = 8
 """A short query calls at most this many methods of its object."""
@@ -35,6 +36,7 @@ VALUES_MAX: Final = 20_000
 ITEMS_MAX: Final = 256
 """The items of a container that are searched for objects."""
 
+_GLOBAL_LOADS: Final = frozenset(("LOAD_GLOBAL", "LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS", "IMPORT_FROM"))
 _CONSTANTS: Final = (NoneType, bool, int, float, str, bytes, Decimal, date, timedelta)
 _FUNCTIONS: Final = (
     *(abs, all, any, bool, dict, divmod, float, frozenset, int, isinstance, len, list, max, min),
@@ -62,7 +64,7 @@ _EXPRESSIONS: Final = (
 
 
 def is_short(kind: CallType) -> bool:
-    """Whether the query only looks up single rows, and runs no code that could loop or wait. False if in doubt.
+    """Whether the query only looks up single rows or attributes, and runs no code that could loop or wait. False if in doubt.
 
     It may still spend time in built-in functions on those rows. They hold the interpreter's lock, so a thread would not help.
     """
@@ -153,6 +155,8 @@ class _ShortCode:
             case ast.Name(name):
                 is_local = name in function.__code__.co_varnames
                 _require(name != own and (is_local or self._is_data(_global(function, name))))
+            case ast.Pow() | ast.LShift():  # A small operand can make them take hours.
+                raise _MayBeSlow
             case ast.AnnAssign(target, _, value):
                 return (target,) if value is None else (target, value)
             case _:
@@ -177,6 +181,10 @@ class _ShortCode:
         if (store := stores_of(self._replica).get(name)) is not None:
             _require(store.keys is None)
             self.add_types(state_of(type(self._replica)).attributes[name].hint)
+        elif not self._replica.__totora_transactional__ and name in (
+            state := state_of(type(self._replica)).attributes
+        ):
+            self.add_types(state[name].hint)
         elif name not in ("program_version", "log_age_ns"):
             _require(self._is_data(inspect.getattr_static(self._replica, name, self)))
 
@@ -191,13 +199,18 @@ class _ShortCode:
         return type(value) in _CONSTANTS
 
     def require_passive_classes(self) -> None:
-        """Python and the decoder call special methods and validators by themselves. Other code runs if the query names it."""
+        """Special methods, validators and factories are called implicitly. Other code runs if the query names it."""
         for kind in self._classes:
             _require(not (is_model(kind) and Walk([kind]).functions))
+            _require(all(map(self._is_passive_factory, default_factories(kind))))
             for base in (each for each in kind.__mro__ if not is_library(each.__module__)):
                 for name, member in vars(base).items():
                     if name in self._attributes or is_reserved(name):
                         _require(not _is_code_of_user(member))
+
+    def _is_passive_factory(self, factory: object) -> bool:
+        """The classes of the fields are checked by themselves."""
+        return factory is None or any(factory is each for each in (*_FUNCTIONS, *_CONSTANTS, *self._classes))
 
 
 def _is_code_of_user(member: object) -> bool:
@@ -275,9 +288,17 @@ def _is_plain(value: Any) -> bool:
 def _used_by(function: FunctionType, names: set[str], is_own: Callable[[str], bool]) -> Iterator[object]:
     yield from _variables(function).values()
     if is_own(str(function.__globals__.get("__name__"))):
-        names.update(used := list(names_in(function.__code__)))
-        yield from map(function.__globals__.get, used)
+        names.update(names_in(function.__code__))
+        yield from map(function.__globals__.get, _globals_in(function.__code__))
         yield from (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
+
+
+def _globals_in(code: CodeType) -> Iterator[str]:
+    """The names that the code loads from its module, or imports. An attribute with the same name is something else."""
+    yield from (each.argval for each in dis.get_instructions(code) if each.opname in _GLOBAL_LOADS)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _globals_in(constant)
 
 
 def _parts_of(value: Any) -> Iterable[object]:

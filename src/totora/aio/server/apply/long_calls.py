@@ -24,7 +24,18 @@ REPEAT_NS: Final = 30_000_000_000
 CHECKS_MIN: Final = 3
 """The event loop must be in the same call at this many checks, so that a pause of the process does not count."""
 
-Kind = Literal["command", "command at the leader", "query", "query in a thread", "migration", "trial", "hook"]
+Kind = Literal[
+    "command",
+    "command at the leader",
+    "query",
+    "short query",
+    "query in a thread",
+    "pinned query",
+    "abandoned query",
+    "migration",
+    "trial",
+    "hook",
+]
 
 _REMEDIES: Final[dict[Kind, str]] = {
     "command": "This node answers nothing meanwhile. If the command never ends, stop all nodes with two signals, and "
@@ -33,6 +44,12 @@ _REMEDIES: Final[dict[Kind, str]] = {
     "Settings.command_timeout_s, is over",
     "query": "This node answers nothing meanwhile. Make the query shorter, or derive its class from Transactional, "
     "whose queries run beside other calls. If it never ends, stop the node with two signals",
+    "short query": "This node answers nothing meanwhile. The query looked short, so it got no thread, but its next calls "
+    "will. If it never ends, stop the node with two signals",
+    "pinned query": "Commands wait at this node meanwhile, because the query uses a plain or ready-made object. It ends at the "
+    "timeout of its caller. To let commands continue, call that object in a query of its own",
+    "abandoned query": "Nobody waits for it any more, but it keeps a thread of its method, because it cannot be interrupted "
+    "there. If it never ends, restart the node",
     "query in a thread": "It ends at the timeout of its caller. If that is not intended, let it read fewer rows",
     "migration": "This node answers nothing meanwhile. If the migration never ends, stop the node with two signals, and "
     "start it with a corrected migration",
@@ -105,7 +122,10 @@ class LongCalls:
     def _current(self) -> Activity | None:
         index, command, query = self._applied_index(), self.command, self.query
         if query is not None:
-            return Activity("query", type(query).__name__, index)
+            is_short = (
+                self._objects is not None and self._objects.transactional_query(type(query)) is not None
+            )
+            return Activity("short query" if is_short else "query", type(query).__name__, index)
         if not self.is_applying:
             return None
         if command is not None:

@@ -19,8 +19,22 @@ class Caller(Protocol):
     @property
     def ends_ns(self) -> int: ...
 
-    def started(self) -> None:
-        """Call it on the event loop before the state machine is asked. It may be called again."""
+    @property
+    def is_gone(self) -> bool:
+        """Whether its connection has ended, so that no answer can reach it."""
+        ...
+
+    def started(self, *, in_group: bool = False) -> None:
+        """Call it on the event loop before the state machine is asked. It may be called again.
+
+        in_group: nothing about this attempt is sent at once until `flush`, so that several queries share one write.
+        """
+        ...
+
+    def flush(self) -> None: ...
+
+    def queued(self) -> None:
+        """The query has not begun, and waits for a thread."""
         ...
 
     def parked(self) -> None:
@@ -53,10 +67,14 @@ class Query:
 
 
 class Parked:
-    """Queries by topic and by deadline. woken: gets each query that must be repeated."""
+    """Queries by topic and by deadline. woken: gets each query that must be repeated.
+
+    generation: counts the calls of `wake_all`.
+    """
 
     def __init__(self, woken: Callable[[Query], None]) -> None:
         self._woken = woken
+        self.generation = 0
         self._queries: dict[int, Query] = {}
         self._deadlines = Deadlines[int]({})
         self._without_topic: dict[int, None] = {}
@@ -86,6 +104,7 @@ class Parked:
             self._wake(number)
 
     def wake_all(self) -> None:
+        self.generation += 1
         self.changed()
         for number in list(self._subscriptions):
             self.unsubscribe(number)

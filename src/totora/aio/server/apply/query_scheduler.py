@@ -58,6 +58,18 @@ class QueryScheduler:
         except ValueError as error:
             raise InvalidRequest(f"this is not a query of the state machine: {error}") from error
 
+    def judge(self, query: object) -> tuple[bool, bool]:
+        """Whether a query is code of totora, and whether it is provably short."""
+        if self.threaded is None:
+            return False, False
+        method = self.threaded.method_of(query)
+        return method.is_own, method.is_short
+
+    @property
+    def do_commands_wait(self) -> bool:
+        """Whether committed commands wait for a query in a thread."""
+        return self.threaded is not None and self.threaded.do_commands_wait
+
     @property
     def has_ready(self) -> bool:
         return bool(self._calls.ready) and not self._calls.is_held

@@ -19,6 +19,7 @@ from ....errors import NodeStopped, NotYet, RaftError, Unavailable
 from ....machines.query_view import VIEW, QueryView
 from ....machines.running import RUNNING
 from ....machines.state_version import StateVersion, reading
+from ....machines.waiters import Wakes, topic_of
 from ....ports import CallInterrupted, CallThread, CallThreads, Clock, Timer
 from ....types import LogIndex
 from ....wire.results import EncodedAnswer, encode_answer
@@ -26,7 +27,7 @@ from ...api.execution import Execution
 from ...system.rate_limit import RateLimiter
 from ...user_code.query_code import is_short, may_use_plain_objects
 from .calls import Calls
-from .long_calls import REPEAT_NS, Activity, Naming
+from .long_calls import REPEAT_NS, Activity, Kind, Naming
 from .parked import Query
 
 if TYPE_CHECKING:
@@ -34,7 +35,9 @@ if TYPE_CHECKING:
 
 THREADS_MAX: Final = 16
 THREADS_PER_METHOD_MAX: Final = 4
-"""The slow queries that run at a node. Further ones wait. So the calls of one method leave threads for the others."""
+"""The slow queries that run at a node. Further ones wait. So the calls of one method leave threads for the others.
+
+An abandoned query that does not end counts only for its method."""
 
 IDLE_THREADS_MAX: Final = 2
 
@@ -50,13 +53,16 @@ TICK_NS: Final = 500_000_000
 
 @dataclass(slots=True)
 class Method:
-    """What is known about a query method of a transactional class.
+    """What is known about a query method.
 
-    is_short: it runs on the event loop. is_pinned: see `QueryView`. running: its slow calls.
+    is_own: it is code of totora. is_short: see `query_code.is_short`. is_transactional: it gets a thread unless it is short.
+    is_pinned: see `QueryView`. running: its slow calls.
     """
 
     name: str
+    is_own: bool
     is_short: bool
+    is_transactional: bool
     is_pinned: bool
     running: int = 0
 
@@ -85,6 +91,10 @@ class ThreadedQuery:
 
 def _threaded(query: Query) -> ThreadedQuery:
     return cast(ThreadedQuery, query.ask)
+
+
+def _is_unwanted(query: Query) -> bool:
+    return query.caller is not None and query.caller.is_gone
 
 
 class _Group:
@@ -137,7 +147,10 @@ class _Group:
 
 @dataclass(slots=True, eq=False)
 class _Slow:
-    """A query that has kept its thread. is_abandoned: its outcome is not needed, but it has not ended yet."""
+    """A query that has kept its thread. is_abandoned: its outcome is not needed, but it has not ended yet.
+
+    wakes, generation: what has been woken since it began, and `Parked.generation` at that time.
+    """
 
     query: Query
     view: QueryView
@@ -145,8 +158,16 @@ class _Slow:
     activity: Activity
     naming: Naming
     began_ns: int
+    wakes: Wakes
+    generation: int
     timer: Timer | None = None
     is_abandoned: bool = False
+
+
+def _kind_of(slow: _Slow) -> Kind:
+    if slow.is_abandoned:
+        return "abandoned query"
+    return "pinned query" if slow.view.is_pinned and not slow.view.is_outdated else "query in a thread"
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,42 +187,53 @@ class Host:
 
 
 class ThreadedQueries:
-    """Each query gets exactly one outcome: from its thread, at its timeout, or when the node refuses all calls.
+    """Each query gets exactly one outcome: from its thread, at its timeout, or when its caller or the node gives up.
 
     A query begins again only if it was not executed on one state: its state was replaced because it was in doubt, or it
     used a plain object in a way that its code does not show.
 
     slow: the queries that run beside the event loop. They are not in `calls` meanwhile.
+    do_commands_wait: committed commands wait for one of them.
     """
 
     def __init__(self, objects: Objects, calls: Calls, threads: CallThreads, host: Host) -> None:
         self._objects, self._calls, self._threads, self._host = objects, calls, threads, host
         self._clock: Final = host.clock
-        self._methods: Final[dict[type, Method | None]] = {}
+        self._methods: Final[dict[type, Method]] = {}
         self._idle: Final[list[CallThread]] = []
         self.slow: Final[dict[CallThread, _Slow]] = {}
-        self._do_commands_wait = False
+        self.do_commands_wait = False
         self._former_index: LogIndex = 0
         self._logged: Final = RateLimiter(REPEAT_NS)
 
     def prepare(self, message: object) -> ThreadedQuery | None:
         """None: the query runs on the event loop."""
+        method = self.method_of(message)
+        return ThreadedQuery(message, method) if method.is_transactional and not method.is_short else None
+
+    def method_of(self, message: object) -> Method:
         try:
-            method = self._methods[type(message)]
+            return self._methods[type(message)]
         except KeyError:
             method = self._methods[type(message)] = self._analyze(type(message))
-        return None if method is None or method.is_short else ThreadedQuery(message, method)
+            return method
 
-    def _analyze(self, message: type) -> Method | None:
-        if (kind := self._objects.transactional_query(message)) is None:
-            return None
+    def _analyze(self, message: type) -> Method:
+        kind, is_own = self._objects.kind_of_query(message), self._objects.is_own_query(message)
+        is_transactional = kind.replica.__totora_transactional__
         has_plain = not all(each.__totora_transactional__ for each in self._objects.listed.values())
-        return Method(message.__name__, is_short(kind), has_plain and may_use_plain_objects(kind))
+        return Method(
+            message.__name__,
+            is_own=is_own,
+            is_short=(is_transactional or not is_own) and is_short(kind),
+            is_transactional=is_transactional,
+            is_pinned=is_transactional and has_plain and may_use_plain_objects(kind),
+        )
 
     def took_long(self, name: str) -> None:
-        """A call was slow. If it is a query that looked short, the next ones get a thread."""
+        """A call was slow. If it is a query that looked short, the next ones no longer count as short."""
         for method in self._methods.values():
-            if method is not None and method.name == name:
+            if method.name == name:
                 method.is_short = False
 
     # -- running
@@ -211,19 +243,27 @@ class ThreadedQueries:
         queries = self._take()
         if not queries:
             return True
+        callers = [query.caller for query in queries if query.caller is not None]
+        for caller in callers:
+            caller.started(in_group=True)
+        for caller in callers:
+            caller.flush()
         thread = self._idle.pop() if self._idle else self._threads.new()
         group, began_ns = _Group(self._objects, queries, self._clock), self._clock.now_ns()
         has_ended = thread.run(group, WAIT_NS, partial(self._thread_ended, thread, group))
         with suppress(IndexError):
             while group.rest:
                 self._calls.ask_first(group.rest.pop())
-                queries.pop()
+                if (unserved := queries.pop().caller) is not None:
+                    unserved.queued()
         if has_ended:
             self._keep(thread)
         else:
             self._detach(queries.pop(), thread, began_ns)
         for query in queries:
             self._answer(query)
+        for caller in callers:
+            caller.flush()
         return has_ended
 
     def _take(self) -> list[Query]:
@@ -235,21 +275,29 @@ class ThreadedQueries:
             threaded, method = _threaded(query), _threaded(query).method
             if threaded.waits_until_ns is None:
                 threaded.waits_until_ns, query.deadline_ns = query.deadline_ns, query.ends_ns
-                if query.caller is not None:
-                    query.caller.started()
-            if self._has_room(method):
+            if _is_unwanted(query):
+                calls.count -= 1
+                self._drop(query)
+            elif self._has_room(method):
                 calls.count -= 1
                 queries.append(query)
             else:
                 calls.deferred.append(query)
+                if query.caller is not None:
+                    query.caller.queued()
         return queries
+
+    def _drop(self, query: Query) -> None:
+        """If the connection was only reset, the client sends the query again, and that is a new one here."""
+        self._calls.parked.unsubscribe(query.number)
+        query.respond(Unavailable("the connection of the caller has ended"))
 
     def _has_room(self, method: Method) -> bool:
         """Pinned queries that overlap must not keep commands waiting for ever."""
         return not self.slow or (
-            len(self.slow) < THREADS_MAX
+            sum(not slow.is_abandoned for slow in self.slow.values()) < THREADS_MAX
             and method.running < THREADS_PER_METHOD_MAX
-            and not (self._do_commands_wait and (method.is_pinned or StateVersion.of(self._objects) is None))
+            and not (self.do_commands_wait and (method.is_pinned or StateVersion.of(self._objects) is None))
         )
 
     def _keep(self, thread: CallThread) -> None:
@@ -276,7 +324,11 @@ class ThreadedQueries:
         threaded.method.running += 1
         activity = Activity("query in a thread", threaded.method.name, self._host.readable_index())
         naming = Naming(self._clock, self._host.log)
-        self.slow[thread] = slow = _Slow(query, threaded.view, thread, activity, naming, began_ns)
+        wakes = Wakes(each.__totora__.waiters for each in self._objects.listed.values())
+        generation = self._calls.parked.generation
+        self.slow[thread] = slow = _Slow(
+            query, threaded.view, thread, activity, naming, began_ns, wakes, generation
+        )
         self._arm(slow)
 
     def _arm(self, slow: _Slow) -> None:
@@ -289,8 +341,11 @@ class ThreadedQueries:
             slow.thread.interrupt()
         elif self._clock.now_ns() >= slow.query.deadline_ns:
             self._time_out(slow)
+        elif _is_unwanted(slow.query):
+            self._abandon(slow)
+            self._drop(slow.query)
         if slow.naming.is_due:
-            slow.naming.report(slow.activity, slow.thread.place())
+            slow.naming.report(slow.activity._replace(kind=_kind_of(slow)), slow.thread.place())
         self._arm(slow)
 
     def _time_out(self, slow: _Slow) -> None:
@@ -305,11 +360,12 @@ class ThreadedQueries:
 
     def _abandon(self, slow: _Slow) -> None:
         slow.is_abandoned = True
+        slow.wakes.stop()
         slow.thread.interrupt()
         self._make_room()
 
     def _make_room(self) -> None:
-        self._do_commands_wait = False
+        self.do_commands_wait = False
         self._calls.undefer()
         self._host.wake()
 
@@ -322,6 +378,7 @@ class ThreadedQueries:
         query, view, threaded = slow.query, slow.view, _threaded(slow.query)
         if slow.timer is not None:
             slow.timer.cancel()
+        slow.wakes.stop()
         threaded.method.running -= 1
         threaded.method.is_pinned |= not view.is_consistent and not slow.is_abandoned
         self._keep(thread)
@@ -334,13 +391,19 @@ class ThreadedQueries:
         elif not isinstance(threaded.error, NotYet):
             self._answer(query)
         else:
-            self._wait_for_change(query, threaded.error, view)
+            self._wait_for_change(slow, threaded.error)
+        if query.caller is not None:
+            query.caller.flush()
 
-    def _wait_for_change(self, query: Query, refusal: NotYet, view: QueryView) -> None:
+    def _wait_for_change(self, slow: _Slow, refusal: NotYet) -> None:
         """A command may have woken the key of the query while it ran. Then it must not be parked."""
+        query = slow.query
+        was_woken = slow.generation != self._calls.parked.generation or (
+            slow.view.is_outdated and slow.wakes.include(topic_of(refusal))
+        )
         self._end_attempt(query)
         query.is_late = query.is_late or self._clock.now_ns() >= query.deadline_ns
-        if query.is_late or not view.is_outdated:
+        if query.is_late or not was_woken:
             self._answer(query)
             return
         query.refusal = refusal.with_traceback(None)
@@ -363,10 +426,10 @@ class ThreadedQueries:
     def may_change_state(self) -> bool:
         """Whether the applier may go on. If so, the slow queries see an earlier state from now on."""
         views = [slow.view for slow in self.slow.values() if not slow.is_abandoned]
-        self._do_commands_wait = any(view.is_pinned and not view.is_outdated for view in views)
-        for view in () if self._do_commands_wait else views:
+        self.do_commands_wait = any(view.is_pinned and not view.is_outdated for view in views)
+        for view in () if self.do_commands_wait else views:
             view.is_outdated = True
-        return not self._do_commands_wait
+        return not self.do_commands_wait
 
     def state_replaced(self, former_index: LogIndex) -> None:
         """Another thread is about to restore the state. A version of rows stays valid, unless it was in doubt."""

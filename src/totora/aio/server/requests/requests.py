@@ -429,7 +429,7 @@ class Requests:
 
         applier = self._machine()
         decoded = applier.queries.decode(query)
-        caller = self.running_queries.caller(client, message, decoded, applier.machine)
+        caller = self.running_queries.caller(client, message, decoded, applier.queries)
 
         def answered(answer: object) -> None:
             self._queries_bytes -= size_bytes

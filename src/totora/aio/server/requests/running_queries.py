@@ -1,84 +1,75 @@
 """`RunningQueries`: tells clients which of their queries this node is executing.
 
-A client waits for such a query until its timeout, and does not send it to another node if this one is lost. A query that ends
-or blocks the process can only be reported before it begins. That costs a message, so it is left out for routine queries.
+A client waits for such a query until its timeout, and does not send it to another node if this one is lost.
+
+Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
+for one that ends or blocks the process.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from ....errors import Unavailable
-from ....machines.objects import Objects
 from ....ports import Clock
 from ....wire.client import AskMachine, QueryState
 from ...links.interface import Client
-
-QUICK_NS: Final = 100_000_000
-"""A method is routine if its last call has ended within this time."""
-
-NEW_ARGUMENTS_MAX: Final = 32
-WINDOW_NS: Final = 1_000_000_000
-"""Routine methods are reported too if their arguments differ or a change wakes them, but only this often in this time."""
+from ..apply.query_scheduler import QueryScheduler
 
 EARLIER_ATTEMPT_NS: Final = 1_000_000_000
 EARLIER_TIMEOUT_NS: Final = 30_000_000_000
 """A client of an earlier release sends its timeout only if that is less than the first time. Otherwise the second is assumed."""
+
+_State: TypeAlias = Literal["waiting", "queued", "running"]
 
 
 class RunningQueries:
     """The queries of all clients of a node.
 
     running: those that have begun, and are neither parked nor answered.
-    routine: by the type of the query, the hash of the last call. The program has a fixed number of types.
     """
 
     def __init__(self, clock: Clock) -> None:
         self.clock: Final = clock
         self.running: Final[dict[ClientQuery, None]] = {}
-        self.routine: Final[dict[type, int]] = {}
-        self._is_safe: dict[type, bool] = {}
-        self._window_ns = self._reported = 0
 
     def caller(
-        self, client: Client, message: AskMachine, query: object, machine: object
+        self, client: Client, message: AskMachine, query: object, scheduler: QueryScheduler
     ) -> ClientQuery | EarlierQuery:
         if not message.timeout_ns:
             is_whole = message.remaining_ns < EARLIER_ATTEMPT_NS
             timeout_ns = message.remaining_ns if is_whole else EARLIER_TIMEOUT_NS
-            return EarlierQuery(self.clock.now_ns() + timeout_ns)
-        kind = type(query)
-        if (is_safe := self._is_safe.get(kind)) is None:
-            is_safe = self._is_safe[kind] = isinstance(machine, Objects) and machine.is_own_query(query)
-        return ClientQuery(self, client, message, kind, is_safe)
+            return EarlierQuery(client, self.clock.now_ns() + timeout_ns)
+        return ClientQuery(self, client, message, query, scheduler)
 
     def report(self, client: Client) -> None:
         """A client asks for the status, because it misses an answer."""
         for query in self.running:
             if query.client is client:
-                query.report()
-
-    def is_risky(self, kind: type, call_hash: int | None, now: int) -> bool:
-        """Whether to report a query before it begins. call_hash: None: a change has woken it."""
-        last_hash = self.routine.get(kind)
-        if last_hash is None or last_hash == call_hash:
-            return last_hash is None
-        if now >= self._window_ns:
-            self._window_ns, self._reported = now + WINDOW_NS, 0
-        self._reported += 1
-        return self._reported <= NEW_ARGUMENTS_MAX
+                query.explain()
 
 
 class EarlierQuery(NamedTuple):
     """The `parked.Caller` for a client of an earlier release, which understands no reports."""
 
+    client: Client
     ends_ns: int
 
-    def started(self) -> None:
+    @property
+    def is_gone(self) -> bool:
+        return self.client.closed
+
+    def started(self, *, in_group: bool = False) -> None:
+        pass
+
+    def queued(self) -> None:
         pass
 
     def parked(self) -> None:
+        pass
+
+    def flush(self) -> None:
         pass
 
     def finish(self, respond: Callable[[object], None], answer: object) -> None:
@@ -90,67 +81,81 @@ class ClientQuery:
 
     __slots__ = (
         "_all",
-        "_began_ns",
-        "_hash",
         "_id",
-        "_is_repeated",
-        "_is_reported",
+        "_in_group",
         "_is_safe",
-        "_kind",
+        "_needs_report",
+        "_reported",
+        "_scheduler",
         "client",
         "ends_ns",
     )
 
     def __init__(
-        self, queries: RunningQueries, client: Client, message: AskMachine, kind: type, is_safe: bool
+        self,
+        queries: RunningQueries,
+        client: Client,
+        message: AskMachine,
+        query: object,
+        scheduler: QueryScheduler,
     ) -> None:
         self.client, self.ends_ns = client, queries.clock.now_ns() + message.timeout_ns
-        self._all, self._id, self._kind, self._is_safe = queries, message.request_id, kind, is_safe
-        self._hash, self._is_repeated = hash(message.query), message.is_repeated
-        self._began_ns: int | None = None
-        self._is_reported = False
+        self._all, self._id, self._scheduler = queries, message.request_id, scheduler
+        self._is_safe, is_short = scheduler.judge(query)
+        # Even short code may ask for more memory than there is.
+        self._needs_report = not self._is_safe and (message.is_repeated or not is_short)
+        self._reported: _State = "waiting"
+        self._in_group = False
 
-    def started(self) -> None:
-        queries = self._all
-        if self in queries.running:
-            return
-        queries.running[self] = None
-        is_first, self._began_ns = self._began_ns is None, queries.clock.now_ns()
-        if self._is_safe:
-            return
-        call_hash = self._hash if is_first else None
-        if (is_first and self._is_repeated) or queries.is_risky(self._kind, call_hash, self._began_ns):
-            self.report()
-            self.client.flush()
+    @property
+    def is_gone(self) -> bool:
+        return self.client.closed
 
-    def report(self) -> None:
-        if not self._is_reported:
-            self._is_reported = True
-            self.client.send(QueryState(self._id, True, self._is_safe))
+    def started(self, *, in_group: bool = False) -> None:
+        if self in self._all.running:
+            return
+        self._all.running[self], self._in_group = None, in_group
+        if self._needs_report or in_group:
+            self._report("running")
+            if not in_group:
+                self.client.flush()
+
+    def queued(self) -> None:
+        self._all.running.pop(self, None)
+        self._report("queued")
 
     def parked(self) -> None:
-        self._stop()
-        if self._is_reported:
-            self._is_reported = False
-            self.client.send(QueryState(self._id, False, self._is_safe))
-            self.client.flush()
+        self._all.running.pop(self, None)
+        if self._reported != "waiting":
+            self._report("waiting")
+            if not self._in_group:
+                self.client.flush()
+
+    def flush(self) -> None:
+        self.client.flush()
+
+    def explain(self) -> None:
+        """Tell the client why it has no answer to this query, and perhaps to later requests."""
+        if self._scheduler.do_commands_wait:
+            self._reported = "running"
+            self.client.send(QueryState(self._id, True, self._is_safe, do_commands_wait=True))
+        else:
+            self._report("running")
+
+    def _report(self, state: _State) -> None:
+        if state != self._reported:
+            self._reported = state
+            self.client.send(QueryState(self._id, state == "running", self._is_safe, state == "queued"))
 
     def finish(self, respond: Callable[[object], None], answer: object) -> None:
         """Send the answer."""
-        if self._stop() and isinstance(answer, Unavailable):
-            self.report()  # Otherwise the client would conclude that this node cannot begin queries.
+        if self in self._all.running:
+            del self._all.running[self]
+            if isinstance(answer, Unavailable):
+                self._report(
+                    "running"
+                )  # Otherwise the client would conclude that this node cannot begin queries.
         respond(answer)
-        if self._is_reported:  # Until the answer is sent, a loss of this node would count against the query.
+        # Until the answer is sent, a loss of this node would count against the query.
+        if self._reported == "running" and not self._in_group:
             self.client.flush()
-
-    def _stop(self) -> bool:
-        """Returns whether it was running."""
-        queries = self._all
-        if self._began_ns is None or self not in queries.running:
-            return False
-        del queries.running[self]
-        if queries.clock.now_ns() - self._began_ns < QUICK_NS:
-            queries.routine[self._kind] = self._hash
-        else:
-            queries.routine.pop(self._kind, None)
-        return True
