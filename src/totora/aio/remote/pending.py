@@ -232,7 +232,9 @@ class RequestQueue:
                 request.ranges.room = 0
             if request_id in self.running:
                 self.running.remove(request_id)
-                request.respond(1, Unavailable("the query was still running at its timeout"))
+                request.respond(
+                    1, request.refusal or Unavailable("the query was still running at its timeout")
+                )
             elif request_id in self._queued:
                 self._queued.remove(request_id)
                 why_not = "the query did not begin within its timeout, because the node was busy with other slow queries"
