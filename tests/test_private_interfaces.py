@@ -23,7 +23,7 @@ SOURCE = Path(totora.__file__).parent
 
 PERMITTED = {
     "sys._getframe": ("aio/user_code/", "sim/determinism/"),  # The documentation of `sys` describes it.
-    "sys._current_frames": ("aio/system/call_threads.py",),  # And this one.
+    "sys._current_frames": ("aio/system/call_threads.py", "aio/system/interpreter.py"),  # And this one.
     "os._exit": ("",),  # So does that of `os`.
     **{
         f"asyncio.{name}": ("sim/env/clock.py",)

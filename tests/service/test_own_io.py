@@ -72,6 +72,10 @@ class Journal(Replicated):
         return self.lines
 
     @query
+    def lengths(self) -> list[int]:
+        return [len(line) for line in self.lines]
+
+    @query
     def mark(self) -> Mark:
         return Mark(threading.get_ident())
 
@@ -139,6 +143,12 @@ def test_calls_do_not_change_threads(app, style, monkeypatch):
         assert call(style, prices.get, "pear") == 4
         assert call(style, prices.delete, "pear")
     assert journal.caller._link.loan is loan
+
+
+def test_blocking_query_that_is_reported_keeps_the_loan(app):
+    loan = app.lend()
+    assert [app.journal.lengths.wait() for _ in range(10)] == [[]] * 10
+    assert app.journal.caller._link.loan is loan
 
 
 @pytest.mark.parametrize("style", ["blocking", "asyncio"])

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
+from inspect import currentframe
 from traceback import walk_stack
 from types import FrameType
 from typing import Final
@@ -163,7 +164,7 @@ class _CallThread:
         # No `suppress` here: Python raises an interruption at the start of a function, also of an `__exit__`.
         try:
             try:
-                self._base = sys._getframe()
+                self._base = currentframe()
                 if not self._is_interrupted:
                     self._context.copy().run(job)
             except CallInterrupted:

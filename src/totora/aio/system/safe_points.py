@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-import sys
 from collections.abc import Callable, Iterator
+from inspect import currentframe
 from itertools import takewhile
 from types import FrameType
 from typing import Final, Literal, TypeAlias
@@ -60,7 +60,7 @@ class LogFilter:
             self._logger, logger.filters = None, [each for each in logger.filters if each is not self]
 
     def filter(self, _record: logging.LogRecord, /) -> bool:
-        if "imports" not in map(_owner_of, _outwards(sys._getframe())) and self._take():
+        if "imports" not in map(_owner_of, _outwards(currentframe())) and self._take():
             raise CallInterrupted
         return True
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import builtins
-import dis
 import inspect
 import linecache
 import textwrap
@@ -18,6 +17,7 @@ from types import CodeType, FunctionType, MethodType, ModuleType, NoneType
 from typing import Any, Final
 
 from ...errors import NotYet
+from ...machines.bytecode import instructions
 from ...machines.call_types import CallType
 from ...machines.encoding.state import declarations_of, state_of
 from ...machines.replicated import Call, Replicated
@@ -295,7 +295,7 @@ def _used_by(function: FunctionType, names: set[str], is_own: Callable[[str], bo
 
 def _globals_in(code: CodeType) -> Iterator[str]:
     """The names that the code loads from its module, or imports. An attribute with the same name is something else."""
-    yield from (each.argval for each in dis.get_instructions(code) if each.opname in _GLOBAL_LOADS)
+    yield from (each.argval for each in instructions(code) if each.opname in _GLOBAL_LOADS)
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from _globals_in(constant)

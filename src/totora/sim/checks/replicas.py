@@ -318,9 +318,13 @@ class _Restorable(_Replica):
         name: str | None = self.machine.current_migration
         return name
 
-    def transactional_query(self, message: type) -> Any:
+    def kind_of_query(self, message: type) -> Any:
         """Only called for replicated objects."""
-        return self.machine.transactional_query(message)
+        return self.machine.kind_of_query(message)
+
+    def is_own_query(self, message: type) -> Any:
+        """Only called for replicated objects."""
+        return self.machine.is_own_query(message)
 
     @property
     def stored(self) -> Any:

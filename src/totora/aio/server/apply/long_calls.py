@@ -122,9 +122,8 @@ class LongCalls:
     def _current(self) -> Activity | None:
         index, command, query = self._applied_index(), self.command, self.query
         if query is not None:
-            is_short = (
-                self._objects is not None and self._objects.transactional_query(type(query)) is not None
-            )
+            kind = None if self._objects is None else self._objects.kind_of_query(type(query))
+            is_short = kind is not None and kind.replica.__totora_transactional__
             return Activity("short query" if is_short else "query", type(query).__name__, index)
         if not self.is_applying:
             return None
