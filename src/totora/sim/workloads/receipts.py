@@ -300,7 +300,7 @@ class ReceiptsWorkload:
     async def _count_outcome(self, call: Awaitable[str]) -> None:
         try:
             outcome = await call
-        except (NotAppended, OutcomeUnknown, NodeStopped, Unavailable) as error:
+        except (NotAppended, OutcomeUnknown, NodeStopped, Unavailable, CommandInterrupted) as error:
             outcome = type(error).__name__
         self.counts[outcome] += 1
 
@@ -325,11 +325,8 @@ class ReceiptsWorkload:
         if not self._keyed or rng.random() < 0.4:
             self._keyed.append(self._order(rng))
         order = pick(rng, self._keyed[-3:])
-        try:
-            pay = handle.till.pay.using(timeout_s=timeout_s, key=str(order.number))
-            return await self._check_call(order, pay(order), 0)
-        except CommandInterrupted:
-            return "CommandInterrupted"
+        pay = handle.till.pay.using(timeout_s=timeout_s, key=str(order.number))
+        return await self._check_call(order, pay(order), 0)
 
     async def _check_call(self, order: Order, call: Awaitable[Receipt], before: int) -> str:
         """before: the call must see this receipt."""
