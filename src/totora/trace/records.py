@@ -186,6 +186,7 @@ EVENTS: Final = frozenset(
         "age_requested",
         "upgrade_begun",
         "upgrade_ended",
+        "migration_proposed",
         "read_requested",
         "transfer_requested",
         "change_requested",

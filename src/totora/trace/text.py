@@ -26,6 +26,7 @@ _EVENTS: Final = {
     "age_requested": "is asked to advance the time of the log",
     "upgrade_begun": "begins to try the migrations",
     "upgrade_ended": "has tried the migrations",
+    "migration_proposed": "gets the effects of the migrations",
     "clock_read": "reads the system clock",
     "entries_read": "has read entries from the disk",
     "link_up": "connects to a peer",
