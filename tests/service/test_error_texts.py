@@ -109,3 +109,14 @@ def test_error_keeps_its_class_and_has_an_escape_sequence(running):
     assert repr(error_of(orders.place, "argument")) == repr(ValueError(f"unknown {ESCAPED}"))
     assert repr(error_of(orders.place, "key")) == repr(KeyError(ESCAPED))
     assert error_of(orders.place, "attribute").details == {ESCAPED: [ESCAPED]}
+
+
+def test_log_and_warning_of_a_failed_timer_have_an_escape_sequence(caplog):
+    orders = Orders()
+    service = Service(orders, settings=Settings(request_timeout_s=HANG_S))
+    with service.testing(), warnings.catch_warnings(record=True, action="always") as warned:
+        orders.place_later.wait("argument", json.dumps(HALF))
+        service.advance(2)
+    for text in caplog.text, "".join(str(each.message) for each in warned):
+        assert f"ValueError: unknown {ESCAPED}" in text
+        assert HALF not in text

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
+
+from ...wire.texts import escaped
 
 EVENTS: Final[Mapping[str, str]] = {
     "looking": "is {address} and looks for {expect} nodes at {names}",
@@ -101,7 +104,19 @@ EVENTS: Final[Mapping[str, str]] = {
 }
 """By event, what the node did or what happened to it."""
 
+
+def _escape_traceback(record: logging.LogRecord) -> bool:
+    """A handler cannot write a traceback with a lone surrogate. Formatters prefer `exc_text` to `exc_info`."""
+    if record.exc_info:
+        with suppress(Exception):  # The handlers report an error that cannot be formatted.
+            text = logging.Formatter().formatException(record.exc_info)
+            if (encodable := escaped(text)) != text:
+                record.exc_text = encodable
+    return True
+
+
 _LOGGER: Final = logging.getLogger("totora")
+_LOGGER.addFilter(_escape_traceback)
 
 
 def message_of(event: str, fields: Mapping[str, Any]) -> str:

@@ -37,6 +37,7 @@ from ...machines.transaction import NEW_COMMAND
 from ...schema.decoding import decoder_of
 from ...schema.models import encode
 from ...types import NodeId
+from ...wire.texts import escaped
 from ..system.log_messages import log_event
 from .every_node.interception import Report, Source, caller_of, intercepted, package_of
 from .program import is_library, is_reserved
@@ -78,6 +79,7 @@ def warning_of_mistakes(objects: Objects) -> Generator[None]:
     errors: dict[str, None] = {}
 
     def warn(mistake: _Mistake) -> None:
+        mistake = mistake._replace(cause=escaped(mistake.cause), file=escaped(mistake.file))
         try:
             warnings.warn_explicit(mistake.cause, RuntimeWarning, mistake.file, mistake.line, mistake.module)
         except RuntimeWarning:  # It must not become the outcome of the command.
