@@ -4,6 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from uuid import UUID
 
+from tests import probe
 from totora import Context, Events, Settings, Table, Transactional, command, not_yet, query, wake
 from totora.machines import Objects
 from totora.machines.tables.store import stores_of
@@ -132,6 +133,11 @@ class Ledgers:
         assert len(states) == 1
         assert not any(host.running.status().diverged for host in self.hosts.values())
         return self.objects[1]
+
+
+def kinds(host):
+    log = probe.raft(host.running).log
+    return [batch.kind for batch in log.batches_from(1, 1 << 30)]
 
 
 def _flat(rows):

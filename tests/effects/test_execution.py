@@ -5,18 +5,12 @@ import asyncio
 import pytest
 
 from support.ports import free_addresses
-from tests import probe
-from tests.effects.ledger import RUNS, Ledger, Ledgers, Overdrawn
+from tests.effects.ledger import RUNS, Ledger, Ledgers, Overdrawn, kinds
 from totora import CommandInterrupted, ConfigurationError, EntryTooLarge, KeyReused, Node, Replicated, command
 from totora.aio.server.execution import appender, executor, job
 from totora.core.batch import Kind
 
 SECOND_NS = 10**9
-
-
-def kinds(host):
-    log = probe.raft(host.running).log
-    return [batch.kind for batch in log.batches_from(1, 1 << 30)]
 
 
 @pytest.mark.parametrize("place", ["leader", "follower"])

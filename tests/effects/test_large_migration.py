@@ -4,7 +4,7 @@ import pytest
 
 from support.waiting import HANG_S, eventually, run
 from tests.effects.processes import Nodes
-from tests.effects.test_million_rows import PAUSE_S_MAX, ROWS, Item, Shop, shop
+from tests.effects.shop import PAUSE_S_MAX, ROWS, Item, Shop, shop
 from totora import Client, migration
 
 

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from tests.effects.ledger import Ledgers
-from tests.effects.test_execution import kinds
+from tests import probe
+from tests.effects.ledger import Ledgers, kinds
 from totora.aio.server.execution import appender
 from totora.core.batch import Kind
 
@@ -70,7 +70,7 @@ def test_leader_that_returns_has_forgotten_its_uncommitted_commands():
 def test_new_leader_applies_its_log_before_it_executes_a_command():
     async def scenario(cluster):
         successor = cluster.hosts[cluster.follower]
-        applier = successor.running._applier
+        applier = probe.applier(successor.running)
         applier.pause()
         await cluster.ledger(cluster.leader).pay(1)
         await cluster.hosts[cluster.leader].running.transfer(successor.id)

@@ -1,47 +1,11 @@
 """One command changes very many rows on three real nodes with default timeouts."""
 
-from dataclasses import dataclass
-
 import pytest
 
 from support.waiting import HANG_S, eventually, run
 from tests.effects.processes import Nodes
-from tests.levels import by_level
-from totora import Client, Settings, Table, Transactional, command, query
-
-ROWS = by_level(quick=200_000, ci=1_000_000)
-
-PAUSE_S_MAX = Settings().election_min_s / 2
-"""In processor time. The longest pause is a garbage collection, or the release of the draft."""
-
-
-@dataclass
-class Item:
-    name: str
-    cents: int
-
-
-class Shop(Transactional):
-    items: Table[str, Item]
-
-    @command
-    def fill(self, count: int) -> None:
-        for number in range(count):
-            self.items[f"item {number}"] = Item(f"the name of item {number}", number)
-
-    @command
-    def raise_prices(self) -> int:
-        for item in self.items.values():
-            item.cents += 1
-        return len(self.items)
-
-    @query
-    def price(self, number: int) -> int:
-        return self.items[f"item {number}"].cents
-
-
-def shop():
-    return [Shop()]
+from tests.effects.shop import PAUSE_S_MAX, ROWS, Shop, shop
+from totora import Client
 
 
 @pytest.mark.ci

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests import probe
 from tests.aio.clients import begin_with, link
 from totora import Client, NotYet, RaftError, Replicated, Stale, Unavailable, command, query
 from totora.aio.remote import client_stream
@@ -110,7 +111,7 @@ def release(request, monkeypatch):
 
 
 def serve_only(site, monkeypatch, is_served):
-    serve, requests = client_access.serve, site.own.running._started().requests
+    serve, requests = client_access.serve, probe.runtime(site.own.running).requests
     monkeypatch.setattr(
         client_access,
         "serve",
@@ -299,9 +300,9 @@ def test_query_that_blocks_its_node_runs_once(monkeypatch):
         monkeypatch.setitem(HOOKS, "harm", lambda store: blocked.append(site.host_of(store)))
         await site.store.add()
         # The report that the query begins arrives, and its answer is held back as by a blocked event loop.
-        serve = site.own.running._started().requests.reply
+        serve = probe.runtime(site.own.running).requests.reply
         monkeypatch.setattr(
-            site.own.running._started().requests,
+            probe.runtime(site.own.running).requests,
             "reply",
             lambda *reply: site.world.loop.call_later_ns(4_000_000_000, lambda: serve(*reply)),
         )
@@ -313,7 +314,7 @@ def test_query_that_blocks_its_node_runs_once(monkeypatch):
 
 def test_query_survives_a_reset_while_it_runs(monkeypatch):
     async def scenario(site):
-        requests, ran = site.own.running._started().requests, []
+        requests, ran = probe.runtime(site.own.running).requests, []
         monkeypatch.setitem(HOOKS, "harm", lambda store: ran.append(site.host_of(store)))
         with monkeypatch.context() as patch:
             patch.setattr(requests, "reply", lambda *_: None)

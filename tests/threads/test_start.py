@@ -153,5 +153,5 @@ def test_directory_cannot_be_opened_twice(tmp_path: Path) -> None:
 def test_parameters_match_node() -> None:
     """One place to read about them; the exceptions are the channel's own, the simulator's, and what channels have no use for."""
     of_a_node = set(inspect.signature(Node.__init__).parameters)
-    of_a_node -= {"self", "ports", "machine", "objects", "cancel_on_stop"}
+    of_a_node -= {"self", "ports", "machine", "objects", "execute_on", "cancel_on_stop"}
     assert set(inspect.signature(RaftNode.start).parameters) == of_a_node | {"use_uvloop"}
