@@ -11,8 +11,7 @@ from totora.core.batch import Kind, join_payloads
 from totora.core.proposals import is_new
 
 from .cluster import Cluster
-from .test_sessions import answers, elected_cluster
-from .test_upgrades import redeployed
+from .scenarios import answers, elected_cluster, redeployed
 
 
 def call(number: int, *, session: int = 0, sequence: int = 0, condition=None) -> ev.Proposed:

@@ -11,17 +11,8 @@ from totora.core.effects import Refused
 from totora.core.messages import AppendAccepted, AppendEntries
 from totora.core.summary import session_number
 
-from .cluster import Cluster, chosen
-
-
-def elected_cluster(size: int = 3) -> Cluster:
-    c = Cluster(size, is_founded=True)
-    c.elect(1)
-    return c
-
-
-def answers(effects: list[fx.Effect]) -> list[fx.Effect]:
-    return [effect for effect in effects if isinstance(effect, fx.Append | Refused)]
+from .cluster import chosen
+from .scenarios import answers, elected_cluster
 
 
 def test_proposal_returns_index() -> None:

@@ -14,36 +14,11 @@ from totora.core.versions import may_have_older_members
 
 from .changes import ask, in_force
 from .cluster import Cluster, chosen, store_id
+from .scenarios import redeployed
 
 SUCCESS = ev.UpgradeEnded(has_succeeded=True)
 FAILURE = ev.UpgradeEnded(note=b"the migration failed")
 CANCELLATION = ev.UpgradeEnded()
-
-
-def redeployed(*, hold: bool = False) -> Cluster:
-    """Return a cluster at version 1 and rules 1, whose servers were all restarted with version 2. Server 1 leads.
-
-    Without a hold, version 2 has migrations. With one, it has none, and the servers also know rules 2.
-    """
-    ones = dict.fromkeys((1, 2, 3), 1)
-    c = Cluster(
-        3,
-        settings=Settings(hold=hold),
-        machine_versions=ones,
-        migration_versions=() if hold else (2,),
-        rules=ones,
-    )
-    c.elect(1)
-    c.advance(150)
-    for id in ones:
-        c.crash(id)
-    for id in ones:
-        c.machine_versions[id], c.rules[id] = 2, 2 if hold else 1
-        c.restart(id)
-    c.elect(1)
-    c.advance(150)
-    assert in_force(c) == {1}
-    return c
 
 
 def read_indexes(c: Cluster) -> list[int]:
