@@ -256,15 +256,28 @@ def test_default_of_an_unused_field_is_not_stored(mark):
     run(scenario)
 
 
-def test_removed_field_keeps_its_value_until_its_version_is_in_force():
-    old = ADDITIONS["a field"]
-    new = changed(OLD, {"@dataclass\nclass Row": "@evolved(removed={'note': 2})\n@dataclass\nclass Row"})
+REMOVALS = {
+    "of a row": ("a field", "@dataclass\nclass Row", "note", {}),
+    "in a dictionary": ("a field", "@dataclass\nclass Row", "note", {"rows: Table": "rows: dict"}),
+    "in a list": ("a field of a frozen record in a list", "@dataclass(frozen=True)", "off", {}),
+}
+
+
+@pytest.mark.parametrize("name", REMOVALS)
+def test_removed_field_keeps_its_value_until_its_version_is_in_force(name):
+    addition, head, field, edit = REMOVALS[name]
+    new = changed(OLD, edit, {head: f"@evolved(removed={ {field: 2} })\n{head}"})
 
     async def scenario(cluster):
-        await cluster.shop().use()
         await cluster.start(new, 3, hold=True)
         await cluster.lead(3)
-        await cluster.shop(3).double(1)
+        await cluster.shop(3).double(1)  # The field has its default.
+        await cluster.lead(1)
+        await cluster.shop().use()
+        await cluster.lead(3)
+        for command in cluster.shop(3).double, cluster.shop(3).drop, cluster.shop(3).sell:
+            with pytest.raises(VersionTooNew, match=rf"\.{field} has a value.*finalize"):
+                await command(1)
         assert await cluster.agreed() == "({1: 200}, 11)"
         assert await cluster.shop(1).is_used()
         await cluster.start(new, 1, 2, 3)
@@ -272,7 +285,7 @@ def test_removed_field_keeps_its_value_until_its_version_is_in_force():
         await cluster.shop(3).double(1)
         assert await cluster.agreed() == "({1: 400}, 11)"
 
-    run(scenario, old)
+    run(scenario, changed(ADDITIONS[addition], edit))
 
 
 def test_omitted_default_keeps_its_meaning_when_it_changes():

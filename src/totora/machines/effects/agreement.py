@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from typing import Any, Final
 
-import msgspec
 from msgspec.structs import replace
 
 from ...core.version_numbers import includes, program_of
 from ...errors import VersionTooNew
 from ...schema.compatibility import SchemaComparison, Use
 from ...schema.fitting import Fitting, Unfit
-from ...schema.models import encode
 from ...schema.schema import Compound, Schema
 from ..changes import Agreed, Change, EventEmitted, JobAdded, TypeAgreed
 from ..containers.rows import Rows
@@ -23,8 +21,6 @@ from .tables import tables_of
 
 EARLIER_MAX: Final = 16
 """See `Agreed.earlier`. The latest ones are kept."""
-
-_FIELDS: Final = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class _NotAgreed(Exception):
@@ -114,7 +110,7 @@ class Agreement:
     def _adopt(self, place: Place) -> None:
         schema, before = self._own[place].at(self._version), self._agreed.get(place)
         former = () if before is None else (*before.earlier, before.schema)
-        earlier = tuple(each for each in former if _loses_fields(each, schema))[-EARLIER_MAX:]
+        earlier = tuple(each for each in former if _loses_fields(each, schema, self._version))[-EARLIER_MAX:]
         self._record(
             place, Agreed(schema, self._version, place in self._stores, self._is_table(place), earlier)
         )
@@ -136,12 +132,13 @@ class _Check:
 
         values = of_values(own)
         self._write: Final = Fitting(values, of_values(agreed.schema))
-        lossy = (each for each in (*agreed.earlier, agreed.schema) if _loses_fields(each, own))
-        self._reads: Final = [Fitting(without_removed(of_values(each), values), values) for each in lossy]
-        removed = () if values.root is None or values.root.in_order else values.root.removed
-        self._carried: Final = {name for name, since in removed if since > version}
-        """Fields that members with the version in force still have."""
-        self.is_needed: Final = bool(self._write.is_needed or self._reads or self._carried)
+        lossy = (each for each in (*agreed.earlier, agreed.schema) if _loses_fields(each, own, version))
+        pending = _pending_removals(own, version)
+        self._reads: Final = [
+            Fitting(without_removed(of_values(each), values, pending), values) for each in lossy
+        ]
+        self._awaited: Final = max(pending.values(), default=0)
+        self.is_needed: Final = bool(self._write.is_needed or self._reads)
 
     def value(self, data: bytes, name: str) -> bytes:
         try:
@@ -164,19 +161,12 @@ class _Check:
                 continue
             self._require_read(draft, former, (key,))
             try:
-                fitted.append((key, self._write(self._with_carried(row, old))))
+                fitted.append((key, self._write(row)))
             except Unfit as unfit:
                 raise _NotAgreed(
                     f"{store.name_of(key)}{unfit.path} cannot be stored with this value"
                 ) from None
         return fitted
-
-    def _with_carried(self, row: bytes, old: bytes | None) -> bytes:
-        if old is None or not self._carried:
-            return row
-        return encode(
-            _FIELDS(row) | {name: each for name, each in _FIELDS(old).items() if name in self._carried}
-        )
 
     def _require_read(self, draft: Draft, former: Rows, keys: Iterable[Any]) -> None:
         """A row is neither replaced nor deleted if this program has ignored a part of it, which a command may have moved."""
@@ -185,10 +175,15 @@ class _Check:
                 try:
                     read(row or b"")
                 except Unfit as unfit:
+                    remedy = (
+                        "finish the deploy and finalize it, or let a node of the previous release lead"
+                        if self._awaited
+                        else "run a release that has this field, or declare it with removed="
+                    )
+                    name = f"{draft.store.name_of(key)}{unfit.path}"
                     raise VersionTooNew(
-                        0,
-                        f"{draft.store.name_of(key)}{unfit.path} has a value that the release of the leader would lose: "
-                        "run a release that has this field, or declare it with removed=",
+                        self._awaited,
+                        f"{name} has a value that the release of the leader would lose: {remedy}",
                     ) from None
 
 
@@ -223,19 +218,30 @@ def event_schema(attribute: Schema) -> Schema:
     return _inner(_inner(attribute, 0), 0)
 
 
-def _loses_fields(former: Schema, now: Schema) -> bool:
-    """Whether a type lacks fields of a former one without a declaration."""
-    dropped = SchemaComparison(former, now, Use.STATE).dropped
-    return any(loss is not None for fields in dropped.values() for loss in fields.values())
+def _pending_removals(schema: Schema, version: int) -> dict[str, int]:
+    """The removed fields that members with the version in force still have, each with the version that removes it."""
+    return {name: since for record in schema.records for name, since in record.removed if since > version}
 
 
-def without_removed(former: Schema, now: Schema) -> Schema:
-    """The former type without the fields that the new one declares as removed."""
+def _loses_fields(former: Schema, now: Schema, version: int) -> bool:
+    """Whether a type lacks fields of a former one without a declaration that is in force."""
+    dropped, pending = SchemaComparison(former, now, Use.STATE).dropped, _pending_removals(now, version)
+    return any(
+        loss is not None or name in pending for fields in dropped.values() for name, loss in fields.items()
+    )
+
+
+def without_removed(former: Schema, now: Schema, kept: Container[str] = ()) -> Schema:
+    """The former type without the fields that the new one declares as removed, except for those in `kept`."""
     dropped = SchemaComparison(former, now, Use.STATE).dropped
     records = (
         replace(
             record,
-            fields=tuple(each for each in record.fields if dropped.get(record, {}).get(each.name, True)),
+            fields=tuple(
+                each
+                for each in record.fields
+                if each.name in kept or dropped.get(record, {}).get(each.name, True)
+            ),
         )
         for record in former.records
     )
