@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 from itertools import islice, takewhile
-from typing import Any, ClassVar, Final
+from numbers import Number
+from typing import Any, ClassVar, Final, cast
 
 from ..core.rules import Rule
 from ..core.version_numbers import library_of
@@ -170,7 +171,7 @@ class Timers(Replicated):
             was_pending = id in self.calls if transaction is None else transaction.has_timer(id, self.calls)
         if was_pending:
             changes.is_pending[id] = False
-            at_commit(TimerCancelled(id), self._remove, id)
+            at_commit(TimerCancelled(_as_int(id)), self._remove, id)
         return was_pending
 
     def _remove(self, id: int) -> None:
@@ -228,6 +229,11 @@ class Timers(Replicated):
         behind, self._chains.firing, self._chains.behind = self._chains.behind, None, None
         if behind is not None and (running := running_here()) is not None:
             running.timer_behind(*behind)
+
+
+def _as_int(id: Any) -> Any:
+    """Any number that equals an ID finds its timer, for example a float from JSON. The log holds only integers."""
+    return int(cast(Any, id).real) if isinstance(id, Number) else id
 
 
 def skip_timer(objects: Mapping[str, Replicated], command: Any) -> None:

@@ -105,6 +105,8 @@ class Queue(LeaseHolder):
 
     def insert(self, job: Job, is_delayed: bool) -> None:
         """Add a job to which a transaction has given the next ID, or a higher one."""
+        if job.id in self.jobs:
+            raise AssertionError(f"{self.__totora__.name} has a job {job.id} already, which would be lost")
         self.last = job.id
         (self.keep if is_delayed else self.add)(job)
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from itertools import chain
 from typing import Any, Final, assert_never, cast
 
 import msgspec
 
 from ...core.batch import Batch
+from ...core.rules import Rule
 from ...errors import ConfigurationError
 from ...schema.fitting import Fitting, Unfit
 from ...schema.schema import Schema
@@ -33,6 +35,7 @@ from ..encoding.pieces import collection_head
 from ..encoding.state import declarations_of, state_of
 from ..equal_rows import ALL
 from ..events import EventLog
+from ..local_failures import is_local
 from ..objects import Objects
 from ..steps import Steps, advance, drain, finish
 from ..tables.store import ONLY_KEY, Store
@@ -107,7 +110,7 @@ class EffectsApplier:
             case TimerFired():
                 call = timers.begin_firing(change.id)
                 if not change.is_executed:
-                    finish(self._objects.stored.execute_timer(call))
+                    self._execute_timer(call)
             case QueriesWoken():
                 objects[change.owner].__totora__.waiters.wake(change.key)
             case TableCleared():
@@ -117,6 +120,15 @@ class EffectsApplier:
             case _:
                 assert_never(change)
         return 1
+
+    def _execute_timer(self, call: bytes) -> None:
+        """A call of totora's own objects may fail, equally on all nodes. It has no caller, and its error is logged already."""
+        outer = sys.exception()
+        try:
+            finish(self._objects.stored.execute_timer(call))
+        except Exception as error:
+            if is_local(error, Rule.EFFECTS, outer):
+                raise
 
     def _write(self, change: RowsWritten) -> int:
         place = change.owner, change.attribute

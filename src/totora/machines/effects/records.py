@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from ...core.batch import Batch, Kind
+from ...errors import InvalidRequest
 from ...wire.exceptions import Raised
 from ...wire.results import listed
 from ..changes import Change
@@ -58,6 +59,16 @@ EVERYWHERE: Final = encode_effects(None)
 
 _DECODE: Final = msgspec.msgpack.Decoder(list[Effects | None]).decode
 _DECODE_PAGES: Final = msgspec.msgpack.Decoder(list[Page]).decode
+_DECODE_ITEM: Final = msgspec.msgpack.Decoder(Effects).decode
+
+
+def checked_item(effects: Effects) -> bytes:
+    """Encode effects. Raises InvalidRequest unless they decode, because such an entry would stop every node."""
+    try:
+        _DECODE_ITEM(item := encode_effects(effects))
+    except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
+        raise InvalidRequest(f"the log cannot hold a value that the command has used: {error}") from None
+    return item
 
 
 def pieces_of(items: Sequence[bytes], piece_bytes: int, *, are_pages: bool = False) -> Iterator[bytes]:
