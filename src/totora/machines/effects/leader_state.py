@@ -24,6 +24,7 @@ from ..own import Metadata
 from ..timers import COUNTERS as TIMER_COUNTERS
 from ..transaction import Transaction
 from .agreement import Agreement
+from .records import Effects, checked_item
 from .tables import tables_of
 
 EFFECTS_BYTES_MAX: Final = 1 << 30
@@ -43,7 +44,8 @@ class LeaderState:
     keys: the idempotency keys that were used since then.
     changes: those of the current call.
     size_bytes: of all changes so far. room_bytes: how much the current request may add.
-    is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`). No later call can use it.
+    is_uncertain: it has the rows of an import that the nodes may still refuse (`imports`), or the failure of an interrupted
+        call. No later call can use it.
     """
 
     def __init__(self, objects: Objects, rules: int) -> None:
@@ -103,14 +105,14 @@ class LeaderState:
     def commit(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
     ) -> None:
-        """Add a transaction. Raises EntryTooLarge or VersionTooNew, and then changes nothing."""
+        """Add a transaction. Raises InvalidRequest, EntryTooLarge or VersionTooNew, and then changes nothing."""
+        size_bytes = len(checked_item(Effects(changes))) if changes else 0
         written: list[Change] = []
         if (agreement := self._agreement) is not None:
             encoded = [
                 (draft, agreement.rows(self._names[draft.store], draft, rows)) for draft, rows in encoded
             ]
             agreement.check(changes)
-        size_bytes = len(_ENCODE(changes)) if changes else 0
         encoded = [(draft, self._changed(draft, rows)) for draft, rows in encoded]
         for draft, rows in encoded:
             size_bytes += self._describe(draft, rows, written)

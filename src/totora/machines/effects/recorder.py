@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from ...core.batch import Batch
-from ...errors import InvalidRequest, VersionTooNew
+from ...errors import CommandInterrupted, InvalidRequest, VersionTooNew
 from ...ports import CallInterrupted
 from ...schema.depth import CALL_DEPTH_MAX, TOO_DEEP, is_too_deep
 from ...schema.models import encode
@@ -27,10 +27,13 @@ from ..timers import TIMERS
 from ..transaction import NEW_COMMAND
 from .imports import record_import
 from .leader_state import LeaderState
-from .records import EVERYWHERE, Effects, encode_effects
+from .records import EVERYWHERE, Effects, checked_item
 
 POSTPONE_NS: Final = 5_000_000_000
 """A timer whose command needs a later release on other members is tried again after this time."""
+
+INTERRUPTED_MAX: Final = 3
+"""After so many interrupted calls, the remaining commands of their request fail without an execution."""
 
 
 class Role(enum.Enum):
@@ -79,10 +82,19 @@ class _Undecodable(Exception):
     pass
 
 
+def _item_of(effects: Effects) -> bytes:
+    """`LeaderState.commit` has checked the changes, so only the outcome can be at fault. The changes must stay."""
+    try:
+        return checked_item(effects)
+    except InvalidRequest as error:
+        return checked_item(Effects(effects.changes, None, escaped(Raised(0, "", str(error)))))
+
+
 class Recorder:
     """Each call has its effects in `state` as soon as `record` returns. If that is interrupted, `state` must be dropped.
 
     read: decodes a call as the version in force does.
+    interrupted: the number of calls for which `begin` has raised CommandInterrupted. No later request may use this recorder then.
     """
 
     def __init__(self, state: LeaderState, roles: dict[str, Role], read: Callable[[bytes], Any]) -> None:
@@ -90,16 +102,19 @@ class Recorder:
         self._objects: Final = state.objects
         self._roles, self._read = roles, read
         self._name = ""
-        self._begin: Callable[[str, int], None]
+        self.interrupted = 0
+        self._on_begin: Callable[[str, int], None]
+        self._may_fire: Callable[[], bool]
         self._moment: Moment
 
-    def enter(self, moment: Moment, begin: Callable[[str, int], None]) -> None:
+    def enter(self, moment: Moment, begin: Callable[[str, int], None], may_fire: Callable[[], bool]) -> None:
         """Let the commands of this context use the leader's state. Call it in a copy of the context that is then discarded.
 
         begin: gets the name of each command and the ID of its timer, or 0, before any code of the user runs for it. An error
             that it raises is the outcome of the command.
+        may_fire: whether there is time for another timer. Otherwise its entry does nothing, and it stays due.
         """
-        self._moment, self._begin = moment, begin
+        self._moment, self._on_begin, self._may_fire = moment, begin, may_fire
         ROWS_READ.set(self.state.rows)
         NEW_COMMAND.set(self.state.new_transaction)
 
@@ -120,9 +135,21 @@ class Recorder:
             BaseException
         ) as error:  # No other node executes it, so even a lack of memory is only its result.
             effects = Effects(changes, None, escaped(encode_exception(0, self._as_exception(error))))
-        item = EVERYWHERE if effects is None else encode_effects(effects)
+        item = EVERYWHERE if effects is None else _item_of(effects)
         state.room_bytes -= len(item)
         return item
+
+    def _begin(self, name: str, timer: int) -> None:
+        if self.interrupted >= INTERRUPTED_MAX:
+            raise CommandInterrupted(
+                f"{name} was not executed, because {INTERRUPTED_MAX} calls that were sent together with it were "
+                "interrupted: send it again"
+            )
+        try:
+            self._on_begin(name, timer)
+        except CommandInterrupted:
+            self.interrupted += 1
+            raise
 
     def _as_exception(self, error: BaseException) -> Exception:
         if isinstance(error, Exception):
@@ -216,14 +243,16 @@ class Recorder:
     def _fire(self, id: int) -> Effects:
         """Like `Timers.fire`."""
         state, timers = self.state, self._objects.timers
-        if (found := state.timer(id)) is None:
+        if self.interrupted or not self._may_fire() or (found := state.timer(id)) is None:
             return Effects(state.changes)
         reading = state.new_transaction(timers.__totora__)
         if found[0] > (now_ns := reading.run(timers.read_time, (self._moment,))):
             return Effects(state.changes)
         id = state.earliest_timer(id, found[0])
         call = (state.timer(id) or found)[1]
-        is_user = self._role(call) is Role.USER
+        role = self._role(call)
+        is_user = role is Role.USER
+        self._count_job(role)
         state.timers[id] = None
         state.changes.append(TimerFired(id, is_executed=is_user))
         if is_user:

@@ -71,7 +71,9 @@ class Executor:
         self._roles: Final = roles_of(self._objects)
         self._on_slow: Final = on_slow
         self._do_members_agree: Final = do_members_agree
-        self._runner: Final = Runner(context, threads, self._work, self._timed_out, self._report_if_slow)
+        self._runner: Final = Runner(
+            context, threads, self._attempts, self._work, self._timed_out, self._report_if_slow
+        )
         self._appender: Final = Appender(self._engine, context.settings)
         self._pages: Final = PageWriter(context, objects, self._appender, confirmation, self._work_if_needed)
         self._group_max, self._renew_bytes = map(context.settings.threshold, (GROUP_MAX, RENEW_BYTES))
@@ -166,6 +168,7 @@ class Executor:
     def abandon(self) -> None:
         """This node no longer leads. Nothing of the waiting proposals is in a log."""
         self._refuse_all("not_leader")
+        self._attempts.lost_leadership()
 
     def stop(self) -> None:
         """The node stops."""

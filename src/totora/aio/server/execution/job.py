@@ -13,10 +13,13 @@ from ....machines.effects.recorder import Recorder
 from ....machines.running import RUNNING, Moment
 from ....ports import Clock
 from ...api.execution import Execution
-from .attempts import Attempts
+from .attempts import Attempts, Call
 
 SLICE_NS: Final = 2_500_000
 """A job begins no call after this time. So the calls before it are appended, and the next ones get a new time."""
+
+ROUND_NS: Final = 500_000_000
+"""A proposal begins no timer after this time. The rest stays due, so progress is committed and commands go in between."""
 
 
 class Failure(NamedTuple):
@@ -27,9 +30,12 @@ class Failure(NamedTuple):
 
 
 class Work:
-    """items: the encoded effects of its first calls. failures: the calls that must not be executed again, by position."""
+    """items: the encoded effects of its first calls. failures: the calls that must not be executed again, by position.
 
-    __slots__ = ("calls", "failures", "items", "proposal")
+    began_ns: when the execution of the first call began.
+    """
+
+    __slots__ = ("began_ns", "calls", "failures", "items", "proposal")
 
     def __init__(self, proposal: Proposed) -> None:
         self.proposal: Final = proposal
@@ -38,6 +44,7 @@ class Work:
             [body[4:]] if count == 1 else list(map(bytes, split_payloads(memoryview(body), count)))
         )
         self.items: list[bytes] = []
+        self.began_ns = 0
         self.failures: Final[dict[int, Failure]] = {}
 
 
@@ -48,6 +55,8 @@ class Job:
 
     warnings: to be logged on the event loop.
     name, timer: of the command that it executes. timer: 0 if no timer has called it.
+    call: the identity of that command; None: it has begun none.
+    ended_ns: when its thread has left it; None: not yet.
     error: a fault of the node itself, which must stop it.
     """
 
@@ -56,6 +65,8 @@ class Job:
     ) -> None:
         self._recorder, self._attempts = recorder, attempts
         self.name, self.timer = "a command", 0
+        self.call: Call | None = None
+        self.ended_ns: int | None = None
         self._place = works[0], 0
         self._is_abandoned = False
         self._works: Final = [(work, work.items) for work in works]
@@ -73,22 +84,31 @@ class Job:
         except Exception as error:
             self.error = error
         finally:
+            self.ended_ns = self._clock.awake_ns()
             self.unmark()
 
     def _execute(self) -> None:
         recorder, awake_ns = self._recorder, self._clock.awake_ns
-        recorder.enter(self._moment, self._begin)
-        until_ns = awake_ns() + SLICE_NS
+        recorder.enter(self._moment, self._begin, self._may_fire)
+        until_ns = (now_ns := awake_ns()) + SLICE_NS
         for work, items in self._works:
             if not items:
                 if recorder.state.is_uncertain:
                     return
-                recorder.state.room_bytes = EFFECTS_BYTES_MAX
+                recorder.state.room_bytes, work.began_ns = EFFECTS_BYTES_MAX, now_ns
             for position in range(len(items), len(work.calls)):
                 self._place = work, position
                 items.append(recorder.record(work.calls[position]))
-                if self._is_abandoned or awake_ns() >= until_ns:
+                if recorder.interrupted and len(items) == len(work.calls):
+                    # The next command may end the process too, so it waits until this outcome is committed.
+                    recorder.state.is_uncertain = True
+                if self._is_abandoned or (now_ns := awake_ns()) >= until_ns:
                     return
+
+    def _may_fire(self) -> bool:
+        """The first timer always runs. A round with a failure must reach it, or its timer would use up the time limit again."""
+        work, position = self._place
+        return not position or bool(work.failures) or self._clock.awake_ns() - work.began_ns < ROUND_NS
 
     def _begin(self, name: str, timer: int) -> None:
         """Code of the user is about to run. Raises the error of a call that must not be executed again."""
@@ -96,7 +116,8 @@ class Job:
         if work.failures and (failure := work.failures.get(position)) is not None and failure.timer == timer:
             raise failure.error
         proposal = work.proposal
-        self._attempts.begin((0, timer) if timer else (proposal.session, proposal.sequence + position), name)
+        self.call = (0, timer) if timer else (proposal.session, proposal.sequence + position)
+        self._attempts.begin(self.call, name)
 
     def end(self) -> None:
         """On the event loop: it has ended, or is abandoned. It then begins no call, even if it ignores an interruption."""

@@ -11,6 +11,7 @@ from ....errors import CommandInterrupted, LocalFailure
 from ....ports import CallThread, CallThreads, Timer
 from ..apply.long_calls import Activity, Naming
 from ..replica.context import Context
+from .attempts import Attempts
 from .job import Failure, Job
 
 WAIT_NS: Final = 5_000_000
@@ -25,11 +26,12 @@ ABANDONED_MAX: Final = 16
 
 @dataclass(slots=True, eq=False)
 class _Slow:
-    """A job that runs beside the event loop."""
+    """A job that runs beside the event loop. seen_ns: when the event loop last looked at it."""
 
     job: Job
     thread: CallThread
     began_ns: int
+    seen_ns: int
     naming: Naming
     timer: Timer | None = None
 
@@ -45,12 +47,15 @@ class Runner:
         self,
         context: Context,
         threads: CallThreads,
+        attempts: Attempts,
         on_end: Callable[[], None],
         on_timeout: Callable[[Failure], None],
         on_slow: Callable[[str, int], None],
     ) -> None:
         self._context, self._clock, self._threads = context, context.clock, threads
         self._on_end, self._on_timeout, self._on_slow = on_end, on_timeout, on_slow
+        self._attempts: Final = attempts
+        self._look_ns: Final = context.settings.election_min_ns // 4
         self._thread: CallThread | None = None
         self._current: _Slow | None = None
         self._abandoned: Final[list[_Slow]] = []
@@ -68,15 +73,19 @@ class Runner:
         thread = self._thread = self._thread or self._threads.new()
         began_ns = self._clock.awake_ns()
         if thread.run(job, WAIT_NS, partial(self._thread_ended, job)):
+            self._note_block(job, began_ns)
             self._finish(job, began_ns)
         else:
-            self._current = _Slow(job, thread, began_ns, Naming(self._clock, self._context.log))
+            self._current = _Slow(
+                job, thread, began_ns, self._note_block(job, began_ns), Naming(self._clock, self._context.log)
+            )
             self._arm(self._current)
 
     def abandon(self) -> None:
         """Interrupt the current job, and do not wait for it."""
         if (slow := self._current) is not None:
             self._current = self._thread = None
+            self._note_block(slow.job, slow.seen_ns)
             self._abandoned.append(slow)
             slow.job.end()
             slow.thread.interrupt()
@@ -92,6 +101,14 @@ class Runner:
         if self._current is not None:
             self._current.job.end()
         self._current = None
+
+    def _note_block(self, job: Job, seen_ns: int) -> int:
+        """Note the call if the event loop has missed several looks while the job ran. Returns the time of this look."""
+        now_ns = self._clock.awake_ns()
+        until_ns = now_ns if job.ended_ns is None else job.ended_ns
+        if job.call is not None and until_ns - seen_ns >= 3 * self._look_ns:
+            self._attempts.blocked(job.call)
+        return now_ns
 
     def _finish(self, job: Job, began_ns: int) -> None:
         job.end()
@@ -113,6 +130,7 @@ class Runner:
             slow.timer.cancel()
         if slow is self._current:
             self._current = None
+            self._note_block(job, slow.seen_ns)
             self._finish(job, slow.began_ns)
             self._on_end()
         else:
@@ -120,7 +138,9 @@ class Runner:
             slow.thread.close()
 
     def _arm(self, slow: _Slow) -> None:
-        wait_ns = TICK_NS if slow is not self._current else max(0, min(TICK_NS, self._left_ns(slow)))
+        wait_ns = (
+            TICK_NS if slow is not self._current else max(0, min(TICK_NS, self._look_ns, self._left_ns(slow)))
+        )
         slow.timer = self._clock.call_at(
             self._clock.now_ns() + wait_ns, partial(self._context.guard, self._tick, slow)
         )
@@ -134,6 +154,8 @@ class Runner:
             slow.thread.interrupt()
         elif self._left_ns(slow) <= 0:
             self._time_out(slow, name)
+        else:
+            slow.seen_ns = self._note_block(slow.job, slow.seen_ns)
         if slow.naming.is_due:
             activity = Activity("command at the leader", name, self._context.raft.log.last_index)
             slow.naming.report(activity, slow.thread.place())
