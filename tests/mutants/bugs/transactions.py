@@ -75,7 +75,11 @@ BUGS: Final = (
     _bug(
         "timer_cancelled_at_once",
         "A failed command cancels no timer.",
-        (Timers.cancel, "at_commit(TimerCancelled(id),", "self._remove(id); at_commit(TimerCancelled(id),"),
+        (
+            Timers.cancel,
+            "at_commit(TimerCancelled(_as_int(id)),",
+            "self._remove(id); at_commit(TimerCancelled(_as_int(id)),",
+        ),
         _has("timers"),
         MODEL,
     ),
