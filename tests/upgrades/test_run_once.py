@@ -236,24 +236,46 @@ def test_leader_does_not_rewrite_a_row_with_a_field_that_it_lacks():
 
 
 @pytest.mark.parametrize("mark", ["", "@evolved(added={'note': 2})\n"], ids=["unmarked", "marked"])
-def test_default_of_an_unused_field_is_not_stored(mark):
+@pytest.mark.parametrize("is_killed", [False, True], ids=["snapshot", "log"])
+def test_stored_default_of_a_field_that_is_not_agreed_keeps_its_value(mark, is_killed):
     def release(default):
         edits = {
             'note: str = ""': f"note: str = {default!r}",
             "@dataclass\nclass Row": mark + "@dataclass\nclass Row",
+            '"USE"': "self.rows[2] = Row(1, note='a')",
         }
-        return changed(OLD, NOTE, edits, {'"USED"': "all(row.note == 'b' for row in self.rows.values())"})
+        return changed(OLD, NOTE, edits, {'"USED"': "self.rows[2].note == 'a'"})
 
     async def scenario(cluster):
-        await cluster.start(release("a"), 3)
-        await cluster.lead(3)
-        await cluster.shop(3).double(1)
-        await cluster.shop(3).sell(2)
-        await cluster.start(release("b"), 3, 2, 1)
+        await cluster.start(release("a"), 1, 2, 3, hold=bool(mark))
+        await cluster.lead(1)
+        await cluster.shop().use()
+        await cluster.start(release("b"), 3, hold=bool(mark))
+        await cluster.shop().use()
+        assert await cluster.shop(3).is_used()
+        if is_killed:
+            await cluster.kill()
+        await cluster.start(release("b"), 1, 2, 3, hold=bool(mark))
         await cluster.agreed()
         assert [await cluster.shop(id).is_used() for id in (1, 2, 3)] == [True] * 3
 
     run(scenario)
+
+
+def test_record_that_refuses_unknown_fields_gets_a_new_one_when_all_members_have_it():
+    closed = {"@dataclass\nclass Sold:": "class Sold(msgspec.Struct, forbid_unknown_fields=True):"}
+    new = changed(ADDITIONS["a field of an event"], closed)
+
+    async def scenario(cluster):
+        await cluster.start(new, 3)
+        await cluster.lead(3)
+        with pytest.raises(VersionTooNew, match=r"sold\.note"):
+            await cluster.shop(3).sell(2)
+        await cluster.start(new, 1, 2)
+        await cluster.lead(3)
+        await cluster.shop(3).sell(2)
+
+    run(scenario, changed(OLD, closed))
 
 
 REMOVALS = {

@@ -125,7 +125,7 @@ class Agreed(msgspec.Struct, frozen=True, array_like=True):
     version: that of the program in force when a leader recorded it.
     has_rows: False for events, which each node keeps decoded, and for jobs.
     is_table: effects have a row for each item. False: they have one row with the whole value.
-    earlier: former agreed types with fields that this one lacks without a declaration. Rows may still have those.
+    earlier: other types with which leaders have written rows. Those may have fields that this one lacks.
     """
 
     schema: Schema

@@ -40,11 +40,13 @@ class Fitting:
     A field that the target lacks is left out if it has its default. A default that the source leaves out is written, because
     other programs may have another one. Whatever is not of the source type stays as it is.
 
+    keeps_defaults: such a field is written, because the target ignores it, and a later program may have another default. If
+        the target refuses unknown fields, the value does not fit.
     is_needed: False: every value stays as it is.
     """
 
-    def __init__(self, source: Schema, target: Schema) -> None:
-        self._source, self._target = source, target
+    def __init__(self, source: Schema, target: Schema, *, keeps_defaults: bool = False) -> None:
+        self._source, self._target, self._keeps_defaults = source, target, keeps_defaults
         self._unchanged: Final[dict[tuple[Kind, Kind], bool]] = {}
         self._to_stored: Final = ToStored(source).rewrite
         self.is_needed: Final = not self._stays(source.kind, target.kind)
@@ -146,7 +148,12 @@ class Fitting:
             if paired is None:
                 if value is not None and not (is_default(field, value) or are_equal(value, field.default)):
                     raise Unfit(f".{field.attribute}")
-                values.pop(field.name, None)
+                if not self._keeps_defaults:
+                    values.pop(field.name, None)
+                elif other.is_closed and (value is not None or field.default):
+                    raise Unfit(f".{field.attribute}")
+                elif value is None and field.default and own.omits_defaults:
+                    values[field.name] = self._to_stored(field.kind, field.default)
                 continue
             if value is None and field.default and (own.omits_defaults or not paired.optional):
                 value = self._to_stored(field.kind, field.default)

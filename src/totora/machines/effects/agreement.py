@@ -100,9 +100,24 @@ class Agreement:
         if place not in self._checks:
             if place not in self._agreed:
                 raise _NotAgreed(f"{'.'.join(place)} is new, and cannot be changed")
+            self._note_further_fields(place)
             check = _Check(place, self._own[place], self._agreed[place], self._version)
             self._checks[place] = check if check.is_needed else None
         return None if (found := self._checks[place]) is None else use(found)
+
+    def _note_further_fields(self, place: Place) -> None:
+        """Rows get the fields that the agreed type lacks, with their defaults. So snapshots must describe those fields.
+
+        They do not if the previous release could not restore them then.
+        """
+        own, agreed = self._own[place], self._agreed[place]
+        if (
+            agreed.has_rows
+            and own not in agreed.earlier
+            and SchemaComparison(agreed.schema, own, Use.STATE).added
+            and not SchemaComparison(own, agreed.schema, Use.STATE).conflicts
+        ):
+            self._record(place, replace(agreed, earlier=(*agreed.earlier, own)[-EARLIER_MAX:]))
 
     def _is_table(self, place: Place) -> bool:
         return place in self._stores and self._stores[place].keys is not None
@@ -131,7 +146,7 @@ class _Check:
             return schema if agreed.has_rows or place[1] == JOBS else event_schema(schema)
 
         values = of_values(own)
-        self._write: Final = Fitting(values, of_values(agreed.schema))
+        self._write: Final = Fitting(values, of_values(agreed.schema), keeps_defaults=True)
         lossy = (each for each in (*agreed.earlier, agreed.schema) if _loses_fields(each, own, version))
         pending = _pending_removals(own, version)
         self._reads: Final = [

@@ -33,7 +33,7 @@ _DECODE: Final = msgspec.msgpack.Decoder(list[tuple[Place, Agreed]]).decode
 
 
 def described(name: str, types: ObjectTypes, agreed: Mapping[Place, Agreed], version: int) -> ObjectTypes:
-    """The types for the catalog of a snapshot. Rows have the agreed ones, so a later release ignores unused additions.
+    """The types for the catalog of a snapshot. Rows have the agreed ones, unless they may have further fields.
 
     types: those of the object in this program. version: that of the program in force.
     """
