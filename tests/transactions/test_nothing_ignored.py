@@ -1,20 +1,25 @@
 """Each way to change a transactional object works or is refused, and a global name means the object of the running group."""
 
+from collections import ChainMap
 from collections.abc import Mapping
-from copy import deepcopy
+from copy import copy, deepcopy
 from dataclasses import dataclass, field, make_dataclass
+from types import MappingProxyType, SimpleNamespace
 from typing import NamedTuple, TypedDict
 
 import msgspec
 import pydantic
 import pytest
 
+from support.ports import free_addresses
 from tests.transactions.machines import Machine, Running, holder
 from totora import (
     ConfigurationError,
     Context,
     Events,
     InvalidRequest,
+    Node,
+    RaftError,
     Replicated,
     Service,
     Table,
@@ -23,6 +28,7 @@ from totora import (
     evolved,
     query,
 )
+from totora.core import versions
 from totora.core.rules import Rule
 from totora.core.version_numbers import library_of
 from totora.machines import Objects
@@ -137,24 +143,90 @@ def test_assignments_before_the_first_use_are_kept():
             ledger.pay.wait("ann")
 
 
-def start(ledger):
+def started(ledger):
     with Service(ledger).testing():
-        pass
+        return ledger.state.wait()
 
 
-@pytest.mark.parametrize("use", [lambda ledger: ledger.state.direct(), start])
+def second_read(ledger):
+    admins = ledger.admins
+    if "guest" not in ledger.admins:
+        admins.append("guest")
+
+
+def after_assignment(ledger):
+    ledger.admins = admins = ledger.admins
+    admins.append("guest")
+
+
+def after_a_call(ledger):
+    admins = ledger.admins
+    ledger.state.direct()
+    admins.append("guest")
+
+
+def many_rows(ledger):
+    ledger.accounts.update((f"guest {n:03}", Account()) for n in range(200))
+    for each in list(ledger.accounts.values())[:10]:
+        each.cents += 1
+
+
+def from_template(ledger):
+    account = ledger.accounts["ann"]
+    account.cents = 1
+    ledger.accounts["eve"] = account
+
+
+@pytest.mark.parametrize("use", [lambda ledger: ledger.state.direct(), started])
 @pytest.mark.parametrize(
     "change",
     [
         lambda ledger: ledger.admins.append("guest"),
-        lambda ledger: ledger.accounts["ann"].notes.append("new"),
-        lambda ledger: [each.notes.append("new") for each in ledger.accounts.values()],
+        lambda ledger: setattr(ledger.accounts["ann"], "cents", 1),
+        lambda ledger: setattr(ledger.accounts.setdefault("eve", Account()), "cents", 1),
+        second_read,
+        after_assignment,
+        after_a_call,
+        many_rows,
     ],
 )
-def test_change_in_place_before_the_first_use_is_refused(change, use):
+def test_change_in_place_before_the_first_use_acts_as_in_plain_python(change, use):
+    accounts = {name: Account(cents) for name, cents in SET_UP[0].items()}
+    plain = SimpleNamespace(accounts=accounts, admins=["root"], state=SimpleNamespace(direct=lambda: None))
+    change(plain)
     change(ledger := set_up())
-    with pytest.raises(ConfigurationError, match=r"a copy of Ledger\.a.* was changed outside of a command"):
-        use(ledger)
+    assert use(ledger) == ({name: each.cents for name, each in accounts.items()}, plain.admins, 3) != SET_UP
+
+
+def test_value_that_is_assigned_to_another_row_leaves_its_own_row_unchanged():
+    from_template(ledger := set_up())
+    assert ledger.state.direct()[0] == SET_UP[0] | {"eve": 1}
+
+
+def test_log_of_earlier_rules_is_not_replayed_from_another_first_state(monkeypatch, tmp_path):
+    (ledger := Ledger()).admins.append("root")
+    monkeypatch.setattr(versions, "RULES", EARLIER)
+    with (
+        pytest.raises(RaftError, match="admins was changed in place"),
+        Node(1, free_addresses(1), objects=[ledger], data_dir=tmp_path),
+    ):
+        ledger.state.wait()
+
+
+def test_new_cluster_of_three_begins_with_the_changes_in_place():
+    def machine():
+        (ledger := Ledger()).admins.append("root")
+        return Objects([ledger])
+
+    with Cluster(3, machine=machine) as cluster:
+        cluster.start().leader()
+        assert cluster.attach(Ledger()).state.wait() == ({}, ["root"], 1)
+
+
+def test_change_in_place_that_cannot_be_stored_fails_the_start():
+    (ledger := set_up()).admins.append(1)
+    with pytest.raises(InvalidRequest, match=r"Ledger\.admins"):
+        started(ledger)
 
 
 def test_loop_outside_of_a_call_notices_the_changes_of_commands():
@@ -176,10 +248,11 @@ def test_copy_does_not_stand_for_the_object_of_the_node():
     assert not machine.replica.rows
 
 
-def test_table_inside_a_row_is_refused():
+@pytest.mark.parametrize("wrap", [lambda rows: rows, MappingProxyType, ChainMap])
+def test_table_inside_a_row_is_refused(wrap):
     machine = Running(holder(rows=Table[int, int], closed=Table[int, Mapping[int, int]]))
     with pytest.raises(InvalidRequest, match=r"copy\(\)"):
-        machine.change(lambda self: self.closed.update({1: self.rows}))
+        machine.change(lambda self: self.closed.update({1: wrap(self.rows)}))
 
 
 def test_rows_that_are_older_than_a_field_do_not_share_its_default():
@@ -191,6 +264,34 @@ def test_rows_that_are_older_than_a_field_do_not_share_its_default():
     new = Running(holder(rows=Table[int, evolved(added={"plan": 2})(later)])).restore(old)
     new.change(lambda self: (self.rows[2], setattr(self.rows[1].plan, "name", "paid")))
     assert [each.plan.name for each in new.replica.rows.values()] == ["paid", "free"]
+
+
+def test_rows_that_are_older_than_a_field_do_not_share_its_list():
+    first = NamedTuple("User", [("age", int)])  # noqa: UP014 - both classes need this name
+
+    class User(NamedTuple):
+        age: int
+        tags: list[str] = []  # noqa: RUF012
+
+    old = Running(holder(rows=Table[int, first]))
+    old.change(lambda self: self.rows.update({1: first(1), 2: first(2)}))
+    new = Running(holder(rows=Table[int, evolved(added={"tags": 2})(User)])).restore(old)
+    new.change(lambda self: self.rows[1].tags.append("vip"))
+    assert [each.tags for each in new.replica.rows.values()] == [["vip"], []]
+
+
+def test_command_at_the_leader_can_try_a_change_on_a_copy_of_its_object():
+    class Planner(Transactional):
+        rows: Table[int, int]
+
+        @command
+        def plan(self) -> tuple[int, int]:
+            self.rows[1] = 1
+            (trial := copy(self)).rows[2] = 2
+            return len(self.rows), len(trial.rows)
+
+    with Service(planner := Planner()).testing():
+        assert [planner.plan.wait() for _ in range(2)] == [(1, 2)] * 2
 
 
 # -- options
@@ -336,10 +437,15 @@ def test_global_name_in_a_plain_command_means_the_object_of_its_node():
         def place(self) -> None:
             stock.take.direct("pear")
 
+        @query
+        def taken(self) -> dict[str, int]:
+            return dict(stock.taken)
+
     with Cluster(1, machine=lambda: Objects([Plain(), Stock()])) as cluster:
         cluster.start().leader()
         cluster.attach(Plain()).place.wait()
         assert dict(cluster.machine(1).objects["Stock"].taken) == {"pear": 1}
+        assert cluster.attach(Plain()).taken.wait() == {"pear": 1}
 
 
 def test_unit_test_leaves_nothing_in_the_objects_of_a_service():

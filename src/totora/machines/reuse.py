@@ -4,6 +4,8 @@ Then it is reset.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from ..errors import ConfigurationError, SnapshotFailed
 from .replicated import Replicated
 from .snapshots.capture import Capture
@@ -46,3 +48,15 @@ def begin(replica: Replicated) -> None:
         restore({own.name: replica}, iter(own.beginning), own.version)
     else:
         replica.forget()
+
+
+def require_former_set_up(replicas: Iterable[Replicated]) -> None:
+    """A log begins under earlier rules. Raises ConfigurationError if its entries would get another first state."""
+    for replica in replicas:
+        for store in stores_of(replica).values():
+            store.end_set_up()
+        if name := replica.__totora__.set_up_in_place:
+            raise ConfigurationError(
+                f"{name} was changed in place before the node started. That had no effect in the release of totora that "
+                "began this log: remove that statement, or make the change with a command"
+            )

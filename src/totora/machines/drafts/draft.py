@@ -61,12 +61,6 @@ class RowStore(Protocol):
     def checked(self, key: Any) -> Any: ...
 
 
-class Watcher(Protocol):
-    """Gets each value that a draft hands out, because it must not be changed."""
-
-    def add(self, store: RowStore, key: Any, value: Any) -> None: ...
-
-
 class Lent:
     """The values that a command has given to a query, with their content at that time."""
 
@@ -119,7 +113,7 @@ class Draft:
         "written",
     )
 
-    def __init__(self, store: RowStore, rows: Rows, keeps_all: bool, lent: Watcher | None) -> None:
+    def __init__(self, store: RowStore, rows: Rows, keeps_all: bool, lent: Lent | None) -> None:
         self.store, self.rows, self.count, self.lent = store, rows, rows.count, lent
         self._keeps_scans, self._keeps = keeps_all, keeps_all or store.codec.may_change
         self.values: dict[Any, Any] = {}

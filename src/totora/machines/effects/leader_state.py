@@ -108,6 +108,9 @@ class LeaderState:
         """Add a transaction. Raises InvalidRequest, EntryTooLarge or VersionTooNew, and then changes nothing."""
         size_bytes = len(checked_item(Effects(changes))) if changes else 0
         written: list[Change] = []
+        encoded = [
+            each for each in encoded if each[0].store in self._names
+        ]  # Not those of a copy of an object.
         if (agreement := self._agreement) is not None:
             encoded = [
                 (draft, agreement.rows(self._names[draft.store], draft, rows)) for draft, rows in encoded

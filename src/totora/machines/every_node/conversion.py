@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Final, TypeVar
 from ...core.rules import RULES, Rule
 from ...errors import InvalidRequest, LocalFailure
 from ..containers.rows import Rows
-from ..drafts.draft import Draft, RowStore, Watcher
+from ..drafts.draft import Draft, Lent, RowStore
 from ..own import group_of
 from ..replicated import Replicated
 from ..running import running_here
@@ -184,7 +184,7 @@ class _OrderedDraft(Draft):
 
     __slots__ = ("_former", "_order")
 
-    def __init__(self, store: RowStore, rows: Rows, keeps_all: bool, lent: Watcher | None) -> None:
+    def __init__(self, store: RowStore, rows: Rows, keeps_all: bool, lent: Lent | None) -> None:
         super().__init__(store, rows, keeps_all, lent)
         assert isinstance(rows, _OrderedRows), "the rows and the drafts of a table are replaced together"
         self._order: Final = rows.order

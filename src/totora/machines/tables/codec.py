@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from copy import deepcopy
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final
 
 from ...errors import LocalFailure
@@ -50,9 +50,6 @@ class RowCodec:
         read: Callable[[bytes], Any] = (
             (lambda row: decode(from_stored(row))) if from_stored.is_needed else decode
         )
-        self.decode: Final[Callable[[bytes], Any]] = (
-            (lambda row: deepcopy(completed(read(row)))) if _shares_defaults(self._layout) else read
-        )
         self.mutable: Final = frozenset(each.kind for each in self._layout.values() if each.is_mutable)
         self.may_change: Final = any(each.may_change for each in self._layout.values())
         self._mutable_within: Final = {each.kind for each in self._layout.within() if each.is_mutable}
@@ -64,6 +61,13 @@ class RowCodec:
         )
         self._has_sets: Final = any(each.kind in (set, frozenset) for each in self._layout.within())
         self.may_be_deep: Final = self._layout.is_recursive
+        shared = {id(each) for default in _defaults(self._layout) for each in self._walk(default)}
+        self.decode: Final[Callable[[bytes], Any]] = partial(self._unshared, read, shared) if shared else read
+
+    def _unshared(self, read: Callable[[bytes], Any], shared: set[int], row: bytes) -> Any:
+        """All rows that are older than a field would get one mutable object for it, which is that of the class."""
+        value = read(row)
+        return value if shared.isdisjoint(map(id, self._walk(value))) else deepcopy(completed(value))
 
     @cached_property
     def _former_check(self) -> Check:
@@ -126,10 +130,8 @@ class RowCodec:
         return self._to_stored(encode(in_order(self.decode(row))))
 
 
-def _shares_defaults(layout: Layout) -> bool:
-    """Whether all rows that are older than a field would get one mutable object for it, which is that of the class."""
-    changing = {each.kind for each in layout.within() if each.may_change} - {list, dict, set, bytearray}
+def _defaults(layout: Layout) -> list[object]:
+    """The defaults in the records of a type that can be changed in place, or may contain something that can."""
+    changing = {each.kind for each in layout.within() if each.may_change}
     records = (each.info for each in layout.within() if each.info is not None)
-    return any(
-        type(field.default) in changing and field.default != () for info in records for field in info.fields
-    )
+    return [field.default for info in records for field in info.fields if type(field.default) in changing]

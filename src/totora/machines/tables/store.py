@@ -17,10 +17,10 @@ from ..names import object_here
 from ..own import Metadata
 from ..running import RUNNING, running_here
 from ..transaction import CURRENT, Transaction, current, writing
-from ..written.check import Checks, Unstorable
+from ..written.check import IS_CONVERTING, Checks, Unstorable
 from .codec import RowCodec
 from .keys import KeyType
-from .outside import Copies, OutsideDraft
+from .outside import Attached, OutsideDraft
 
 ONLY_KEY: Final = 0
 """The key of the one row of an attribute that is no table."""
@@ -54,7 +54,7 @@ class Store:
     """
 
     __slots__ = (
-        "_copies",
+        "_attached",
         "_own",
         "codec",
         "decode_keys",
@@ -89,7 +89,7 @@ class Store:
         self.rows = Rows()
         self.first_rows: Rows | None = None
         self.summed = Summed(Rows(), {})
-        self._copies: Copies | None = None
+        self._attached: Attached | None = None
         self.new_draft: type[Draft] = Draft
 
     def name_of(self, key: Any) -> str:
@@ -117,18 +117,18 @@ class Store:
         """Begin again with these rows, and free the former ones."""
         self.rows, self.new_draft = rows, Draft
         self.summed = Summed(Rows(), {})
-        self._copies = None
+        self._attached = None
 
     def settled(self) -> Rows:
-        """The rows. Raises ConfigurationError if a copy of one was changed before the object is in use."""
-        if self._copies is not None:
-            self._copies.require_unchanged(self)
+        """The rows, with the changes in place before the object is in use. Raises InvalidRequest if one cannot be stored."""
+        if self._attached is not None and (name := self._attached.store_changes()):
+            self._own.set_up_in_place = name
         return self.rows
 
     def end_set_up(self) -> None:
         """The object is in use from now on."""
         self.settled()
-        self._copies = None
+        self._attached = None
         if self.first_rows is None:
             self.first_rows = self.rows.copy()
 
@@ -155,7 +155,7 @@ class Store:
             if running_here() is not None:
                 self.end_set_up()
         version = ROWS_READ.get()
-        rows = self.rows if version is None else version[self]
+        rows = self.rows if version is None else version.get(self, self.rows)  # A copy is in no version.
         # At the leader, a migration has converted rows before the stored ones are.
         draft = transaction.drafts[self] = (Draft if type(rows) is Rows else self.new_draft)(
             self,
@@ -166,17 +166,22 @@ class Store:
         return draft
 
     def _outside(self) -> Draft:
+        if IS_CONVERTING.get():  # The transaction has ended, so the table would lack its changes.
+            raise TypeError("a table cannot be inside a value: store its copy()")
+        attached = None
         if RUNNING and (running := running_here()) is not None:
             if running.moment is not None:
                 raise ConfigurationError(
                     f"{self.label} belongs to a transactional object, and is used by a command of a plain one: "
                     "call a method of that object with .direct(...)"
                 )
-        elif self.first_rows is None and not is_in_use(self._own):
-            self._copies = self._copies or Copies()
-        return (OutsideDraft if self.new_draft is Draft else self.new_draft)(
-            self, self.rows, False, self._copies
-        )
+            if (here := object_here(self.replica)) is not self.replica:
+                return stores_of(here)[self.name].draft()
+        elif self.first_rows is None and self.codec.may_change and not is_in_use(self._own):
+            attached = self._attached = self._attached or Attached(self)
+        if self.new_draft is Draft:
+            return OutsideDraft(self, self.rows, attached)
+        return self.new_draft(self, self.rows, False, None)
 
     @property
     def is_only_read(self) -> bool:
@@ -216,9 +221,18 @@ class Store:
             draft.put(key, value)
         else:
             draft.add(_accepted(self.keys.new, key), value)
-        if self._copies is not None:
-            self._copies.assigned(value)
+        if current() is None:
+            self._store_assigned(draft, key, value)
+
+    def _store_assigned(self, draft: Draft, key: Any, value: Any) -> None:
+        """A value that was read elsewhere has served as a template, so its changes do not belong to that row."""
         self._changed(draft)
+        if self._attached is not None and self._attached.is_at(key, value):
+            self._attached.attach(key, value)
+            return
+        for store in stores_of(self.replica).values():
+            if store._attached is not None:
+                store._attached.detach(value)
 
     def remove(self, key: Any) -> None:
         """Delete a row. Raises KeyError, and TypeError for a key of another type."""

@@ -28,7 +28,6 @@ class TableView(Mapping[K, V]):
     """
 
     __slots__ = ("_start", "_stop", "_store")
-    __totora_rows__: ClassVar[bool] = True
 
     _store: Store
     _start: Any
@@ -195,6 +194,14 @@ class Table(TableView[K, V], MutableMapping[K, V]):
 
     def _scan(self, draft: Draft, *, reverse: bool) -> Iterator[tuple[K, V]]:
         return draft.scan_all(reverse=reverse)
+
+    def setdefault(self, key: K, default: Any = None) -> V:
+        """The value of a row, which is added first if it does not exist."""
+        try:
+            return self[key]
+        except KeyError:
+            self[key] = default
+        return self[key]
 
     def popitem(self) -> tuple[K, V]:
         """Delete the last row, and return its key and value. Raises KeyError, with the text that a dictionary has."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import reprlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextvars import ContextVar
 from enum import Enum, auto
 from functools import lru_cache
 from itertools import islice
@@ -59,16 +60,22 @@ class Unstorable(Exception):
         self.difference: Final = difference
 
 
+IS_CONVERTING: Final = ContextVar("is_converting", default=False)
+"""Whether a collection is being read for its encoding. It may be a view of a table, which then refuses."""
+
+
 def _plain(value: Any) -> Any:
     """What msgspec encodes in place of a class that it does not know. `Comparison` decides whether the annotation allows it."""
     is_collection = isinstance(value, Mapping | Sequence | AbstractSet) and not isinstance(value, str | bytes)
     if not is_collection or is_model(type(value)):
         return model_data(value)
-    if hasattr(value, "__totora_rows__"):  # Its transaction has ended by now.
-        raise TypeError("a table cannot be inside a value: store its copy()")
-    if len(value) > CONVERTED_ITEMS_MAX:
-        raise ValueError(f"a {type(value).__name__} has at most {CONVERTED_ITEMS_MAX:,} items")
-    return dict(value) if isinstance(value, Mapping) else list(islice(value, CONVERTED_ITEMS_MAX))
+    token = IS_CONVERTING.set(True)
+    try:
+        if len(value) > CONVERTED_ITEMS_MAX:
+            raise ValueError(f"a {type(value).__name__} has at most {CONVERTED_ITEMS_MAX:,} items")
+        return dict(value) if isinstance(value, Mapping) else list(islice(value, CONVERTED_ITEMS_MAX))
+    finally:
+        IS_CONVERTING.reset(token)
 
 
 encode_written: Final = msgspec.msgpack.Encoder(enc_hook=_plain).encode

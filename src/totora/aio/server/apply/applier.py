@@ -38,6 +38,7 @@ from ....machines.effects.applying import EffectsApplier, end_agreement
 from ....machines.effects.pages import apply_pages
 from ....machines.effects.records import Effects, EffectsReader
 from ....machines.local_failures import is_local
+from ....machines.reuse import require_former_set_up
 from ....machines.running import RUNNING, Moment, marked_steps
 from ....machines.steps import Steps, Unfinished
 from ....machines.stored_calls import name_of_command
@@ -490,6 +491,8 @@ class Applier(Generic[T, ResultT_co, QueryT_contra, AnswerT_co]):
             self._run.rules = batch.rules
             if batch.first_index == 1:
                 self.time.use_version(self.time.version)  # The initial state may depend on the rules.
+        if batch.first_index == 1 and batch.rules < Rule.OWN_VIEWS and self.local.objects is not None:
+            require_former_set_up(self.local.objects.objects.values())
         if self.migrator.is_due(batch):
             yield from self._upgrade(batch)
         began_ns = self._clock.now_ns()

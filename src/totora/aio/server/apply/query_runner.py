@@ -33,6 +33,7 @@ class QueryRunner:
         self._start: Final[Callable[[Any], object]] = getattr(objects, "start_query", machine.query)
         self._clock, self._on_end, self._long_calls = clock, on_end, long_calls
         self._run: Final = Execution()
+        self._run.group = objects
         self.unfinished: tuple[object, Steps[object], int] | None = None
 
     def ask(self, query: object) -> object:

@@ -113,6 +113,7 @@ class _Group:
     def __call__(self) -> None:
         until_ns, query = self._clock.awake_ns() + WAIT_NS // 2, self._first
         self.execution = execution = Execution()
+        execution.group = self._objects
         RUNNING[execution] = None
         try:
             with nullcontext() if self._version is None else reading(self._version):
