@@ -149,6 +149,7 @@ def test_blocking_query_that_is_reported_keeps_the_loan(app):
     loan = app.lend()
     assert [app.journal.lengths.wait() for _ in range(10)] == [[]] * 10
     assert app.journal.caller._link.loan is loan
+    assert list(loan.routine._answers.values()) == [10]
 
 
 @pytest.mark.parametrize("style", ["blocking", "asyncio"])

@@ -14,11 +14,12 @@ from tests import probe
 from tests.aio.clients import begin_with, link
 from totora import Client, NotYet, RaftError, Replicated, Stale, Unavailable, command, query
 from totora.aio.remote import client_stream
-from totora.aio.server.requests import client_access
+from totora.aio.remote.routine import ANSWERS_MIN, QUERIES_MAX, RoutineQueries
+from totora.aio.server.requests import client_access, running_queries
 from totora.core.rules import Rule
 from totora.machines.objects import Objects
 from totora.sim.world import Host, World
-from totora.wire.client import AskMachine, RequestStatus
+from totora.wire.client import AskMachine, MachineAnswered, QueryState, RequestStatus
 
 HOOKS: dict[str, Any] = {}
 
@@ -108,6 +109,13 @@ def release(request, monkeypatch):
         monkeypatch.setattr(client_stream.ClientIdentity, "hello", lambda self: replace(hello(self), rules=0))
         monkeypatch.setattr(client_access, "serve", serve_earlier)
     return request.param
+
+
+async def make_routine(site, monkeypatch, argument, count=ANSWERS_MIN):
+    with monkeypatch.context() as patch:
+        patch.setitem(HOOKS, "harm", lambda store: None)
+        for _ in range(count):
+            await site.store.report(argument)
 
 
 def serve_only(site, monkeypatch, is_served):
@@ -254,10 +262,8 @@ def test_query_that_ends_its_node_leaves_a_majority(was_used, release, monkeypat
     async def scenario(site):
         monkeypatch.setitem(HOOKS, "harm", lambda store: site.host_of(store).kill())
         if was_used:
-            with monkeypatch.context() as patch:  # The same call is harmless at first.
-                patch.setitem(HOOKS, "harm", lambda store: None)
-                for _ in range(3):
-                    await site.store.report(True)
+            await make_routine(site, monkeypatch, False)  # Other arguments do not count.
+            await make_routine(site, monkeypatch, True, ANSWERS_MIN - 1)
         harmful, harmless = site.store.report.using(timeout_s=30)(True), site.store.get.using(timeout_s=30)()
         with pytest.raises(Unavailable, match="not sent to another node"):
             await harmful
@@ -325,3 +331,93 @@ def test_query_survives_a_reset_while_it_runs(monkeypatch):
         assert ran == [site.own, site.own]
 
     run(scenario)
+
+
+def hold_answers(site, monkeypatch, seconds, **state):
+    """The own node reports queries with these fields, and answers late."""
+    requests = probe.runtime(site.own.running).requests
+    reply, later = requests.reply, site.world.loop.call_later_ns
+
+    def reply_late(client, message):
+        later(seconds * 10**9 * isinstance(message, MachineAnswered), lambda: reply(client, message))
+
+    monkeypatch.setattr(requests, "reply", reply_late)
+    monkeypatch.setattr(
+        running_queries, "QueryState", lambda *args, **kwargs: replace(QueryState(*args, **kwargs), **state)
+    )
+
+
+@pytest.mark.parametrize("fault", ["pause", "kill"])
+@pytest.mark.parametrize("is_routine", [False, True])
+@pytest.mark.parametrize("place", ["queue", "thread", "event loop"])
+def test_reported_query_at_a_lost_node(place, is_routine, fault, monkeypatch):
+    async def scenario(site):
+        monkeypatch.setitem(HOOKS, "harm", lambda store: None)
+        await make_routine(site, monkeypatch, is_routine)
+        is_queued = place == "queue"
+        with monkeypatch.context() as patch:
+            state = {
+                "is_queued": is_queued,
+                "is_running": not is_queued,
+                "blocks_node": place == "event loop",
+            }
+            hold_answers(site, patch, 60, **state)
+            call = site.store.report.using(timeout_s=30)(True)
+            await site.world.sleep(0.2)
+        getattr(site.own, fault)()
+        await site.world.sleep(2)
+        if is_routine or is_queued:
+            assert call.result() == 0
+        elif (
+            place == "event loop" and fault == "pause"
+        ):  # The query itself may be what keeps the node silent.
+            assert not call.done()
+            call.cancel()
+        else:
+            assert "not sent to another node" in str(call.exception())
+
+    run(scenario)
+
+
+def test_running_query_is_never_stuck(monkeypatch):
+    async def scenario(site):
+        monkeypatch.setitem(HOOKS, "harm", lambda store: None)
+        await site.store.report(True)
+        end = site.end
+        hold_answers(site, monkeypatch, 20, blocks_node=False)
+        call = site.store.report.using(timeout_s=30)(True)
+        assert await call == 0
+        assert site.end is end
+        assert link(site.client)._connection.progress.is_idle
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("was_slow", [False, True])
+def test_query_that_becomes_harmful_is_repeated_at_most_once(was_slow, monkeypatch):
+    async def scenario(site):
+        monkeypatch.setitem(HOOKS, "harm", lambda store: None)
+        await make_routine(site, monkeypatch, True)
+        if was_slow:
+            with monkeypatch.context() as patch:
+                hold_answers(site, patch, 2)
+                await site.store.report(True)
+        monkeypatch.setitem(HOOKS, "harm", lambda store: site.host_of(store).kill())
+        for lost in (1, 2) if was_slow else (2, 3):
+            with pytest.raises(Unavailable, match="not sent to another node"):
+                await site.store.report.using(timeout_s=30)(True)
+            assert sum(not host.up for host in site.world.hosts.values()) == lost
+
+    run(scenario, size=5)
+
+
+def test_only_the_latest_queries_are_remembered():
+    routine, of_loan = RoutineQueries(), RoutineQueries()
+    for each in [b"old", b"used"] * ANSWERS_MIN + [b"lent"]:
+        routine.add(each)
+    for _ in range(ANSWERS_MIN - 1):
+        of_loan.add(b"lent")
+    routine.update(of_loan)
+    for number in range(QUERIES_MAX - 2):
+        routine.add(b"%d" % number)
+    assert [query in routine for query in (b"old", b"used", b"lent")] == [False, True, True]

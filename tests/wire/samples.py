@@ -159,7 +159,7 @@ SAMPLES: Final[tuple[WireMessage, ...]] = (
     c.SubscribeResults(86),
     c.CommandsDone(99, 9, 4, _RESULTS),
     c.AskMachine(85, 5_000_000_000, b"query", 1_000_000_000, True),
-    c.QueryState(85, True, True, True, True),
+    c.QueryState(85, True, True, True, True, True),
     c.Receiving(99),
     c.MachineAnswered(85, Results(1, b"\x91\x07")),
     c.RequestFailed(95, "out_of_range", "ask within them", 1, 9, 3),

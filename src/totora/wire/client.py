@@ -278,6 +278,7 @@ class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
     is_safe: the query is code of totora, so the client may send it to another node if this one is lost.
     is_queued: it has not begun, and waits for a thread until its timeout.
     do_commands_wait: the node applies no command until a query has ended, so later requests take longer too.
+    blocks_node: the query runs on the event loop, so the node is silent until it has ended.
     """
 
     request_id: int
@@ -285,6 +286,7 @@ class QueryState(msgspec.Struct, frozen=True, array_like=True, tag=56):
     is_safe: bool = False
     is_queued: bool = False
     do_commands_wait: bool = False
+    blocks_node: bool = False
 
 
 class Receiving(msgspec.Struct, frozen=True, array_like=True, tag=57):

@@ -6,10 +6,10 @@
 A caller only makes the first attempt, and only accepts the usual answer. Everything else ends the loan.
 
 Invariant: only the event loop of the client changes its `ClientLink`, and it never waits for a caller. A caller changes
-nothing but the steps of its turn. Each step is one `dict.setdefault`, which the event loop also uses to end the loan, so
-exactly one of them takes it, and no step is ever half done. Wherever a caller is interrupted or stops, the steps say which
-request may have been sent with which numbers, and who has the socket: the caller between `claimed` and `sent` and between
-`readable` and `answered`, and otherwise whoever takes the next step.
+nothing but `routine` and the steps of its turn. Each step is one `dict.setdefault`, which the event loop also uses to end the
+loan, so exactly one of them takes it, and no step is ever half done. Wherever a caller is interrupted or stops, the steps say
+which request may have been sent with which numbers, and who has the socket: the caller between `claimed` and `sent` and
+between `readable` and `answered`, and otherwise whoever takes the next step.
 
 This module uses no thread, socket or clock of its own, so that the simulator can run it.
 """
@@ -29,6 +29,7 @@ from ...wire.client import AskMachine, CommandsDone, MachineAnswered, QueryState
 from ...wire.frames import PREFIX_BYTES, frame, only_header
 from ...wire.results import only_value
 from .pending import time_for_node
+from .routine import RoutineQueries
 
 _CLAIMED, _SENT, _READABLE, _ANSWERED = range(4)
 
@@ -87,9 +88,13 @@ class OwnRequest(msgspec.Struct, frozen=True):
     respond: Callable[[object], None]
 
 
-def _begun(request: OwnRequest) -> bytes:
-    """The report that precedes the answer to a query that is not provably short."""
-    return frame(_ENCODE(QueryState(request.turn.request_id, True)))[0]
+def _begun(request: OwnRequest, data: bytes) -> bytes:
+    """The report at the start of the data, which precedes the answer to a query that is not provably short; b"": none."""
+    for blocks_node in False, True:
+        (report,) = frame(_ENCODE(QueryState(request.turn.request_id, True, blocks_node=blocks_node)))
+        if data.startswith(report):
+            return report
+    return b""
 
 
 GiveBack: TypeAlias = Callable[["Loan", OwnRequest, tuple[bytes, bytes] | None], None]
@@ -119,6 +124,8 @@ class Loan:
         self.until_ns: Final = until_ns
         self.turn = turn
         """The latest turn, or the one before it if its caller was interrupted."""
+        self.routine: Final = RoutineQueries()
+        """The reported queries that callers have got an answer to. A slow one ends the loan before that."""
         self._term, self._attempt_ns = term, attempt_ns
         self._give_back: Final = give_back
         self._borrower: OwnRequest | None = None
@@ -168,7 +175,7 @@ class Loan:
         report = (
             b""
             if request.level is None or data[PREFIX_BYTES : PREFIX_BYTES + 2] != _REPORT
-            else _begun(request)
+            else _begun(request, data)
         )
         if wait_ms and report and data == report:
             data += self._receive_more(wait_ms)
@@ -176,6 +183,8 @@ class Loan:
             turn = self._after(request, data.removeprefix(report))
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             turn = None
+        if report and turn is not None:
+            self.routine.add(request.payload)
         if turn is None or steps.setdefault(_ANSWERED, turn) is not turn:
             self._give_back(self, request, (b"", data))
             return None

@@ -15,6 +15,7 @@ from ...types import FAR_NS
 from ...wire.client import AskMachine, ClientMessage, QueryState
 from ..api.ranges import RangeGroup
 from .progress import Kind
+from .routine import QUICK_NS, RoutineQueries
 
 PARKED_NS: Final = 10_000_000_000
 """The maximum time for which a node keeps a query that had no answer before."""
@@ -50,8 +51,8 @@ class PendingRequest(Struct):
     ranges: its parts, which a node may answer a few at a time; None: it has one part.
     changes: whether it changes something. Then it may have taken effect once it was sent.
     refusal: the error of the last node that had no answer yet.
-    is_query: whether it runs code of the user, which may end or block the node.
-    losses: see `LOSSES_MAX`.
+    query: its encoding if it runs code of the user, which may end or block the node.
+    losses: see `LOSSES_MAX`. was_lost_running: whether a node was lost after it had begun this query.
     only_at: the only process that may get this query again, and the error if the client reaches another one.
     """
 
@@ -61,8 +62,9 @@ class PendingRequest(Struct):
     changes: bool = False
     was_sent: bool = False
     refusal: NotYet | None = None
-    is_query: bool = False
+    query: bytes = b""
     losses: int = 0
+    was_lost_running: bool = False
     only_at: tuple[Hashable, str] | None = None
 
     @property
@@ -86,10 +88,11 @@ class RequestQueue:
         self._by_deadline: Final = Deadlines(self._deadlines_ns)
         self._parked: dict[int, PendingRequest] = {}
         self._repeated: int | None = None
-        self.running: Final[set[int]] = set()
-        """The queries that the node has said it is executing."""
+        self.running: Final[dict[int, int]] = {}
+        """The queries that the node has said it is executing, and when it first said so."""
         self._queued: Final[set[int]] = set()
         """Those that wait for a thread there."""
+        self.routine: Final = RoutineQueries()
 
     def add(self, request: PendingRequest, deadline_ns: int) -> None:
         request_id = self._next_request_id()
@@ -119,20 +122,37 @@ class RequestQueue:
         request = self.requests[request_id]
         return "wait" if request.changes or request.refusal is not None else "read"
 
-    def state_reported(self, state: QueryState) -> None:
+    def state_reported(self, state: QueryState, now: int) -> None:
         """The node has begun a query, or has queued or parked it."""
         if (request := self.requests.get(state.request_id)) is None:
             return
         if state.is_safe:
-            request.is_query = False
+            request.query = b""
+        begun_ns = self.running.get(state.request_id, now)
         self._forget_state(state.request_id)
         if state.is_running:
-            self.running.add(state.request_id)
+            self.running[state.request_id] = begun_ns
         elif state.is_queued:
             self._queued.add(state.request_id)
 
+    def remember(self, request_id: int, now: int) -> None:
+        """A query has its answer. Only reported ones are remembered, because the others are repeated anyway."""
+        begun_ns = self.running.get(request_id)
+        if begun_ns is None or not (query := self.requests[request_id].query):
+            return
+        if now - begun_ns <= QUICK_NS:
+            self.routine.add(query)
+        else:
+            self.routine.discard(query)
+
+    def may_repeat(self, request_id: int) -> bool:
+        """Whether a running query continues at another node if this one is lost."""
+        request = self.requests[request_id]
+        is_first_loss = not (request.losses or request.was_lost_running)
+        return not request.query or (is_first_loss and request.query in self.routine)
+
     def _forget_state(self, request_id: int) -> None:
-        self.running.discard(request_id)
+        self.running.pop(request_id, None)
         self._queued.discard(request_id)
 
     def send_again(self, process: Hashable) -> None:
@@ -152,18 +172,20 @@ class RequestQueue:
         """
         waits = False
         for request_id, request in list(self.requests.items()):
-            if not request.is_query or request_id in self._unsent:
+            if not request.query or request_id in self._unsent:
                 continue
             is_running = request_id in self.running
             if loss.cause == "useless":  # No query has harmed this node.
                 request.losses += is_running
             elif is_running:
-                request.losses = LOSSES_MAX
+                request.losses = 1 if self.may_repeat(request_id) else LOSSES_MAX
+                request.was_lost_running = True
             elif not (loss.reports and request.losses):
                 request.losses += 1
             if request.losses < LOSSES_MAX or (loss.cause == "useless" and not is_running):
                 continue
             text = f"{loss.why}; the query may be the cause, so it is not sent to another node"
+            self.routine.discard(request.query)
             if loss.cause != "broken":
                 self.answered("", request_id, Unavailable(text))
             else:
@@ -231,7 +253,7 @@ class RequestQueue:
             if request.ranges is not None:
                 request.ranges.room = 0
             if request_id in self.running:
-                self.running.remove(request_id)
+                del self.running[request_id]
                 request.respond(
                     1, request.refusal or Unavailable("the query was still running at its timeout")
                 )

@@ -4,6 +4,7 @@
               '--> no progress: the client asks for the status -> still none at the limit: it leaves, and the limit doubles
 
 A message stays owed when its caller's timeout has passed, so short timeouts hide nothing. A status alone is no progress.
+A query that is running or queued may take any time, but its node must not be silent.
 This module uses no clock or stream of its own.
 """
 
@@ -108,6 +109,8 @@ class Progress:
         self._limits, self._address = limits, address
         self._lanes: dict[Kind, _Lane] = {"command": _Lane(), "read": _Lane(), "wait": _Lane()}
         self._commands, self._reads, self._waits = self._lanes.values()
+        self._accepted: set[int] = set()
+        """The queries that are running or queued at the node."""
         self._asked_ns = -FAR_NS
         self._in_transit_ns = 0
         self._awaited_index: LogIndex | None = None
@@ -119,11 +122,20 @@ class Progress:
 
     @property
     def is_idle(self) -> bool:
-        return not (self._commands.owed or self._reads.owed or self._waits.owed)
+        return not (self._commands.owed or self._reads.owed or self._waits.owed or self._accepted)
+
+    @property
+    def owes_only_accepted(self) -> bool:
+        """Whether only silence is a reason to leave."""
+        return bool(self._accepted) and not (self._commands.owed or self._reads.owed or self._waits.owed)
 
     def sent(self, kind: Kind, request_id: int, now: int, allowed_ns: int) -> None:
         """allowed_ns: how long the node may take."""
         self._lanes[kind].owed[request_id] = now, allowed_ns
+
+    def accepted(self, request_id: int) -> None:
+        """The node has reported a query as running or queued. It must answer requests for its status until `answered`."""
+        self._accepted.add(request_id)
 
     def in_transit(self, until_ns: int) -> None:
         """A message may be on its way until then, and the node will not say so."""
@@ -140,6 +152,7 @@ class Progress:
         if request_id not in lane.owed:
             lane = self._commands if request_id in self._commands.owed else self._waits
             if request_id not in lane.owed:
+                self._accepted.discard(request_id)
                 return None
         sent_ns = lane.owed[request_id][0]
         for each in self._commands, self._reads, self._waits:
@@ -221,6 +234,8 @@ class Progress:
             return FAR_NS
         pause_ns = min(ATTEMPT_NS // 2, leader_ns or FAR_NS)
         quiet_ns = max(self._waits.since_ns, self.heard_ns) + ATTEMPT_NS
+        if self._accepted:
+            quiet_ns = self.heard_ns + ATTEMPT_NS // 2
         when_ns = min(self._urgent_since_ns + pause_ns, quiet_ns, self._due_ns)
         return max(when_ns, self._asked_ns + pause_ns)
 

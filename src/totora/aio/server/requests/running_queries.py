@@ -1,6 +1,6 @@
 """`RunningQueries`: tells clients which of their queries this node is executing.
 
-A client waits for such a query until its timeout, and does not send it to another node if this one is lost.
+A client waits for such a query until its timeout, and repeats it after the loss of this node only if it is routine.
 
 Invariant: a query of the user is reported before it begins, unless its code is provably short. Afterwards would be too late
 for one that ends or blocks the process.
@@ -116,7 +116,7 @@ class ClientQuery:
             return
         self._all.running[self], self._in_group = None, in_group
         if self._needs_report or in_group:
-            self._report("running")
+            self._report("running", blocks_node=not in_group)
             if not in_group:
                 self.client.flush()
 
@@ -142,10 +142,13 @@ class ClientQuery:
         else:
             self._report("running")
 
-    def _report(self, state: _State) -> None:
+    def _report(self, state: _State, *, blocks_node: bool = False) -> None:
         if state != self._reported:
             self._reported = state
-            self.client.send(QueryState(self._id, state == "running", self._is_safe, state == "queued"))
+            is_running, is_queued = state == "running", state == "queued"
+            self.client.send(
+                QueryState(self._id, is_running, self._is_safe, is_queued, blocks_node=blocks_node)
+            )
 
     def finish(self, respond: Callable[[object], None], answer: object) -> None:
         """Send the answer."""
