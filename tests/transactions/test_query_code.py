@@ -48,6 +48,8 @@ class Outer(msgspec.Struct):
     inner: list[Hooked]
 class Model(pydantic.BaseModel):
     cents: int
+class Private(pydantic.BaseModel):
+    _clock: Any = time
 class Validated(pydantic.BaseModel):
     cents: int
     @pydantic.field_validator("cents")
@@ -143,6 +145,7 @@ NOT_SHORT = [
     "return Made()",
     "return MadeStruct()",
     "return MadeModel()",
+    "return Private()._clock.sleep(1)",
     "return 9 ** len(key)",
     "return 9 << len(key)",
     "raise Loud",
@@ -199,3 +202,71 @@ def test_query_is_classified(body, tmp_path, monkeypatch):
 def test_query_of_a_plain_class_is_classified(body, expected, tmp_path, monkeypatch):
     source = PROGRAM.replace("Shop(Transactional)", "Shop(Replicated)").replace("Table[", "dict[")
     assert is_short(kind_of(source.replace("BODY", body), tmp_path, monkeypatch)) == expected
+
+
+MEMBERS = """
+import time
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import Enum, IntEnum, StrEnum
+from functools import cache, cached_property, partial, partialmethod
+from typing import Any, Generic, NamedTuple, TypedDict, TypeVar
+import msgspec, pydantic
+from totora import Table, Transactional, command, query
+
+def slow(*_): time.sleep(1)
+class Lazy:
+    def __get__(self, row, kind): slow()
+class Helper:
+    def __call__(self): slow()
+class Tier(Enum):
+    GOLD = 1
+class Level(IntEnum):
+    LOW = 1
+class Color(StrEnum):
+    RED = "red"
+class Pair(NamedTuple):
+    left: int
+class Keys(TypedDict):
+    left: int
+@dataclass(slots=True, frozen=True, order=True)
+class Slots:
+    left: int = 0
+class Struct(msgspec.Struct, Generic[TypeVar("T")]):
+    left: int = 0
+class Model(pydantic.BaseModel):
+    left: int = 0
+@dataclass
+class Row:
+    parts: tuple[Level, Color, Pair, Keys, Slots, Struct, Model]
+    tier: Tier = Tier.GOLD
+    MEMBER
+
+class Shop(Transactional):
+    rows: Table[str, Row]
+    @command
+    def sell(self) -> None: pass
+    @query
+    def ask(self, key: str) -> Any:
+        row = self.rows[key]
+        return row.member, row.tier.GOLD, row.parts[2].left
+objects = [Shop()]
+"""
+PASSIVE = ["1", "None", "('a', 2)", "Tier.GOLD", "Slots"]
+ACTIVE = [
+    *("Lazy()", "Helper()", "Helper", "(Helper(),)", "[Helper()]", "{1: slow}", "time", "time.sleep"),
+    *("partial(slow)", "partialmethod(slow)", "cache(slow)", "cached_property(slow)", "contextmanager(slow)"),
+    *("property(Helper())", "staticmethod(time.sleep)", "classmethod(slow)", "Helper().__call__"),
+]
+
+
+@pytest.mark.parametrize(
+    ("member", "expected"),
+    [
+        *((f"member = {each}", each in PASSIVE) for each in (*PASSIVE, *ACTIVE)),
+        *((f"__len__ = {each}", False) for each in ("Lazy()", "Helper()", "partialmethod(slow)")),
+        ("unused = Lazy()", True),
+    ],
+)
+def test_short_query_names_only_members_that_are_known_to_be_passive(member, expected, tmp_path, monkeypatch):
+    assert is_short(kind_of(MEMBERS.replace("MEMBER", member), tmp_path, monkeypatch)) == expected

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import builtins
+import enum
 import inspect
 import linecache
 import textwrap
@@ -13,7 +14,18 @@ from datetime import date, timedelta
 from decimal import Decimal
 from functools import cache, partial
 from itertools import islice
-from types import CodeType, FunctionType, MethodType, ModuleType, NoneType
+from types import (
+    BuiltinFunctionType,
+    CodeType,
+    FunctionType,
+    GetSetDescriptorType,
+    MemberDescriptorType,
+    MethodDescriptorType,
+    MethodType,
+    ModuleType,
+    NoneType,
+    WrapperDescriptorType,
+)
 from typing import Any, Final
 
 from ...errors import NotYet
@@ -42,6 +54,12 @@ _FUNCTIONS: Final = (
     *(abs, all, any, bool, dict, divmod, float, frozenset, int, isinstance, len, list, max, min),
     *(round, set, sorted, str, sum, tuple, Decimal, NotYet),
 )
+_WRAPPERS: Final = (property, classmethod, staticmethod, enum.property)
+_BUILT_IN_MEMBERS: Final = (
+    *(MemberDescriptorType, GetSetDescriptorType, MethodDescriptorType, WrapperDescriptorType),
+    type(vars(inspect.Attribute)["name"]),
+)
+"""Slots, fields of named tuples, and methods of built-in types."""
 _STATEMENTS: Final = (
     ast.Return,
     ast.If,
@@ -203,22 +221,53 @@ class _ShortCode:
         for kind in self._classes:
             _require(not (is_model(kind) and Walk([kind]).functions))
             _require(all(map(self._is_passive_factory, default_factories(kind))))
+            _require(self._attributes.isdisjoint(getattr(kind, "__private_attributes__", ())))
             for base in (each for each in kind.__mro__ if not is_library(each.__module__)):
                 for name, member in vars(base).items():
-                    if name in self._attributes or is_reserved(name):
-                        _require(not _is_code_of_user(member))
+                    if name in self._attributes or _is_special_method(name, member):
+                        _require(self._is_passive_member(member))
+
+    def _is_passive_member(self, member: Any) -> bool:
+        """Whether this is known to bring in no code of the user, neither by itself nor through its attributes."""
+        kind: type = type(member)
+        if kind is FunctionType:
+            return _is_library_code(member)
+        if kind in (tuple, frozenset):
+            return all(map(self._is_passive_member, member))
+        if kind in _WRAPPERS:
+            return all(map(self._is_passive_member, wrapped_by(member)))
+        if (
+            kind is BuiltinFunctionType
+        ):  # Enums keep the `__new__` of their values. `time.sleep` has this type too.
+            return bool(member.__name__ == "__new__")
+        if issubclass(kind, type):
+            return member in self._classes or member in (*_FUNCTIONS, *_CONSTANTS, object)
+        if issubclass(kind, enum.Enum):
+            return kind in self._classes and self._is_passive_member(member._value_)
+        return kind in _CONSTANTS or kind in _BUILT_IN_MEMBERS
 
     def _is_passive_factory(self, factory: object) -> bool:
         """The classes of the fields are checked by themselves."""
         return factory is None or any(factory is each for each in (*_FUNCTIONS, *_CONSTANTS, *self._classes))
 
 
-def _is_code_of_user(member: object) -> bool:
-    if type(member) is not FunctionType:
-        return any(map(_is_code_of_user, wrapped_by(member)))
-    is_generated = member.__code__.co_filename.startswith("<") or member.__name__ == "__annotate__"
-    package = str(member.__globals__.get("__name__")).partition(".")[0]
-    return not (is_generated or is_library(package) or package == "pydantic")
+def _is_special_method(name: str, member: object) -> bool:
+    """Whether Python could run this implicitly. Other reserved names hold data, and only `inspect` reads a signature."""
+    return (
+        is_reserved(name)
+        and name != "__signature__"
+        and (callable(member) or hasattr(type(member), "__get__"))
+    )
+
+
+def _is_library_code(function: FunctionType) -> bool:
+    """A decorator of a library, such as `contextmanager`, may wrap code of the user."""
+    is_generated = function.__code__.co_filename.startswith("<") or function.__name__.startswith("__annotate")
+    package = str(function.__globals__.get("__name__")).partition(".")[0]
+    wrapped = vars(function).get("__wrapped__")
+    return (is_generated or is_library(package) or package == "pydantic") and (
+        type(wrapped) is not FunctionType or _is_library_code(wrapped)
+    )
 
 
 def _global(function: FunctionType, name: str) -> object:
