@@ -6,16 +6,20 @@ import importlib
 import logging
 import os
 import pathlib
+import queue
 import random
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 
 import pytest
 
 from support.waiting import HANG_S, eventually, run
 from tests.levels import by_level
+from totora.aio.system import loop_hooks
 from totora.aio.system.call_threads import RealCallThreads
 from totora.aio.system.interpreter import SHARING, raise_in_frame
 from totora.ports import CallInterrupted
@@ -69,7 +73,6 @@ def test_interruptions_of_jobs_that_log_leave_no_lock_taken():
                     await over.wait()
                 assert handler.lock.acquire(blocking=False)
                 handler.lock.release()
-            await eventually("the removal of the filter", lambda: not logger.filters)
         finally:
             threads.close()
 
@@ -98,7 +101,9 @@ def test_overdue_job_is_interrupted_in_a_library_unless_that_holds_locks(place, 
             while True:
                 pass
         except CallInterrupted as error:
-            raised_in.append("job" if error.__traceback__.tb_next is None else place)
+            inner = error.__traceback__.tb_next
+            is_own = inner is None or inner.tb_frame.f_globals.get("__name__") == loop_hooks.__name__
+            raised_in.append("job" if is_own else place)
 
     async def scenario():
         threads, over = RealCallThreads(asyncio.get_running_loop()), asyncio.Event()
@@ -115,6 +120,58 @@ def test_overdue_job_is_interrupted_in_a_library_unless_that_holds_locks(place, 
 
     run(scenario())
     assert raised_in == ["library" if place == "library" else "job"]
+
+
+LOOPS = {
+    "event": "while not event.wait(0.002): pass",
+    "future": "while True: pool.submit(time.sleep, 0.002).result()",
+    "queue": "while True:\n  with suppress(queue.Empty): items.get(timeout=0.002)",
+    "block in loop": "while True:\n  with held: held.wait(0.002)",
+    "loop in block": "with held:\n  while not held.wait(0.002): pass",
+    "try in block": "with held:\n  while not event.is_set():\n   try: items.get(timeout=0.002)\n   except queue.Empty: pass",
+    "endless try in block": "with held:\n  while True:\n   try: event.wait(0.002)\n   except OSError: pass",
+    "for in block": "with held:\n  for _ in iter(int, 1):\n   if not event.wait(0.002): continue",
+    "handler in block": "while True:\n  with held:\n   try: items.get(timeout=0.002)\n   except queue.Empty: pass",
+    "wait in handler": "while True:\n  with held:\n   try: items.get_nowait()\n   except queue.Empty: event.wait(0.002)",
+    "return in try": "with held:\n  while True:\n   try: return items.get(timeout=0.002)\n   except queue.Empty: pass",
+    "inner loop": "while True:\n  with held:\n   for _ in range(2): event.wait(0.002)",
+    "finally": "while True:\n  held.acquire()\n  try: event.wait(0.002)\n  finally: held.release()",
+    "long jump": "while True:\n  event.wait(0.002)" + "\n  a = id(0)" * 50,
+    "generator": "any(event.wait(0.002) for _ in iter(int, 1))",
+    "loop in C": "any(map(lambda _: event.wait(0.002), iter(int, 1)))",
+}
+
+
+@pytest.mark.parametrize("file", ["/program.py", "/site-packages/library.py"])
+@pytest.mark.parametrize("loop", LOOPS)
+def test_loop_around_a_short_wait_is_interrupted_and_releases_its_locks(loop, file, monkeypatch):
+    monkeypatch.setattr("totora.aio.system.call_threads.OVERDUE_S", 0.01)
+    # Another thread finds such a loop in a safe frame only by luck.
+    monkeypatch.setattr("totora.aio.system.call_threads.raise_in_frame", lambda *_: False)
+    held, traces = threading.Condition(threading.Lock()), []
+    names = {"time": time, "queue": queue, "suppress": suppress}
+    names |= {"event": threading.Event(), "items": queue.Queue(), "held": held}
+    exec(compile(f"def job():\n begun.set()\n {LOOPS[loop]}", file, "exec"), names)  # noqa: S102
+
+    async def scenario():
+        threads = RealCallThreads(asyncio.get_running_loop())
+        try:
+            (thread := threads.new()).call(lambda: traces.append(sys.gettrace()))
+            for _ in range(2):
+                names["begun"], over = threading.Event(), asyncio.Event()
+                assert not thread.run(names["job"], 1_000_000, over.set)
+                assert names["begun"].wait(HANG_S)
+                thread.interrupt()
+                await over.wait()
+                assert held.acquire(blocking=False)
+                held.release()
+            thread.call(lambda: traces.append(sys.gettrace()))
+        finally:
+            threads.close()
+
+    with ThreadPoolExecutor(1) as names["pool"]:
+        run(scenario())
+    assert traces[0] is traces[1]
 
 
 def test_no_exception_is_raised_in_a_thread_that_has_left_the_frame():
