@@ -171,10 +171,20 @@ def many_rows(ledger):
         each.cents += 1
 
 
-def from_template(ledger):
-    account = ledger.accounts["ann"]
-    account.cents = 1
-    ledger.accounts["eve"] = account
+def to_another_row(ledger):
+    ledger.accounts["ann"].cents = 1
+    ledger.accounts["eve"] = ledger.accounts["ann"]
+
+
+def replaced_with_the_stored_value(ledger):
+    ledger.admins.append("guest")
+    ledger.admins = ["root"]
+    ledger.accounts["ann"].cents = 1
+
+
+def extended_twice(ledger):
+    ledger.admins.append("guest")
+    ledger.admins += ["other"]
 
 
 @pytest.mark.parametrize("use", [lambda ledger: ledger.state.direct(), started])
@@ -188,6 +198,9 @@ def from_template(ledger):
         after_assignment,
         after_a_call,
         many_rows,
+        to_another_row,
+        replaced_with_the_stored_value,
+        extended_twice,
     ],
 )
 def test_change_in_place_before_the_first_use_acts_as_in_plain_python(change, use):
@@ -198,16 +211,12 @@ def test_change_in_place_before_the_first_use_acts_as_in_plain_python(change, us
     assert use(ledger) == ({name: each.cents for name, each in accounts.items()}, plain.admins, 3) != SET_UP
 
 
-def test_value_that_is_assigned_to_another_row_leaves_its_own_row_unchanged():
-    from_template(ledger := set_up())
-    assert ledger.state.direct()[0] == SET_UP[0] | {"eve": 1}
-
-
-def test_log_of_earlier_rules_is_not_replayed_from_another_first_state(monkeypatch, tmp_path):
-    (ledger := Ledger()).admins.append("root")
+@pytest.mark.parametrize("change", [second_read, extended_twice, to_another_row])
+def test_log_of_earlier_rules_is_not_replayed_from_another_first_state(change, monkeypatch, tmp_path):
+    change(ledger := set_up())
     monkeypatch.setattr(versions, "RULES", EARLIER)
     with (
-        pytest.raises(RaftError, match="admins was changed in place"),
+        pytest.raises(RaftError, match="was changed in place"),
         Node(1, free_addresses(1), objects=[ledger], data_dir=tmp_path),
     ):
         ledger.state.wait()

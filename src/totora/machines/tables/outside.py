@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -25,54 +25,49 @@ class _Read(NamedTuple):
 class Attached:
     """The values that were read before the object is in use, so that `ledger.admins.append("root")` has its usual effect.
 
-    A value is attached until its row is replaced, or until it is assigned to another row.
+    A value is attached until its row is replaced. Its changes are stored before anything reads that row again.
+
+    on_change: gets the name of each row that is stored in this way.
     """
 
-    def __init__(self, store: RowStore) -> None:
-        self._store: Final = store
+    def __init__(self, store: RowStore, on_change: Callable[[str], None]) -> None:
+        self._store, self._on_change = store, on_change
         self._reads: Final[dict[Any, _Read]] = {}
-        self._keys: Final[dict[int, Any]] = {}
-        """The keys of `_reads`, by the ID of the value."""
 
     def get(self, key: Any, row: bytes) -> Any:
-        """The value of a row. The same row gives the same object."""
-        read = self._reads.get(key)
-        if read is not None and read.row is row:
-            return read.value
-        self.attach(key, value := self._store.codec.decode(row))
-        return value
+        """The value of a row. The same row gives the same object. Raises InvalidRequest."""
+        if key in self._reads:
+            self._store_change(key)
+        if key not in self._reads:
+            self._attach(key, self._store.codec.decode(row))
+        return self._reads[key].value
 
-    def attach(self, key: Any, value: Any) -> None:
-        """The row of this key has this value now."""
-        self._drop(key)
-        self._reads[key] = _Read(value, self._store.codec.content_of(value), self._store.rows.get(key))
-        self._keys[id(value)] = key
+    def assigned(self, key: Any, value: Any) -> None:
+        """The row of this key was assigned. Any other value than its own has been copied."""
+        read = self._reads.pop(key, None)
+        if read is not None and read.value is value:
+            self._attach(key, value)
 
-    def is_at(self, key: Any, value: Any) -> bool:
-        return key in self._reads and self._reads[key].value is value
-
-    def detach(self, value: Any) -> None:
-        if id(value) in self._keys:
-            self._drop(self._keys[id(value)])
-
-    def store_changes(self) -> str:
-        """Store the values that were changed in place. Returns the name of one, or an empty text. Raises InvalidRequest."""
-        store, changed = self._store, ""
-        for key, read in list(self._reads.items()):
-            if store.rows.get(key) is not read.row:
-                self._drop(key)
-            elif store.codec.content_of(read.value) != read.content:
-                self._drop(key)  # A value that cannot be stored fails once.
-                store.rows.put(key, store.encode(key, read.value, Checks.EITHER))
-                self.attach(key, read.value)
-                changed = store.name_of(key)
+    def store_changes(self) -> None:
+        """Store the values that were changed in place. Raises InvalidRequest."""
+        for key in list(self._reads):
+            self._store_change(key)
         for key in list(islice(self._reads, max(0, len(self._reads) - ATTACHED_MAX))):
-            self._drop(key)
-        return changed
+            del self._reads[key]
 
-    def _drop(self, key: Any) -> None:
-        if (read := self._reads.pop(key, None)) is not None:
-            self._keys.pop(id(read.value), None)
+    def _store_change(self, key: Any) -> None:
+        store, read = self._store, self._reads.pop(key)  # A value that cannot be stored fails once.
+        if store.rows.get(key) is not read.row:
+            return
+        if store.codec.content_of(read.value) == read.content:
+            self._reads[key] = read
+            return
+        store.rows.put(key, store.encode(key, read.value, Checks.EITHER))
+        self._attach(key, read.value)
+        self._on_change(store.name_of(key))
+
+    def _attach(self, key: Any, value: Any) -> None:
+        self._reads[key] = _Read(value, self._store.codec.content_of(value), self._store.rows.get(key))
 
 
 class OutsideDraft(Draft):

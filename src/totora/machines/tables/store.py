@@ -121,9 +121,12 @@ class Store:
 
     def settled(self) -> Rows:
         """The rows, with the changes in place before the object is in use. Raises InvalidRequest if one cannot be stored."""
-        if self._attached is not None and (name := self._attached.store_changes()):
-            self._own.set_up_in_place = name
+        if self._attached is not None:
+            self._attached.store_changes()
         return self.rows
+
+    def _changed_in_place(self, name: str) -> None:
+        self._own.set_up_in_place = name
 
     def end_set_up(self) -> None:
         """The object is in use from now on."""
@@ -178,7 +181,7 @@ class Store:
             if (here := object_here(self.replica)) is not self.replica:
                 return stores_of(here)[self.name].draft()
         elif self.first_rows is None and self.codec.may_change and not is_in_use(self._own):
-            attached = self._attached = self._attached or Attached(self)
+            attached = self._attached = self._attached or Attached(self, self._changed_in_place)
         if self.new_draft is Draft:
             return OutsideDraft(self, self.rows, attached)
         return self.new_draft(self, self.rows, False, None)
@@ -221,18 +224,9 @@ class Store:
             draft.put(key, value)
         else:
             draft.add(_accepted(self.keys.new, key), value)
-        if current() is None:
-            self._store_assigned(draft, key, value)
-
-    def _store_assigned(self, draft: Draft, key: Any, value: Any) -> None:
-        """A value that was read elsewhere has served as a template, so its changes do not belong to that row."""
         self._changed(draft)
-        if self._attached is not None and self._attached.is_at(key, value):
-            self._attached.attach(key, value)
-            return
-        for store in stores_of(self.replica).values():
-            if store._attached is not None:
-                store._attached.detach(value)
+        if self._attached is not None:
+            self._attached.assigned(key, value)
 
     def remove(self, key: Any) -> None:
         """Delete a row. Raises KeyError, and TypeError for a key of another type."""
