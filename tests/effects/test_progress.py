@@ -15,6 +15,7 @@ from totora import (
     Context,
     InvalidRequest,
     Node,
+    RaftError,
     Settings,
     Transactional,
     command,
@@ -24,9 +25,11 @@ from totora import (
 )
 from totora.aio.server.execution import job
 from totora.aio.server.execution.attempts import ENDS_MAX, Attempts
+from totora.machines import Objects
 from totora.machines.builtin.queues import Job
 from totora.machines.effects.recorder import INTERRUPTED_MAX
 from totora.objects import Queue
+from totora.sim import World
 
 IDS = {"float": float, "decimal": Decimal, "fraction": Fraction, "complex": complex}
 
@@ -42,6 +45,11 @@ class Alias:
 
     def __eq__(self, other):
         return self.id == other
+
+
+class OddError(Exception):
+    def __str__(self):
+        raise SystemExit
 
 
 class Planner(Transactional):
@@ -71,8 +79,15 @@ class Planner(Transactional):
         RUNS[name] += 1
         while name == "endless" and not RUNS["released"]:
             time.sleep(0.001)
+        if name == "odd":
+            raise OddError
         self.done.append(name)
         wake(self)
+
+    @command
+    def plan_ahead(self, names: list[str]) -> None:
+        for name in names:
+            Context(self).after(1, self.note, name)
 
     @command
     def put(self) -> int:
@@ -120,6 +135,38 @@ def test_timers_of_ready_made_objects_lose_no_job_and_stop_no_node():
         assert [each.value for each in queue.machine.jobs.values()] == [b"\xa1a", b"b"]
 
     run(scenario)
+
+
+def test_error_whose_text_exits_fails_only_its_call():
+    async def scenario(planner, _):
+        with pytest.raises(RaftError, match="OddError, which cannot be encoded"):
+            await planner.note("odd")
+        await planner.note("next")
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("count", [1, 2, 5])
+def test_timers_keep_their_order_when_a_slow_command_sets_earlier_ones(count):
+    planners, earlier = {}, [f"earlier {n}" for n in range(count)]
+
+    async def scenario(world):
+        for id, host in world.hosts.items():
+            planners[id] = Planner()
+            machine = Objects([planners[id]])
+            world.machine = lambda machine=machine: machine
+            machine.bind(await host.start())
+        await world.elected()
+        id = next(id for id, host in world.hosts.items() if host.running.status().role == "leader")
+        await planners[id].plan_ahead(["open", "bill", "close"])
+        await asyncio.sleep(0.8)
+        durations = iter([500_000_000])
+        world.hosts[id].query_ns = lambda: next(durations, 0)
+        await planners[id].plan(earlier)
+        await asyncio.sleep(1)
+        assert await planners[id].until("close") == [*earlier, "open", "bill", "close"]
+
+    World(1).run(scenario)
 
 
 def test_round_of_timers_ends_at_the_first_interrupted_one():

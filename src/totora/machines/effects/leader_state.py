@@ -63,7 +63,7 @@ class LeaderState:
             for owner, names in _counted(objects)
         }
         self.timers: Final[dict[int, tuple[int, bytes] | None]] = {}
-        self._new_timers: Final[list[tuple[int, int]]] = []
+        self._candidates: Final[list[tuple[int, int]]] = []
         self.keys: Final[set[str]] = set()
         self.changes: list[Change] = []
         self._agreement: Agreement | None = None
@@ -77,7 +77,7 @@ class LeaderState:
     def settle(self) -> None:
         """All its commands are applied, so the applied state has their timers and keys."""
         self.timers.clear()
-        self._new_timers.clear()
+        self._candidates.clear()
         self.keys.clear()
 
     def new_transaction(self, own: Metadata) -> Transaction:
@@ -96,11 +96,18 @@ class LeaderState:
         self.commit([TimerSet(id, due_ns, call, 0)], [], {})
 
     def earliest_timer(self, id: int, due_ns: int) -> int:
-        """This timer, which is the earliest applied one, or an earlier one that a command has set since."""
-        new = self._new_timers
-        while new and self.timers.get(new[0][1]) is None:
-            heappop(new)
-        return new[0][1] if new and new[0] < (due_ns, id) else id
+        """The timer to fire for an entry of this one. Entries come in the order of the applied timers.
+
+        A command may have set an earlier one since. This one then remains a candidate for the following entries.
+        """
+        candidates = self._candidates
+        heappush(candidates, (due_ns, id))
+        while True:
+            earliest_ns, earliest = heappop(candidates)
+            if (earliest_ns, earliest) == (due_ns, id) or (
+                (found := self.timer(earliest)) is not None and found[0] == earliest_ns
+            ):
+                return earliest
 
     def commit(
         self, changes: list[Change], encoded: list[tuple[Draft, Encoded]], staged: dict[Any, Any]
@@ -108,9 +115,8 @@ class LeaderState:
         """Add a transaction. Raises InvalidRequest, EntryTooLarge or VersionTooNew, and then changes nothing."""
         size_bytes = len(checked_item(Effects(changes))) if changes else 0
         written: list[Change] = []
-        encoded = [
-            each for each in encoded if each[0].store in self._names
-        ]  # Not those of a copy of an object.
+        # The rows of a copy of an object are not stored.
+        encoded = [each for each in encoded if each[0].store in self._names]
         if (agreement := self._agreement) is not None:
             encoded = [
                 (draft, agreement.rows(self._names[draft.store], draft, rows)) for draft, rows in encoded
@@ -137,7 +143,7 @@ class LeaderState:
         for change in changes:
             if type(change) is TimerSet:
                 self.timers[change.id] = change.due_ns, change.call
-                heappush(self._new_timers, (change.due_ns, change.id))
+                heappush(self._candidates, (change.due_ns, change.id))
             elif type(change) is TimerCancelled:
                 self.timers[change.id] = None
         if staged:

@@ -131,10 +131,9 @@ class Recorder:
             raise
         except _Undecodable as error:
             effects = Effects(changes, None, escaped(Raised(0, "", str(error))))
-        except (
-            BaseException
-        ) as error:  # No other node executes it, so even a lack of memory is only its result.
-            effects = Effects(changes, None, escaped(encode_exception(0, self._as_exception(error))))
+        except BaseException as error:
+            # No other node executes it, so even a lack of memory is only its result.
+            effects = Effects(changes, None, escaped(self._raised(error)))
         item = EVERYWHERE if effects is None else _item_of(effects)
         state.room_bytes -= len(item)
         return item
@@ -150,6 +149,15 @@ class Recorder:
         except CommandInterrupted:
             self.interrupted += 1
             raise
+
+    def _raised(self, error: BaseException) -> Raised:
+        """Encoding an error runs code of the user, which may raise anything."""
+        try:
+            return encode_exception(0, self._as_exception(error))
+        except CallInterrupted:
+            raise
+        except BaseException:
+            return Raised(0, "", f"{self._name} raised {type(error).__name__}, which cannot be encoded")
 
     def _as_exception(self, error: BaseException) -> Exception:
         if isinstance(error, Exception):
